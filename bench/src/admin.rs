@@ -1,4 +1,4 @@
-//! Topics of the loads: created, waited for, deleted, over the wire like everything else.
+//! Creates, awaits and deletes the workloads' topics, using the Kafka protocol like everything else.
 
 use crate::connection::Connection;
 use crate::wire::Reader;
@@ -8,24 +8,24 @@ use conformance::fault::{During, Fault, ensure, fail};
 use conformance::process::now;
 use std::time::Duration;
 
-/// A broker may still be opening thousands of partitions.
+/// The timeout for a topic to become ready. A broker may still be opening thousands of partitions.
 const READY_DEADLINE: Duration = Duration::from_secs(300);
-/// Partitions in one probing request.
+/// The number of partitions per probe request.
 const PROBED_AT_ONCE: i32 = 1_000;
-/// Kafka's followers of 10,000 new partitions take longer than a Produce may.
+/// A retriable error: Kafka's followers of 10,000 new partitions take longer than the Produce timeout.
 const REQUEST_TIMED_OUT: i16 = 7;
-/// Kafka's controller writes no more records at once.
+/// The maximum number of partitions created per request. Kafka's controller limits the records it writes at once.
 pub const CREATED_AT_ONCE: i32 = 5_000;
-/// Not there yet, not led yet, or without enough replicas in sync yet.
+/// The error codes for a partition that does not exist yet, has no leader yet, or is still under min ISR.
 const NOT_YET: [i16; 5] = [3, 5, 6, 9, 19];
 
-/// Creates a topic and waits until each partition has taken a batch of one record.
+/// Creates a topic and waits until each partition has accepted a one-record batch.
 pub fn create(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), Fault> {
     create_empty(address, topic, partitions, configs)?;
     probe(address, topic, &(0..partitions).collect::<Vec<_>>(), 1).during(format!("waiting for {topic}"))
 }
 
-/// Creates a topic. A broker may still be making its partitions when this returns.
+/// Creates a topic. The broker may still be creating its partitions when this returns.
 pub fn create_empty(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), Fault> {
     let mut connection = Connection::open(address)?;
     let first = partitions.min(CREATED_AT_ONCE);
@@ -46,7 +46,7 @@ pub fn delete(address: &str, topic: &str) -> Result<(), Fault> {
     expect_one(reply, false).during(format!("deleting {topic}"))
 }
 
-/// The answer of CreateTopics v4 or DeleteTopics v3 about one topic.
+/// Checks a CreateTopics v4 or DeleteTopics v3 response for one topic.
 fn expect_one(reply: &[u8], with_message: bool) -> Result<(), Fault> {
     let mut reply = Reader::new(reply);
     reply.i32()?; // correlation id
@@ -59,8 +59,8 @@ fn expect_one(reply: &[u8], with_message: bool) -> Result<(), Fault> {
     ensure(error == 0, || format!("error {error} {message}"))
 }
 
-/// Produces one record to each partition, again where the broker is not ready. A refused batch is not written, so each
-/// partition then holds exactly one, unless its followers were too slow for the request's timeout.
+/// Produces one record to each partition, retrying where the broker is not ready. A rejected batch is not written, so
+/// each partition ends up with exactly one, unless its followers were too slow for the request timeout.
 pub fn probe(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Result<(), Fault> {
     let mut connection = Connection::open(address)?;
     let one = batch::records(1, 1);
@@ -86,7 +86,7 @@ pub fn probe(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Resul
     Ok(())
 }
 
-/// Partitions and error codes of a Produce v7 reply about one topic.
+/// Parses the partitions and error codes of a Produce v7 response for one topic.
 pub fn produced(reply: &[u8]) -> Result<Vec<(i32, i16)>, Fault> {
     let mut reply = Reader::new(reply);
     reply.i32()?;
@@ -107,7 +107,7 @@ mod tests {
     use crate::wire::Writer;
 
     #[test]
-    fn an_error_code_in_an_answer_is_a_failure() {
+    fn error_code_in_response_is_a_failure() {
         let answer = |error| {
             let mut out = Writer::default();
             out.i32(1).i32(0).count(1).text("t").i16(error).text("why");
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_of_a_produce_reply_is_read() {
+    fn every_partition_of_produce_response_is_parsed() {
         let mut out = Writer::default();
         out.i32(1).count(1).text("t").count(2);
         for (partition, error) in [(0, 0), (1, 6)] {

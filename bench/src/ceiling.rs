@@ -1,9 +1,10 @@
-//! The ceiling: a broker that does nothing but what the kernel charges any broker for, in a process of its own, so that
-//! its CPU time is told like everybody's.
+//! The ceiling: a minimal broker that does only the kernel work that any broker must do, giving an upper bound on
+//! performance. It runs in its own process, so its CPU time is measured like the other brokers'.
 //!
-//! It takes the same frames from the same loads: receive, checksum, append (and sync, or a round of a write-ahead
-//! file), answer; and for a fetch a header and sendfile. No validation of records, no index files, no recovery, no
-//! limits, one log file a partition: it is a measuring device and must never meet anything but our loads.
+//! It handles the same requests from the same load generators. For a produce it receives, checksums, appends,
+//! optionally syncs (directly or through a write-ahead file) and responds. For a fetch it sends a header and uses
+//! sendfile. It has no record validation, index files, recovery or limits, and one log file per partition. It is a
+//! measuring tool and must only be used with this benchmark's load generators.
 
 mod events;
 pub mod follower;
@@ -23,52 +24,52 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// It opens a socket and no more.
+/// The startup timeout. The ceiling only has to open a socket.
 const START_DEADLINE: Duration = Duration::from_secs(20);
-/// The word that makes this program a ceiling.
+/// The subcommand that runs this binary as a ceiling.
 pub const SERVE: &str = "serve-ceiling";
 
 /// How connections are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shell {
-    /// A blocking thread each: the cheapest for a few streams.
+    /// One blocking thread per connection: cheapest for a few streams.
     Threads,
-    /// One event loop: the cheapest for many connections, and for a hand-over from a producer to a waiting reader.
+    /// One event loop: cheapest for many connections, and for passing records from a producer to a waiting consumer.
     Events,
-    /// As [`Shell::Threads`], with TLS by rustls.
+    /// Like [`Shell::Threads`], with TLS from rustls.
     Tls,
 }
 
-/// The ceiling's work on a batch.
+/// What the ceiling does with each batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disk {
-    /// Counted and forgotten.
+    /// Count and discard it.
     Nothing,
-    /// Checksum and append to the page cache.
+    /// Checksum it and append it to the page cache.
     Append,
-    /// Also an fdatasync of each file that was written, before the answers.
+    /// Append, then fdatasync each written file before responding.
     Sync,
-    /// Also one write and one fdatasync of a write-ahead file, before the answers.
+    /// Append, then write and fdatasync one write-ahead file before responding.
     Wal,
 }
 
-/// One kind of ceiling.
+/// A ceiling configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Work {
-    /// Connections.
+    /// How connections are served.
     pub shell: Shell,
-    /// Batches.
+    /// How batches are stored.
     pub disk: Disk,
 }
 
-/// Threads that append to the page cache.
+/// A threaded ceiling that appends to the page cache.
 pub const APPEND: Work = Work { shell: Shell::Threads, disk: Disk::Append };
 
 const SHELLS: [(&str, Shell); 3] = [("threads", Shell::Threads), ("events", Shell::Events), ("tls", Shell::Tls)];
 const DISKS: [(&str, Disk); 4] =
     [("nothing", Disk::Nothing), ("append", Disk::Append), ("sync", Disk::Sync), ("wal", Disk::Wal)];
 
-/// A ceiling that runs.
+/// A running ceiling process.
 pub struct Ceiling {
     /// `HOST:PORT`.
     pub address: String,
@@ -77,10 +78,9 @@ pub struct Ceiling {
 }
 
 impl Ceiling {
-    /// Starts this program as a ceiling with its files below `data`.
-    /// `pem` has its certificate, where it needs one.
+    /// Starts this binary as a ceiling with its files under `data`. `pem` holds its certificate, if it needs one.
     pub fn start(work: Work, data: &Path, log: &Path, pem: &Path) -> Result<Ceiling, Fault> {
-        // This ceiling must not find the files of an earlier workload's.
+        // Remove any files left by an earlier workload.
         drop(std::fs::remove_dir_all(data));
         let shell = SHELLS.iter().find(|(_, shell)| *shell == work.shell).map_or("", |(name, _)| name);
         let disk = DISKS.iter().find(|(_, disk)| *disk == work.disk).map_or("", |(name, _)| name);
@@ -92,7 +92,7 @@ impl Ceiling {
         Ok(Ceiling { address: format!("{scheme}{address}"), running, data: data.to_owned() })
     }
 
-    /// Its process.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.running.pid()
     }
@@ -100,19 +100,19 @@ impl Ceiling {
 
 impl Drop for Ceiling {
     fn drop(&mut self) {
-        // Gigabytes that nobody asks for again; what it holds open goes with its process, which is killed next.
+        // Free gigabytes of unneeded data. Open files are released when the process is killed next.
         drop(std::fs::remove_dir_all(&self.data));
     }
 }
 
-/// The main function of the other side: `serve-ceiling SHELL DISK DIR PEM`. It ends with its parent's kill.
+/// Runs the ceiling process: `serve-ceiling SHELL DISK DIR PEM`. It runs until its parent kills it.
 pub fn serve(words: &[String]) -> Result<(), Fault> {
     let [shell, disk, data, pem] = words else { return fail(format!("usage: bench {SERVE} SHELL DISK DIR PEM")) };
     let shell = SHELLS.iter().find(|(name, _)| name == shell).map(|(_, shell)| *shell);
     let disk = DISKS.iter().find(|(name, _)| name == disk).map(|(_, disk)| *disk);
     let (Some(shell), Some(disk)) = (shell, disk) else { return fail("no such ceiling") };
     let listener = TcpListener::bind(("127.0.0.1", 0)).during("binding")?;
-    // Accepted connections inherit it. Pacing within one machine is of no use.
+    // Accepted connections inherit this setting. TCP pacing is useless within one machine.
     rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED).during("TCP_CONGESTION")?;
     let address = listener.local_addr().during("binding")?;
     let broker = Arc::new(Broker::new(disk, address.port(), PathBuf::from(data))?);

@@ -1,4 +1,4 @@
-//! Three nodes of one kind as a contestant. Each is a broker and a controller; their ids are 1 to 3.
+//! A three-node cluster as a benchmark contestant. Each node is a broker and a controller, with IDs 1 to 3.
 
 use crate::rounds::Named;
 use crate::usage;
@@ -20,7 +20,7 @@ pub struct Cluster {
     pub name: &'static str,
     plans: BTreeMap<i32, Plan>,
     running: RefCell<BTreeMap<i32, Running>>,
-    /// The nodes' machines, where they have their own. It is dropped after the processes in it.
+    /// The nodes' network namespaces, if they have their own. Dropped after the processes in them.
     network: Option<Network>,
 }
 
@@ -31,7 +31,7 @@ impl Named for Cluster {
 }
 
 impl Cluster {
-    /// Formats and starts the nodes, each on a machine of `network` if there is one.
+    /// Formats and starts the nodes, each in its own namespace of `network` if one is given.
     pub fn start(
         scene: &Scene<'_>,
         name: &'static str,
@@ -44,34 +44,34 @@ impl Cluster {
         }
         let plans: BTreeMap<i32, Plan> = NODES.into_iter().zip(Plan::together(plans)).collect();
         plans.values().try_for_each(|plan| plan.format(scene, &[]))?;
-        // No node is ready before a second one runs.
+        // No node becomes ready until a second one is running.
         let running = plans.iter().map(|(id, plan)| Ok((*id, plan.launch(scene)?)));
         let running: BTreeMap<i32, Running> = running.collect::<Result<_, Fault>>()?;
         plans.iter().try_for_each(|(id, plan)| plan.await_ready(&running[id]).map(drop))?;
         Ok(Cluster { name, plans, running: RefCell::new(running), network })
     }
 
-    /// `HOST:PORT` of a node.
+    /// Returns a node's `HOST:PORT`.
     pub fn address(&self, id: i32) -> String {
         self.plans[&id].address()
     }
 
-    /// The addresses of all nodes, as a client's `bootstrap.servers`.
+    /// Returns the addresses of all nodes, in `bootstrap.servers` format.
     pub fn bootstrap(&self) -> String {
         NODES.map(|id| self.address(id)).join(",")
     }
 
-    /// The log dirs of all nodes.
+    /// Returns the log directories of all nodes.
     pub fn log_dirs(&self) -> Vec<PathBuf> {
         self.plans.values().map(|plan| plan.data.clone()).collect()
     }
 
-    /// User and system time of the nodes that run, in seconds.
+    /// Returns the total user and system time of the running nodes, in seconds.
     pub fn cpu_seconds(&self) -> Result<f64, Fault> {
         self.running.borrow().values().map(|node| usage::cpu_seconds(node.pid())).sum()
     }
 
-    /// Resident memory of the nodes that run, in MiB.
+    /// Returns the total resident memory of the running nodes, in MiB.
     pub fn memory_mib(&self) -> Result<f64, Fault> {
         self.running.borrow().values().map(|node| usage::memory_mib(node.pid())).sum()
     }
@@ -81,12 +81,12 @@ impl Cluster {
         self.take(id)?.kill()
     }
 
-    /// Sends SIGTERM to a node, and waits for its end.
+    /// Sends SIGTERM to a node and waits for it to exit.
     pub fn stop(&self, id: i32) -> Result<(), Fault> {
         self.take(id)?.terminate(CLIENT_DEADLINE).map(drop)
     }
 
-    /// Starts a node that has ended, and waits until it serves.
+    /// Restarts a stopped node and waits until it is ready.
     pub fn start_again(&self, scene: &Scene<'_>, id: i32) -> Result<(), Fault> {
         let node = self.plans[&id].launch(scene)?;
         self.plans[&id].await_ready(&node)?;
@@ -94,12 +94,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Cuts a node's machine off, so that it can neither send nor receive.
+    /// Partitions a node from the network, so that it can neither send nor receive.
     pub fn cut(&self, id: i32) -> Result<(), Fault> {
         self.network()?.cut(id.unsigned_abs() as usize, Cut::Whole)
     }
 
-    /// Connects a node's machine again.
+    /// Reconnects a partitioned node.
     pub fn heal(&self, id: i32) -> Result<(), Fault> {
         self.network()?.heal(id.unsigned_abs() as usize)
     }

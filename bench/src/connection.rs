@@ -1,4 +1,4 @@
-//! A client's connection: sends encoded requests, and reads whole replies out of one reusable buffer.
+//! A client connection: sends encoded requests and reads complete responses into one reusable buffer.
 
 use crate::tls;
 use crate::wire::{CORRELATION_AT, int32};
@@ -8,14 +8,14 @@ use rustix::net::{AddressFamily, SocketType};
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 
-/// A reply larger than this is no reply to what is asked here.
+/// The maximum response size. No request sent here has a larger response.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// A congestion control without pacing, which every Linux has.
+/// A congestion control algorithm without pacing that every Linux kernel has.
 pub const UNPACED: &str = "reno";
-/// Read at once where replies are small.
+/// The initial read buffer size, sufficient for small responses.
 const BUFFER: usize = 64 << 10;
 
-/// One connection; requests are numbered in the order in which they are sent, and replies must come in that order.
+/// One connection. Requests get correlation IDs in the order they are sent, and responses must arrive in that order.
 pub struct Connection {
     stream: Stream,
     buffer: Vec<u8>,
@@ -25,7 +25,7 @@ pub struct Connection {
     next_due: i32,
 }
 
-/// The bytes below the frames.
+/// The underlying byte stream.
 enum Stream {
     Plain(TcpStream),
     Tls(tls::Client),
@@ -57,7 +57,7 @@ impl Write for Stream {
 }
 
 impl Connection {
-    /// Connects, with deadlines on both directions, and with TLS where the address says so.
+    /// Connects with read and write timeouts, using TLS if the address has the TLS scheme.
     pub fn open(address: &str) -> Result<Connection, Fault> {
         let (address, has_tls) = address.strip_prefix(tls::SCHEME).map_or((address, false), |address| (address, true));
         let stream = connect(address).during(format!("connecting to {address}"))?;
@@ -66,7 +66,7 @@ impl Connection {
         Ok(Connection { stream, buffer: vec![0; BUFFER], from: 0, to: 0, next_sent: 0, next_due: 0 })
     }
 
-    /// The same socket for a thread that only sends; this half must not send any more then.
+    /// Returns a send-only handle to the socket, for another thread. This half must not send afterward.
     pub fn sender(&self) -> Result<Sender, Fault> {
         match &self.stream {
             Stream::Plain(stream) => {
@@ -76,14 +76,14 @@ impl Connection {
         }
     }
 
-    /// Sends a request after numbering it.
+    /// Assigns the next correlation ID to a request and sends it.
     pub fn send(&mut self, request: &mut [u8]) -> Result<(), Fault> {
         number(request, self.next_sent);
         self.next_sent = self.next_sent.wrapping_add(1);
         self.stream.write_all(request).and_then(|()| self.stream.flush()).during("sending")
     }
 
-    /// The next reply from its correlation id on, which must be the due one.
+    /// Reads the next response, starting at its correlation ID, which must be the expected one.
     pub fn reply(&mut self) -> Result<&[u8], Fault> {
         let size = loop {
             let held = self.to - self.from;
@@ -111,24 +111,24 @@ impl Connection {
         Ok(reply)
     }
 
-    /// Reads one byte of the next reply and drops it. No reply can be read on this connection afterwards.
+    /// Reads and discards one byte of the next response. No response can be read on this connection afterward.
     pub fn begin_reply(&mut self) -> Result<(), Fault> {
         self.stream.read_exact(&mut [0]).during("reading a reply")
     }
 
-    /// The same without its buffer, for thousands that only wait.
+    /// Frees the buffer, for use with thousands of idle connections.
     pub fn into_waiting(mut self) -> Connection {
         self.buffer = Vec::new();
         self
     }
 
-    /// One request and its reply.
+    /// Sends a request and returns its response.
     pub fn ask(&mut self, request: &mut [u8]) -> Result<&[u8], Fault> {
         self.send(request)?;
         self.reply()
     }
 
-    /// Room for `wanted` bytes from `from` on.
+    /// Ensures that the buffer has room for `wanted` bytes starting at `from`.
     fn make_room(&mut self, wanted: usize) {
         if self.from == self.to {
             (self.from, self.to) = (0, 0);
@@ -143,8 +143,8 @@ impl Connection {
     }
 }
 
-/// Connects without the pacing that the system's congestion control may bring. BBR's timer costs several times the
-/// sending itself. Here the load would pay for it, and the broker would wait for the load.
+/// Connects without the pacing that the system's default congestion control may apply. BBR's timer costs several times
+/// as much as the send itself. The load generator would pay that cost, and the broker would wait for it.
 pub fn connect(address: &str) -> std::io::Result<TcpStream> {
     let mut addresses = address.to_socket_addrs()?.filter(std::net::SocketAddr::is_ipv4);
     let address = addresses.next().ok_or(std::io::ErrorKind::AddrNotAvailable)?;
@@ -157,14 +157,14 @@ pub fn connect(address: &str) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// The sending half of a connection whose replies another thread reads.
+/// The sending half of a connection whose responses another thread reads.
 pub struct Sender {
     stream: TcpStream,
     next_sent: i32,
 }
 
 impl Sender {
-    /// Sends a request after numbering it.
+    /// Assigns the next correlation ID to a request and sends it.
     pub fn send(&mut self, request: &mut [u8]) -> Result<(), Fault> {
         number(request, self.next_sent);
         self.next_sent = self.next_sent.wrapping_add(1);

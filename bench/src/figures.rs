@@ -1,26 +1,26 @@
-//! Figures of a round, and what is kept of all rounds: the values themselves, with median, best and spread made of
-//! them.
+//! The metrics of one round, and the series over all rounds: the raw values, from which median, best and range are
+//! derived.
 
 use serde::{Deserialize, Serialize};
 
-/// Which way a figure is better.
+/// The direction in which a metric is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Better {
-    /// Rates.
+    /// Higher is better, as for rates.
     Higher,
-    /// Times, costs, memory.
+    /// Lower is better, as for times, costs and memory.
     Lower,
 }
 
-/// A quantity that is measured.
+/// A measured metric.
 #[derive(Clone, Copy, Debug)]
 pub struct Figure {
-    /// Unique within a case.
+    /// The name, unique within a case.
     pub name: &'static str,
-    /// Of its values.
+    /// The unit of the values.
     pub unit: &'static str,
-    /// Which way.
+    /// The direction in which values are better.
     pub better: Better,
 }
 
@@ -32,135 +32,135 @@ const fn lower(name: &'static str, unit: &'static str) -> Figure {
     Figure { name, unit, better: Better::Lower }
 }
 
-/// Bytes of batches.
+/// Throughput in batch bytes.
 pub const RATE: Figure = higher("rate", "MB/s");
-/// Requests, or batches where each request has one.
+/// Requests per second, which equals batches where each request has one.
 pub const REQUESTS: Figure = higher("requests", "1/s");
-/// Records.
+/// Records per second.
 pub const RECORDS: Figure = higher("records", "1/s");
-/// The contestant's user and system time for a gigabyte (10^9 bytes).
+/// The contestant's user and system time per gigabyte (10^9 bytes).
 pub const CPU_BYTES: Figure = lower("CPU per GB", "s");
-/// The same for a request.
+/// The contestant's user and system time per request.
 pub const CPU_REQUEST: Figure = lower("CPU per request", "us");
-/// The same for a million records.
+/// The contestant's user and system time per million records.
 pub const CPU_RECORDS: Figure = lower("CPU per million records", "s");
-/// From sending, or from the intended time of sending, to the answer.
+/// Median latency from the actual or intended send time to the response.
 pub const P50: Figure = lower("p50", "us");
-/// The same.
+/// 99th percentile latency.
 pub const P99: Figure = lower("p99", "us");
-/// The same.
+/// 99.9th percentile latency.
 pub const P999: Figure = lower("p99.9", "us");
 /// Resident memory after the round.
 pub const MEMORY: Figure = lower("memory", "MiB");
-/// An append of 1 KiB and its fdatasync by the load itself, beside the round.
+/// The latency of a 1 KiB append and fdatasync by the load generator itself, measured alongside the round.
 pub const FDATASYNC: Figure = lower("fdatasync p50", "us");
-/// From the start of the process to its first answer.
+/// The time from process start to the first response.
 pub const START: Figure = lower("first answer", "ms");
-/// User and system time until then.
+/// User and system time until the first response.
 pub const START_CPU: Figure = lower("CPU to first answer", "s");
-/// SIGTERM to exit.
+/// The time from SIGTERM to exit.
 pub const STOP: Figure = lower("stop", "ms");
-/// From the first JoinGroup until every group has all its members.
+/// The time from the first JoinGroup until every group has all its members.
 pub const STABLE: Figure = lower("all groups stable", "ms");
-/// From the start of the process until a group gets what it committed.
+/// The time from process start until a group can fetch its committed offsets.
 pub const LOADED: Figure = lower("offsets loaded", "ms");
-/// Heartbeats answered.
+/// Heartbeat responses per second.
 pub const HEARTBEATS: Figure = higher("heartbeats", "1/s");
-/// The answer to the commit of a transaction.
+/// Median transaction commit latency.
 pub const COMMIT: Figure = lower("commit p50", "us");
-/// The answer to one batch with acks=all, of which nothing else is under way.
+/// The latency of one acks=all batch with nothing else in flight.
 pub const GROUP_COMMIT: Figure = lower("one acks=all", "us");
-/// Commits answered.
+/// Commit responses per second.
 pub const COMMITS: Figure = higher("commits", "1/s");
-/// The slowest answer to a client beside something large, of acks=all.
+/// The maximum acks=all latency that a client sees during a large operation.
 pub const SLOWEST_PRODUCE: Figure = lower("slowest acks=all", "us");
-/// The same, of commits.
+/// The maximum commit latency during a large operation.
 pub const SLOWEST_COMMIT: Figure = lower("slowest commit", "us");
-/// The same, of DescribeQuorum.
+/// The maximum DescribeQuorum latency during a large operation.
 pub const SLOWEST_DESCRIBE: Figure = lower("slowest describe", "us");
-/// The same, of a group member's heartbeats.
+/// The maximum group heartbeat latency during a large operation.
 pub const SLOWEST_HEARTBEAT: Figure = lower("slowest heartbeat", "us");
-/// Until all partitions of a topic have taken a batch.
+/// The time until all partitions of a new topic have accepted a batch.
 pub const MAKING: Figure = lower("making", "ms");
-/// From the request to delete a topic until its folders are gone.
+/// The time from a topic deletion request until its directories are gone.
 pub const REMOVING: Figure = lower("removing", "ms");
-/// From the request to delete a topic until the file system has nine tenths of its bytes free again.
+/// The time from a topic deletion request until 90% of its bytes are free on the file system.
 pub const FREEING: Figure = lower("space free again", "ms");
-/// Descriptors that a node holds of files without a name.
+/// The number of file descriptors that a node holds for deleted files.
 pub const DELETED_OPEN: Figure = lower("deleted files open", "descriptors");
-/// Fetch requests of a Java consumer after one of its topics was deleted.
+/// The number of Fetch requests from a Java consumer after one of its topics was deleted.
 pub const FETCHES_JAVA: Figure = lower("fetches of Java", "requests");
-/// The same, of franz-go.
+/// The number of Fetch requests from a franz-go consumer after one of its topics was deleted.
 pub const FETCHES_GO: Figure = lower("fetches of franz-go", "requests");
-/// The share of the cores' time in which a virtual machine's host ran something else.
+/// CPU steal time: the share of time in which a virtual machine's host ran something else.
 pub const STOLEN: Figure = lower("taken by the host", "%");
-/// Bytes that a reader of an evicted log got.
+/// The read throughput for a log evicted from the page cache.
 pub const COLD_RATE: Figure = higher("cold read", "MB/s");
-/// Until a new replica is in sync, with as much in tiered storage as on the disk.
+/// The time until a new replica is in sync, with as much data in tiered storage as on disk.
 pub const REPLICA_OF_ONE: Figure = lower("new replica, 1 x remote", "ms");
-/// With five times as much there.
+/// The time until a new replica is in sync, with five times as much data in tiered storage as on disk.
 pub const REPLICA_OF_FIVE: Figure = lower("new replica, 5 x remote", "ms");
-/// With twenty times as much there.
+/// The time until a new replica is in sync, with twenty times as much data in tiered storage as on disk.
 pub const REPLICA_OF_TWENTY: Figure = lower("new replica, 20 x remote", "ms");
 
-/// Until a topic is compacted.
+/// The time until a topic is compacted.
 pub const CLEANING: Figure = lower("cleaning", "s");
-/// The contestant's user and system time until then.
+/// The contestant's user and system time until a topic is compacted.
 pub const CLEANING_CPU: Figure = lower("CPU of cleaning", "s");
-/// As the p99 of a client that appends meanwhile.
+/// The p99 latency of a client that produces during the operation.
 pub const P99_BESIDE: Figure = lower("p99 meanwhile", "us");
-/// The same beside a process that only receives as many bytes and writes them to the same disk.
+/// The p99 latency alongside a process that only receives as many bytes and writes them to the same disk.
 pub const P99_BESIDE_FOLLOWER: Figure = lower("p99 beside a bare follower", "us");
-/// The same beside a process that only reads as many bytes and sends them over loopback.
+/// The p99 latency alongside a bare relay: a process that only reads as many bytes and sends them over loopback.
 pub const P99_BESIDE_RELAY: Figure = lower("p99 beside a bare relay", "us");
-/// The rate of that process.
+/// The throughput of the bare relay.
 pub const RATE_OF_RELAY: Figure = higher("rate of a bare relay", "MB/s");
 /// The rate of three threads that replicate batches over loopback and sync them, without a broker.
 pub const RATE_OF_REPLICAS: Figure = higher("rate of bare replicas", "MB/s");
-/// From a producer to a consumer that waits for its records.
+/// The p99 end-to-end latency from a producer to a waiting consumer.
 pub const P99_TAILING: Figure = lower("producer to consumer p99", "us");
-/// The same while the node does something large for another client.
+/// The p99 end-to-end latency while the node runs a large operation for another client.
 pub const P99_TAILING_BESIDE: Figure = lower("producer to consumer p99 meanwhile", "us");
-/// A decision on a right, among few ACLs.
+/// The time of one authorization decision with few ACLs.
 pub const DECISION: Figure = lower("a decision", "ns");
-/// The same among ten thousand.
+/// The time of one authorization decision with ten thousand ACLs.
 pub const DECISION_OF_MANY: Figure = lower("a decision of many ACLs", "ns");
-/// Memory of a connection that waits.
+/// The memory used by an idle connection.
 pub const CONNECTION: Figure = lower("a connection", "KiB");
-/// New connections with a whole handshake each.
+/// New connections per second, each with a full handshake.
 pub const HANDSHAKES: Figure = higher("handshakes", "1/s");
-/// How far a minute of librdkafka's reads is off its quota.
+/// The deviation of librdkafka's fetch rate from its quota over one minute.
 pub const OFF_RDKAFKA_READS: Figure = lower("librdkafka reads, off", "%");
-/// As above, its writes.
+/// The deviation of librdkafka's produce rate from its quota over one minute.
 pub const OFF_RDKAFKA_WRITES: Figure = lower("librdkafka writes, off", "%");
-/// As above, reads of Kafka's own client.
+/// The deviation of the Java client's fetch rate from its quota over one minute.
 pub const OFF_JAVA_READS: Figure = lower("Java reads, off", "%");
-/// As above, its writes.
+/// The deviation of the Java client's produce rate from its quota over one minute.
 pub const OFF_JAVA_WRITES: Figure = lower("Java writes, off", "%");
-/// The records that are kept, with the segment that is still written.
+/// The size of the retained records, including the active segment.
 pub const KEPT: Figure = lower("kept", "MB");
 
-/// The longest time in which a partition confirms nothing, of those that a struck node led.
+/// The longest time without an acknowledgement, among the partitions that the failed node led.
 pub const GAP_LED: Figure = lower("gap where it led", "ms");
-/// The same, of the partitions that other nodes led.
+/// The longest time without an acknowledgement, among the partitions that other nodes led.
 pub const GAP_OTHERS: Figure = lower("gap where others led", "ms");
-/// Records whose failure reached the application.
+/// The number of records whose failure reached the application.
 pub const ERRORS: Figure = lower("errors", "records");
-/// The slowest answer to a reader beside something large.
+/// The maximum fetch latency during a large operation.
 pub const SLOWEST_FETCH: Figure = lower("slowest fetch", "us");
-/// Bytes that a follower copies until it is in sync again.
+/// The replication throughput of a follower until it is back in sync.
 pub const CATCH_UP: Figure = higher("catching up", "MB/s");
-/// From a node's death until all its partitions have other leaders.
+/// The time from a node's failure until all its partitions have new leaders.
 pub const RELED: Figure = lower("led again", "ms");
 /// User and system time of nodes without clients.
 pub const IDLE: Figure = lower("idle", "% of a core");
 
-/// One round of one contestant.
+/// The metrics of one round of one contestant.
 #[derive(Default)]
 pub struct Measure(pub Vec<(Figure, f64)>);
 
 impl Measure {
-    /// With one more figure; one that cannot be told (nothing was done) is left out.
+    /// Adds a metric. A non-finite value, which means that no work was done, is omitted.
     pub fn with(mut self, figure: Figure, value: f64) -> Measure {
         if value.is_finite() {
             self.0.push((figure, value));
@@ -169,7 +169,7 @@ impl Measure {
     }
 }
 
-/// One figure over all rounds.
+/// One metric over all rounds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Series {
     /// [`Figure::name`].
@@ -178,12 +178,12 @@ pub struct Series {
     pub unit: String,
     /// [`Figure::better`].
     pub better: Better,
-    /// In the order of the rounds.
+    /// The values, in round order.
     pub rounds: Vec<f64>,
 }
 
 impl Series {
-    /// The middle of the sorted rounds; of two middles the worse.
+    /// Returns the median. With an even number of rounds, returns the worse of the two middle values.
     pub fn median(&self) -> f64 {
         let sorted = self.sorted();
         let middle = match self.better {
@@ -193,19 +193,19 @@ impl Series {
         sorted.get(middle).copied().unwrap_or(f64::NAN)
     }
 
-    /// The best round.
+    /// Returns the best value.
     pub fn best(&self) -> f64 {
         let (low, high) = self.range();
         if self.better == Better::Higher { high } else { low }
     }
 
-    /// The worst round.
+    /// Returns the worst value.
     pub fn worst(&self) -> f64 {
         let (low, high) = self.range();
         if self.better == Better::Higher { low } else { high }
     }
 
-    /// The lowest and the highest round.
+    /// Returns the lowest and the highest value.
     pub fn range(&self) -> (f64, f64) {
         let sorted = self.sorted();
         (sorted.first().copied().unwrap_or(f64::NAN), sorted.last().copied().unwrap_or(f64::NAN))
@@ -223,17 +223,17 @@ impl Series {
 pub struct Contest {
     /// `ceiling`, `thalweg`, `thalweg pagecache` or `kafka`.
     pub contestant: String,
-    /// Its figures.
+    /// The contestant's metrics.
     pub figures: Vec<Series>,
 }
 
 impl Contest {
-    /// Without rounds.
+    /// Creates a contest with no rounds.
     pub fn new(contestant: &str) -> Contest {
         Contest { contestant: contestant.to_owned(), figures: Vec::new() }
     }
 
-    /// Takes in a round.
+    /// Adds a round.
     pub fn add(&mut self, measure: Measure) {
         for (figure, value) in measure.0 {
             match self.figures.iter_mut().find(|series| series.name == figure.name) {
@@ -248,32 +248,32 @@ impl Contest {
         }
     }
 
-    /// The figure of this name.
+    /// Returns the metric with this name.
     pub fn figure(&self, name: &str) -> Option<&Series> {
         self.figures.iter().find(|series| series.name == name)
     }
 }
 
-/// One case: the same load on several contestants, in turn.
+/// One case: the same load run on several contestants in turn.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Row {
-    /// The word that selects it on the command line.
+    /// The workload name that selects the case on the command line.
     pub workload: String,
-    /// Unique.
+    /// The unique case name.
     pub case: String,
-    /// The load in words.
+    /// A description of the load.
     pub load: String,
-    /// The meaning of an answer on each side.
+    /// A description of what a response guarantees on each contestant.
     pub promise: String,
-    /// In the order in which they took turns.
+    /// The results, in the order in which the contestants ran.
     pub contests: Vec<Contest>,
-    /// Time that the case took with everything around it.
+    /// The total duration of the case, including setup and teardown.
     #[serde(default)]
     pub seconds: f64,
 }
 
 impl Row {
-    /// A case of one round, in which each contestant had these figures.
+    /// Creates a case with one round, in which each contestant had the given metrics.
     #[cfg(test)]
     pub fn of_one_round<const N: usize>(workload: &str, case: &str, round: [(&str, Measure); N]) -> Row {
         let contests = round.map(|(contestant, measure)| {
@@ -291,12 +291,12 @@ impl Row {
         }
     }
 
-    /// The rounds of a contestant.
+    /// Returns a contestant's rounds.
     pub fn contest(&self, contestant: &str) -> Option<&Contest> {
         self.contests.iter().find(|contest| contest.contestant == contestant)
     }
 
-    /// The best round of a contestant's figure.
+    /// Returns a contestant's best value for a metric.
     pub fn best(&self, contestant: &str, figure: &str) -> Option<f64> {
         self.contest(contestant)?.figure(figure).map(Series::best).filter(|best| best.is_finite())
     }
@@ -307,7 +307,7 @@ mod tests {
     use super::{Better, Contest, Measure, P50, RATE, Series};
 
     #[test]
-    fn median_best_and_range_are_of_the_sorted_rounds() {
+    fn median_best_and_range_use_sorted_rounds() {
         let series =
             |better| Series { name: String::new(), unit: String::new(), better, rounds: vec![3.0, 1.0, 2.0, 9.0] };
         assert_eq!((series(Better::Higher).median(), series(Better::Higher).best()), (2.0, 9.0));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_add_up_by_figure_and_what_cannot_be_told_is_left_out() {
+    fn rounds_accumulate_per_metric_and_skip_non_finite_values() {
         let mut contest = Contest::new("x");
         contest.add(Measure::default().with(RATE, 5.0).with(P50, f64::NAN));
         contest.add(Measure::default().with(RATE, 7.0).with(P50, 1.0));

@@ -1,10 +1,10 @@
-//! The gate for CI: what noise cannot move. System calls (strace) and instructions (callgrind) that one more request
-//! costs the node, compared with `bench/baseline.json`.
+//! The CI performance gate, based on counts that noise does not affect: the system calls (strace) and instructions
+//! (callgrind) that one additional request costs the node, compared with `bench/baseline.json`.
 //!
-//! A count is the difference of two runs of the node, one with a number of requests and one without them, divided by
-//! that number. Both last equally long, so start, stop, the set-up of the load and the node's housekeeping cancel out.
-//! One request is in flight at a time, and none is sent before the node has gone to sleep again: a request that came
-//! earlier would save it a system call or two, more of them on a quicker machine.
+//! A count is the difference between two runs of the node, one with a number of requests and one without, divided by
+//! that number. Both runs last equally long, so startup, shutdown, load setup and housekeeping cancel out. One request
+//! is in flight at a time, and none is sent until the node has gone back to sleep: an earlier request would save it a
+//! system call or two, and more often on a faster machine.
 
 mod tools;
 
@@ -21,30 +21,31 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tools::{Counts, Tool};
 
-/// A count may be above its baseline by this part of it before the gate fails, and as far below before it says so ...
+/// The fraction by which a count may exceed its baseline before the gate fails. The gate also reports a count this far
+/// below it.
 const TOLERANCE: f64 = 0.10;
-/// ... but by half a system call at most: a tenth of a path that takes ten of them would be one.
+/// The cap on the tolerance for system calls. Without it, a path with ten calls could gain a whole call unnoticed.
 const SYSTEM_CALLS_MORE_MAX: f64 = 0.5;
 const BASELINE: &str = "bench/baseline.json";
 const TOPIC: &str = "gate";
-/// Many times what a node needs to go to sleep, also under a tool.
+/// The pause between requests: many times what a node needs to go to sleep, even under a tool.
 const PAUSE: Duration = Duration::from_millis(2);
-/// Before a request with acks=all. After a shorter pause the log dir would be busy on a quick machine only, and its
-/// commits would then take another path.
+/// The pause before a request with acks=all. With a shorter one, the log directory would count as busy only on a fast
+/// machine, and its commits would then take a different path.
 const DURABLE_PAUSE: Duration = Duration::from_millis(8);
-/// Fetched again and again.
+/// The number of batches in the log, which are fetched repeatedly.
 const LOG_BATCHES: usize = 16;
 
-/// The recorded counts: `TOOL PATH` to a count for one request.
+/// The recorded counts per request, keyed by `TOOL PATH`.
 #[derive(Serialize, Deserialize)]
 struct Baseline {
-    /// For which machine: instructions of another one are others.
+    /// The CPU architecture, on which instruction counts depend.
     architecture: String,
-    /// Rounded to hundredths.
+    /// The counts, rounded to hundredths.
     counts: BTreeMap<String, f64>,
 }
 
-/// A path through the node.
+/// A code path through the node.
 #[derive(Clone, Copy)]
 struct Route {
     name: &'static str,
@@ -54,9 +55,9 @@ struct Route {
 
 #[derive(Clone, Copy)]
 enum Work {
-    /// A batch of 1 KiB with these acks.
+    /// Produce a 1 KiB batch with these acks.
     Produce(i16),
-    /// A slice of 64 KiB.
+    /// Fetch 64 KiB.
     Fetch,
 }
 
@@ -68,7 +69,7 @@ const ROUTES: &[Route] = &[
     Route { name: "produce, on disk", settings: &[], work: Work::Produce(-1) },
 ];
 
-/// Counts, and compares or records.
+/// Measures the counts, and compares them with the baseline or records them as the new one.
 pub fn run(record: bool) -> Result<(), Fault> {
     let rig = Rig::new()?;
     let scene = rig.scene("gate")?;
@@ -91,7 +92,7 @@ pub fn run(record: bool) -> Result<(), Fault> {
     if record { write(found) } else { compare(&read()?, &found, ci) }
 }
 
-/// Every route with one tool.
+/// Measures every route with one tool.
 fn count(scene: &Scene<'_>, tool: Tool) -> Result<BTreeMap<String, f64>, Fault> {
     let mut found = BTreeMap::new();
     for route in ROUTES {
@@ -105,7 +106,8 @@ fn count(scene: &Scene<'_>, tool: Tool) -> Result<BTreeMap<String, f64>, Fault> 
     Ok(found)
 }
 
-/// Runs the node under a tool, with a load that lasts `at_least` so long. Returns the counts and the load's duration.
+/// Runs the node under a tool, with a load that lasts for `at_least` or longer. Returns the counts and the load's
+/// duration.
 fn once(
     scene: &Scene<'_>,
     tool: Tool,
@@ -166,8 +168,8 @@ fn write(counts: BTreeMap<String, f64>) -> Result<(), Fault> {
     std::fs::write(workspace().join(BASELINE), text + "\n").during(BASELINE)
 }
 
-/// Fails when a count rose above its baseline; one that fell far below it asks to be recorded. A count that cannot be
-/// compared is a named skip, and a failure in CI.
+/// Fails if a count rose above its baseline, and suggests recording one that fell far below it. A count that cannot be
+/// compared is reported as a skipped test, and fails in CI.
 fn compare(baseline: &Baseline, found: &BTreeMap<String, f64>, ci: bool) -> Result<(), Fault> {
     let other = &baseline.architecture;
     if *other != std::env::consts::ARCH {
@@ -191,7 +193,7 @@ fn compare(baseline: &Baseline, found: &BTreeMap<String, f64>, ci: bool) -> Resu
     ensure(risen.is_empty(), || format!("above the baseline:\n  {}", risen.join("\n  ")))
 }
 
-/// How far a count may be from its baseline.
+/// Returns how far a count may be from its baseline.
 fn tolerance(name: &str, before: f64) -> f64 {
     let part = before * TOLERANCE;
     if name.starts_with(Tool::Strace.unit()) { part.min(SYSTEM_CALLS_MORE_MAX) } else { part }
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_above_the_tolerance_fails_and_one_below_does_not() {
+    fn count_fails_only_above_tolerance() {
         let before = baseline(counts(INSTRUCTIONS, 10_000.0));
         let now = |value| compare(&before, &counts(INSTRUCTIONS, value), true);
         assert!(now(10_900.0).is_ok() && now(5_000.0).is_ok());
@@ -222,7 +224,7 @@ mod tests {
         assert!(compare(&baseline(BTreeMap::new()), &counts(CALLS, 1.0), false).is_err(), "nothing to compare with");
     }
 
-    /// Whatever the path needs already, and though its count is a little below the recorded one.
+    /// This holds however many calls the path already makes, and even if its count was slightly below the baseline.
     #[test]
     fn one_more_system_call_fails() {
         for calls in [1.0, 4.06, 9.13, 25.0] {
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_baseline_of_another_machine_is_a_skip_and_fails_in_ci() {
+    fn baseline_of_other_architecture_is_skipped_but_fails_in_ci() {
         let other = Baseline { architecture: "abacus".to_owned(), counts: counts(CALLS, 1.0) };
         assert!(compare(&other, &counts(CALLS, 9.0), false).is_ok());
         assert!(compare(&other, &counts(CALLS, 1.0), true).is_err());

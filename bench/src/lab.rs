@@ -1,7 +1,7 @@
-//! The contestants: our node with its own and with Kafka's rule of durability, Apache Kafka, and the ceiling.
+//! The contestants: Thalweg with its default durability and with Kafka's, Apache Kafka, and the ceiling.
 //!
-//! A node is started when a workload first needs it and kept for the next one, so that a JVM is measured warm. Each
-//! gets load alone: the others idle meanwhile.
+//! A node is started when a workload first needs it and reused by later ones, so that a JVM is measured warm. Only one
+//! contestant is under load at a time; the others are idle.
 
 use crate::ceiling::{Ceiling, Shell};
 use crate::cluster::{Cluster, NODES};
@@ -26,47 +26,47 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The names of the contestants, in the order in which a page lists them.
+/// The ceiling. The contestant names are declared in the order in which a report lists them.
 pub const CEILING: &str = "ceiling";
-/// Our node as it comes: what acks=all confirms is on disk.
+/// Thalweg with default settings: records acknowledged with acks=all are on disk.
 pub const THALWEG: &str = "thalweg";
-/// Our node with `log.durability=pagecache`.
+/// Thalweg with `log.durability=pagecache`.
 pub const THALWEG_PAGECACHE: &str = "thalweg pagecache";
-/// The build of `--beside`, as it comes.
+/// The `--beside` build with default settings.
 pub const OTHER: &str = "other build";
-/// The same with `log.durability=pagecache`.
+/// The `--beside` build with `log.durability=pagecache`.
 pub const OTHER_PAGECACHE: &str = "other build pagecache";
 /// Apache Kafka 4.4.0.
 pub const KAFKA: &str = "kafka";
 
-/// Settings of every node: deleted topics leave the disk at once, and a group does not wait for members that never
-/// come.
+/// Settings for every node: deleted topics are removed from disk immediately, and a new group does not wait for more
+/// members.
 const COMMON: &[(&str, &str)] = &[("log.segment.delete.delay.ms", "0"), ("group.initial.rebalance.delay.ms", "0")];
-/// The topic config that makes Kafka answer acks=all from the disk.
+/// The topic config that makes Kafka fsync before acknowledging acks=all.
 pub const FLUSHED: &[(&str, &str)] = &[("flush.messages", "1")];
-/// Load that a JVM gets before it is measured, of each kind.
+/// The duration of each kind of warm-up load that a JVM gets before it is measured.
 const WARM_UP: Duration = Duration::from_secs(4);
 
 /// Which nodes a workload compares.
 #[derive(Clone, Copy)]
 pub enum Ours {
-    /// Our node as it comes.
+    /// Thalweg with default settings.
     Default,
-    /// Our node with Kafka's rule.
+    /// Thalweg with Kafka's page cache durability.
     PageCache,
     /// Both, one after the other.
     Both,
-    /// Our node as it comes, on a listener with TLS; so is Kafka then.
+    /// Thalweg with default settings on a TLS listener. Kafka then uses TLS too.
     Tls,
 }
 
-/// One that takes load.
+/// A broker under test.
 pub struct Contestant {
-    /// One of the names above.
+    /// One of this module's contestant names.
     pub name: &'static str,
     /// `HOST:PORT`.
     pub address: String,
-    /// Topic configs that make it keep the workload's promise, when it makes one that is not its own.
+    /// The topic configs that make the contestant fsync, for workloads that require it. Empty if none are needed.
     pub flushed: &'static [(&'static str, &'static str)],
     data: PathBuf,
     process: Process,
@@ -84,7 +84,7 @@ impl Named for Contestant {
 }
 
 impl Contestant {
-    /// Of the broker, not of the load.
+    /// Returns the broker's process ID.
     pub fn pid(&self) -> u32 {
         match &self.process {
             Process::Node(node) => node.running.pid(),
@@ -92,23 +92,23 @@ impl Contestant {
         }
     }
 
-    /// User and system time so far.
+    /// Returns the broker's user and system time so far.
     pub fn cpu_seconds(&self) -> Result<f64, Fault> {
         usage::cpu_seconds(self.pid())
     }
 
-    /// The folder of a partition's files.
+    /// Returns a partition's directory.
     pub fn folder(&self, topic: &str, partition: i32) -> PathBuf {
         self.data.join(format!("{topic}-{partition}"))
     }
 
-    /// [`await_folders`] in its log dir.
+    /// Calls [`await_folders`] on the contestant's log directory.
     pub fn await_folders(&self, topic: &str, is_enough: impl Fn(usize) -> bool) -> Result<(), Fault> {
         await_folders(&self.data, topic, is_enough)
     }
 
-    /// Deletes a topic and waits until its files are gone. Else the next contestant would be measured beside their
-    /// removal, and without the memory that they give back.
+    /// Deletes a topic and waits until its files are gone. Otherwise the next contestant would be measured during their
+    /// removal, and without the memory that they free.
     pub fn remove(&self, topic: &str) -> Result<(), Fault> {
         admin::delete(&self.address, topic)?;
         match self.process {
@@ -117,7 +117,7 @@ impl Contestant {
         }
     }
 
-    /// Ends it; a node cleanly.
+    /// Stops the contestant, cleanly if it is a node.
     pub fn stop(self) -> Result<(), Fault> {
         match self.process {
             Process::Node(node) => node.stop(),
@@ -125,7 +125,7 @@ impl Contestant {
         }
     }
 
-    /// SIGKILL.
+    /// Kills the contestant with SIGKILL.
     pub fn kill(self) -> Result<(), Fault> {
         match self.process {
             Process::Node(node) => node.kill(),
@@ -133,7 +133,7 @@ impl Contestant {
         }
     }
 
-    /// SIGSTOP of a node: a ceiling sleeps when it has no load.
+    /// Sends SIGSTOP to a node. A ceiling needs none, because it sleeps when it has no load.
     fn pause(&self) -> Result<(), Fault> {
         match &self.process {
             Process::Node(node) => node.running.pause(),
@@ -141,7 +141,7 @@ impl Contestant {
         }
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT to a node.
     fn go_on(&self) -> Result<(), Fault> {
         match &self.process {
             Process::Node(node) => node.running.go_on(),
@@ -149,7 +149,7 @@ impl Contestant {
         }
     }
 
-    /// From the start of a node's process to its first answer; a ceiling answers at once.
+    /// Returns the time from a node's process start to its first response. Zero for a ceiling.
     pub fn first_answer(&self) -> Duration {
         match &self.process {
             Process::Node(node) => node.first_reply,
@@ -163,8 +163,8 @@ impl Contestant {
     }
 }
 
-/// Waits until a log dir has as many folders that begin with a topic's name as it should; those that are renamed for
-/// removal count.
+/// Waits until the number of directories in `log_dir` whose names start with `topic` satisfies `is_enough`. Directories
+/// renamed for deletion are counted.
 pub fn await_folders(log_dir: &Path, topic: &str, is_enough: impl Fn(usize) -> bool) -> Result<(), Fault> {
     let count = || {
         let entries = std::fs::read_dir(log_dir).during(log_dir.display())?;
@@ -176,7 +176,7 @@ pub fn await_folders(log_dir: &Path, topic: &str, is_enough: impl Fn(usize) -> b
 
 /// State that all workloads share.
 pub struct Lab<'a> {
-    /// Where files go.
+    /// The working directory for files.
     pub scene: &'a Scene<'a>,
     /// The command line's options.
     pub options: &'a Options,
@@ -185,19 +185,20 @@ pub struct Lab<'a> {
 }
 
 impl<'a> Lab<'a> {
-    /// Nothing runs yet.
+    /// Creates a lab with no running nodes.
     pub fn new(scene: &'a Scene<'a>, options: &'a Options) -> Lab<'a> {
         Lab { scene, options, nodes: RefCell::default(), clusters: RefCell::default() }
     }
 
-    /// Ceiling, ours and, when asked for, Kafka.
+    /// Returns the ceiling, the Thalweg nodes and, if requested, Kafka.
     pub fn contestants(&self, work: ceiling::Work, ours: Ours) -> Result<Vec<Rc<Contestant>>, Fault> {
         let mut found = vec![Rc::new(self.ceiling(work)?)];
         found.extend(self.nodes(ours)?);
         Ok(found)
     }
 
-    /// As [`Lab::contestants`], where no bare kernel work can be named.
+    /// Returns the contestants like [`Lab::contestants`], but without a ceiling, for workloads that have no kernel-only
+    /// equivalent.
     pub fn nodes(&self, ours: Ours) -> Result<Vec<Rc<Contestant>>, Fault> {
         let node = |name| match (ours, name) {
             (Ours::Tls, KAFKA) => self.secured(name, "kafka tls"),
@@ -208,7 +209,7 @@ impl<'a> Lab<'a> {
         self.names(ours).into_iter().map(node).collect()
     }
 
-    /// Clusters of ours and, when asked for, of Kafka.
+    /// Returns the Thalweg clusters and, if requested, a Kafka cluster.
     pub fn clusters(&self, ours: Ours) -> Result<Vec<Rc<Cluster>>, Fault> {
         let cluster = |name| {
             if let Some(found) = self.clusters.borrow().get(name) {
@@ -221,7 +222,7 @@ impl<'a> Lab<'a> {
         self.names(ours).into_iter().map(cluster).collect()
     }
 
-    /// Clusters for one case, whose nodes have network namespaces of their own. All other clusters end.
+    /// Starts clusters for one case, with each node in its own network namespace. All other clusters are stopped.
     pub fn clusters_on_machines(&self) -> Result<Vec<Rc<Cluster>>, Fault> {
         self.clusters.borrow_mut().clear();
         self.names(Ours::Default).into_iter().map(|name| self.cluster(name, Some(Network::new(NODES.len())?))).collect()
@@ -232,7 +233,7 @@ impl<'a> Lab<'a> {
         Cluster::start(self.scene, name, plans, network).map(Rc::new).during(format!("starting three of {name}"))
     }
 
-    /// The names of the nodes that take part.
+    /// Returns the names of the participating nodes.
     pub fn names(&self, ours: Ours) -> Vec<&'static str> {
         let ours = match ours {
             Ours::Default | Ours::Tls => &[THALWEG][..],
@@ -244,7 +245,7 @@ impl<'a> Lab<'a> {
         ours.iter().copied().chain(others).chain(self.options.kafka.then_some(KAFKA)).collect()
     }
 
-    /// The bare kernel work, in a process of its own.
+    /// Starts a ceiling in its own process.
     pub fn ceiling(&self, work: ceiling::Work) -> Result<Contestant, Fault> {
         let data = self.scene.path("ceiling");
         let pem = if work.shell == Shell::Tls { self.certificate()? } else { PathBuf::new() };
@@ -253,7 +254,7 @@ impl<'a> Lab<'a> {
         Ok(Contestant { name: CEILING, address, flushed: &[], data, process: Process::Ceiling(ceiling) })
     }
 
-    /// A plan for a node of this name.
+    /// Returns the launch plan for a node with this name.
     pub fn plan(&self, name: &str) -> Result<conformance::node::Plan, Fault> {
         let kind = if name == KAFKA { Kind::Kafka } else { Kind::Thalweg };
         let mut plan = self.scene.plan_of(kind)?.configured().measured();
@@ -265,7 +266,7 @@ impl<'a> Lab<'a> {
         Ok(if is_pagecache { plan.with("log.durability", "pagecache") } else { plan })
     }
 
-    /// Starts a node of its own for one workload.
+    /// Starts a dedicated node for one workload.
     pub fn start(&self, name: &'static str, plan: &conformance::node::Plan) -> Result<Contestant, Fault> {
         if !plan.data.join("meta.properties").exists() {
             plan.format(self.scene, &[]).during(format!("formatting for {name}"))?;
@@ -274,8 +275,9 @@ impl<'a> Lab<'a> {
         Ok(Contestant::node(name, node, &plan.data))
     }
 
-    /// Starts or stops a node while every JVM that idles beside it stands still: on few cores the idle work of one with
-    /// ten thousand partitions would be measured with it. Sessions of those may end meanwhile: no load follows.
+    /// Runs `work`, which starts or stops a node, while every idle JVM is suspended. On few cores, the background work
+    /// of a JVM with ten thousand partitions would distort the measurement. Their sessions may expire in the meantime,
+    /// which is harmless because no load follows.
     pub fn alone<T>(&self, others: &[Rc<Contestant>], work: impl FnOnce() -> Result<T, Fault>) -> Result<T, Fault> {
         let shared: Vec<Rc<Contestant>> = self.nodes.borrow().values().map(Rc::clone).collect();
         let idle = || shared.iter().chain(others).filter(|node| node.name == KAFKA);
@@ -290,7 +292,7 @@ impl<'a> Lab<'a> {
         rustix::fs::syncfs(std::fs::File::open(&self.scene.folder)?).during("syncfs")
     }
 
-    /// The file with a node's key and certificate, made when it is first needed.
+    /// Returns the file with a node's key and certificate, creating it on first use.
     fn certificate(&self) -> Result<PathBuf, Fault> {
         let folder = self.scene.path("security");
         let pem = folder.join("node-1.pem");
@@ -302,7 +304,7 @@ impl<'a> Lab<'a> {
         Ok(pem)
     }
 
-    /// As [`Lab::shared`], a node whose clients use TLS. `kept` is the name that it is kept by.
+    /// Returns a node like [`Lab::shared`], but with a TLS client listener. `kept` is its cache key.
     fn secured(&self, name: &'static str, kept: &'static str) -> Result<Rc<Contestant>, Fault> {
         if let Some(found) = self.nodes.borrow().get(kept) {
             return Ok(Rc::clone(found));
@@ -339,7 +341,7 @@ impl<'a> Lab<'a> {
         Ok(started)
     }
 
-    /// After a failure: kills every node, for one that misbehaved must not be measured again.
+    /// Kills every node after a failure, because one that misbehaved must not be measured again.
     pub fn forget(&self) {
         self.nodes.borrow_mut().clear();
         self.clusters.borrow_mut().clear();
@@ -355,7 +357,7 @@ impl<'a> Lab<'a> {
     }
 }
 
-/// Small and large batches and a reader of both: what a JVM must have compiled before its figures mean anything.
+/// Produces and consumes small and large batches, so that a JVM has compiled those paths before it is measured.
 pub fn warm_up(on: &Contestant) -> Result<(), Fault> {
     let topic = "warm-up";
     admin::create(&on.address, topic, 2, &[])?;

@@ -1,5 +1,5 @@
-//! The loads: cheap, encoded before the clock runs, and every answer checked. One file a kind of load; none knows which
-//! broker it meets.
+//! The load generators. They are cheap, encode their requests before timing starts, and check every response. There is
+//! one file per kind of load, and none knows which broker it is talking to.
 
 pub mod bystander;
 pub mod counts;

@@ -1,8 +1,8 @@
-//! Thalweg beside the bare kernel and Apache Kafka 4.4.0 under the same loads, in turn, round by round. See
-//! `bench/README.md`.
+//! Benchmarks Thalweg against a kernel-only ceiling and Apache Kafka 4.4.0 under the same loads, alternating round by
+//! round. See `bench/README.md`.
 //!
-//! The solid figures are the contestant's CPU time per GB or per request and their ratios: wall time on a shared
-//! machine says little.
+//! The reliable metrics are each contestant's CPU time per GB or per request, and their ratios. Wall-clock time on a
+//! shared machine means little.
 
 mod admin;
 mod ceiling;
@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     match options::parse(words).and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(Fault::Skipped(why)) => {
-            // The form that `cargo xtask` counts as a named skip.
+            // `cargo xtask` counts this format as a skipped test.
             println!("test bench ... ignored, {why}");
             ExitCode::SUCCESS
         }
@@ -73,7 +73,7 @@ fn measure(options: &Options) -> Result<(), Fault> {
     for (number, entry) in chosen.iter().enumerate() {
         println!("{}/{} {} (after {} s)", number + 1, chosen.len(), entry.case, (now() - started).as_secs());
         one(entry, &lab, &mut report);
-        // A run that is cut short leaves what it has measured.
+        // Write after each case, so that an interrupted run keeps its results.
         report.conditions.took_seconds = (now() - started).as_secs();
         report.write(&options.out)?;
     }
@@ -92,8 +92,7 @@ fn measure(options: &Options) -> Result<(), Fault> {
     ensure(failed.is_empty(), || format!("failed: {}", failed.join(", ")))
 }
 
-/// Runs a case and takes it into the report. When a case fails, the results of the others are kept, and the run has
-/// failed.
+/// Runs a case and adds it to the report. If it fails, the other results are kept but the run fails.
 fn one(entry: &Entry, lab: &Lab<'_>, report: &mut Report) {
     let started = now();
     let ran = entry.run(lab);

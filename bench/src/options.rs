@@ -4,15 +4,15 @@ use conformance::fault::{Fault, fail};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Rounds by default, beside the warm-up.
+/// The default number of rounds, excluding the warm-up.
 const ROUNDS: usize = 5;
-/// Length of a round by default, in seconds.
+/// The default length of a round, in seconds.
 const SECONDS: f64 = 0.8;
 
-/// The names of all cases with three nodes begin so.
+/// The name prefix of all three-node cases.
 const CLUSTER: &str = "cluster";
 
-/// How it is called.
+/// The usage text.
 pub const USAGE: &str =
     "usage: cargo xtask bench [--against kafka] [--beside PROGRAM] [--rounds N] [--seconds S] [--out DIR] [--cluster]
                          [--awake] [WORKLOAD..]
@@ -31,41 +31,41 @@ pub const USAGE: &str =
 
 /// The task on the command line.
 pub enum Task {
-    /// Measure.
+    /// Run benchmarks.
     Run(Options),
-    /// Print the names.
+    /// List the workloads and cases.
     List,
-    /// Make a page of results.
+    /// Generate the results page.
     Page(PathBuf),
-    /// Count what noise cannot move; `true` writes the baseline.
+    /// Run the CI gate; `true` records the baseline.
     Gate(bool),
-    /// Be the ceiling.
+    /// Run as the ceiling process.
     Ceiling(Vec<String>),
 }
 
-/// How to measure.
+/// The benchmark options.
 #[derive(Clone)]
 pub struct Options {
-    /// Apache Kafka takes part.
+    /// Whether Apache Kafka takes part.
     pub kafka: bool,
     /// Another build of Thalweg that takes part.
     pub beside: Option<PathBuf>,
-    /// Idle cores poll instead of sleeping.
+    /// Whether idle cores poll instead of sleeping.
     pub awake: bool,
-    /// Rounds beside the warm-up.
+    /// The number of rounds, excluding the warm-up.
     pub rounds: usize,
-    /// Of a round.
+    /// The length of a round.
     pub time: Duration,
-    /// Where results go.
+    /// The output directory.
     pub out: PathBuf,
-    /// Words that select workloads and cases; with none, all cases of one node run.
+    /// The arguments that select workloads and cases. If empty, all single-node cases run.
     pub words: Vec<String>,
-    /// As it was typed.
+    /// The command line as typed.
     pub command: String,
 }
 
 impl Options {
-    /// Whether a case is asked for.
+    /// Returns whether a case is selected.
     pub fn selects(&self, workload: &str, case: &str) -> bool {
         if self.words.is_empty() {
             return !case.starts_with(CLUSTER);
@@ -73,14 +73,14 @@ impl Options {
         self.words.iter().any(|word| word == workload || case.starts_with(word.as_str()))
     }
 
-    /// The most bytes that a round writes: what it writes stays in memory and is deleted before the kernel writes it
-    /// back.
+    /// Returns the maximum bytes that a round writes. The data stays in memory and is deleted before the kernel writes
+    /// it back.
     pub fn bytes_max(&self) -> u64 {
         (self.time.as_secs_f64() * (1_u64 << 30) as f64) as u64
     }
 }
 
-/// Takes the arguments apart.
+/// Parses the command-line arguments.
 pub fn parse(words: Vec<String>) -> Result<Task, Fault> {
     let first = words.first().map(String::as_str);
     match first {
@@ -121,7 +121,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, Fault> {
     Ok(Task::Run(options))
 }
 
-/// A half would be none, and a run without rounds has nothing to be wrong.
+/// Parses a positive whole number of rounds. A run with zero rounds would verify nothing.
 fn rounds(text: &str) -> Result<usize, Fault> {
     match text.parse::<usize>() {
         Ok(rounds) if rounds > 0 => Ok(rounds),
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn words_select_workloads_and_cases_by_their_beginnings() {
+    fn arguments_select_workloads_and_case_prefixes() {
         let options = run("--against kafka --rounds 3 --seconds 0.5 rpc durable-depth").expect("well-formed");
         assert!(options.kafka && options.rounds == 3 && options.time.as_millis() == 500);
         assert!(!options.awake && run("--awake rpc").expect("well-formed").awake);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_arguments_are_rejected() {
         for words in ["--rounds", "--rounds 0", "--rounds 0.5", "--seconds 0", "--against redpanda", "--fast"] {
             assert!(run(words).is_err(), "{words}");
         }

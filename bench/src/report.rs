@@ -1,4 +1,4 @@
-//! The files that a run writes: `results.json` with every round, and a page with plots that is made from it alone.
+//! A run's output: `results.json` with every round, and a page with plots generated from that file alone.
 
 mod beside;
 pub mod conditions;
@@ -16,10 +16,10 @@ use std::path::Path;
 
 const RESULTS: &str = "results.json";
 
-/// A run.
+/// The results of a run.
 #[derive(Serialize, Deserialize)]
 pub struct Report {
-    /// Where and how.
+    /// The machine, versions and options of the run.
     pub conditions: Conditions,
     /// The cases that were measured.
     pub rows: Vec<Row>,
@@ -29,13 +29,13 @@ pub struct Report {
 }
 
 impl Report {
-    /// A run of unknown conditions.
+    /// Creates a report with unknown conditions.
     #[cfg(test)]
     fn of_rows(rows: Vec<Row>) -> Report {
         Report { conditions: Conditions::unknown(), rows, failures: Vec::new() }
     }
 
-    /// The results in a folder.
+    /// Reads the results in a directory.
     pub fn read(folder: &Path) -> Result<Report, Fault> {
         let path = folder.join(RESULTS);
         let text = std::fs::read_to_string(&path).during(path.display())?;
@@ -51,7 +51,7 @@ impl Report {
         self.write_page(folder)
     }
 
-    /// Writes page and plots alone.
+    /// Writes only the page and its plots.
     pub fn write_page(&self, folder: &Path) -> Result<(), Fault> {
         self.page().into_iter().try_for_each(|(name, text)| {
             let path = folder.join(name);
@@ -59,7 +59,7 @@ impl Report {
         })
     }
 
-    /// The page and its plots, by their files' names.
+    /// Renders the page and its plots, keyed by file name.
     fn page(&self) -> Vec<(String, String)> {
         let plots = plot::all(self);
         let mut files = vec![("README.md".to_owned(), page::render(self, &plots))];
@@ -67,12 +67,12 @@ impl Report {
         files
     }
 
-    /// The case of this name.
+    /// Returns the case with this name.
     pub fn row(&self, case: &str) -> Option<&Row> {
         self.rows.iter().find(|row| row.case == case)
     }
 
-    /// The best round of a contestant's figure.
+    /// Returns a contestant's best value for a metric.
     pub fn best(&self, case: &str, contestant: &str, figure: &str) -> Option<f64> {
         self.row(case)?.best(contestant, figure)
     }
@@ -83,10 +83,10 @@ mod tests {
     use super::Report;
     use conformance::rig::workspace;
 
-    /// After a change of how a page is made, or of a page by hand, make it again: `cargo xtask bench --page
-    /// docs/bench`.
+    /// After changing how the page is generated, or editing it by hand, regenerate it:
+    /// `cargo xtask bench --page docs/bench`.
     #[test]
-    fn the_page_that_is_checked_in_says_what_its_results_say() {
+    fn checked_in_page_matches_checked_in_results() {
         let folder = workspace().join("docs/bench");
         for (name, text) in Report::read(&folder).expect("results that are checked in").page() {
             let there = std::fs::read_to_string(folder.join(&name)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A case: one load on each contestant in turn, round by round, so that a busy host slows all of them alike.
+//! Runs a case: one load on each contestant in turn, round by round, so that a busy host slows all of them equally.
 
 use crate::figures::{Contest, Measure, Row};
 use crate::options::Options;
@@ -8,47 +8,47 @@ use std::rc::Rc;
 use std::time::Duration;
 use types::SeededRng;
 
-/// A contestant may take so many times the length of all rounds.
+/// A contestant's time budget, as a multiple of the nominal length of all rounds.
 const PATIENCE: f64 = 3.0;
-/// And so long for what is around each of its rounds.
+/// The additional time budget per round for setup and teardown.
 const AROUND: Duration = Duration::from_secs(1);
 
 /// A node or a cluster that takes turns with others.
 pub trait Named {
-    /// The contestant's name, a constant of [`crate::lab`].
+    /// Returns the contestant's name, a constant of [`crate::lab`].
     fn name(&self) -> &'static str;
 }
 
 /// The description of a case.
 pub struct Case {
-    /// The word that selects it on the command line.
+    /// The workload name that selects the case on the command line.
     pub workload: &'static str,
-    /// Unique.
+    /// The unique case name.
     pub name: String,
-    /// The load in words.
+    /// A description of the load.
     pub load: String,
-    /// The meaning of an answer on each side.
+    /// A description of what a response guarantees on each contestant.
     pub promise: &'static str,
 }
 
-/// Which round of a case.
+/// Identifies a round of a case.
 #[derive(Clone, Copy)]
 pub struct Round {
-    /// 0 is the warm-up, which is not counted.
+    /// The round number. Round 0 is the warm-up, which is not counted.
     pub number: usize,
-    /// The one after which a second reader checks what was written: the first that counts.
+    /// Whether the written records are verified after this round. True for the first counted round.
     pub checked: bool,
 }
 
-/// Runs a warm-up and the rounds. A contestant that needs several times the asked time gets fewer rounds, but one at
-/// least.
+/// Runs a warm-up and the rounds. A contestant that takes several times the requested time gets fewer rounds, but at
+/// least one.
 pub fn interleave<C: Named>(
     options: &Options,
     case: Case,
     contestants: &[Rc<C>],
     mut round: impl FnMut(&C, Round) -> Result<Measure, Fault>,
 ) -> Result<Row, Fault> {
-    // One that is much slower than asked for must not take the time of the others' next workloads.
+    // A very slow contestant must not use up the time of the later workloads.
     let patience = (options.time.mul_f64(PATIENCE) + AROUND) * options.rounds as u32;
     let mut spent = vec![Duration::ZERO; contestants.len()];
     let mut contests: Vec<Contest> = contestants.iter().map(|one| Contest::new(one.name())).collect();
@@ -61,7 +61,7 @@ pub fn interleave<C: Named>(
             }
             let started = now();
             let measure = round(one, at).during(format!("{}, round {number} of {}", case.name, one.name()))?;
-            // The warm-up of a JVM is long on purpose.
+            // A JVM's warm-up is deliberately long, so it is not counted.
             if number > 0 {
                 *spent += now() - started;
                 contest.add(measure);
@@ -71,8 +71,9 @@ pub fn interleave<C: Named>(
     Ok(case.row(contests))
 }
 
-/// The order in which `count` contestants take round `number`. It differs between rounds, because a turn is faster or
-/// slower by the memory that the turn before it has freed. In a fixed order, one program measured 1.47 times itself.
+/// Returns the order in which `count` contestants run round `number`. It varies between rounds because a contestant's
+/// speed depends on the memory that the previous one freed. With a fixed order, one binary measured 1.47 times faster
+/// than itself.
 fn order(count: usize, number: usize) -> Vec<usize> {
     let (mut order, mut rng) = (Vec::from_iter(0..count), SeededRng::new(number as u64));
     for last in (1..count).rev() {
@@ -81,8 +82,8 @@ fn order(count: usize, number: usize) -> Vec<usize> {
     order
 }
 
-/// Runs rounds that last as long as they take, without a warm-up. Each contestant gets its own number of them, spread
-/// evenly between those of the others; `round` is told how many the contestant has had.
+/// Runs rounds of unbounded length, without a warm-up. Each contestant has its own number of rounds, spread evenly
+/// among those of the others. `round` receives the number of rounds the contestant has already run.
 pub fn take_turns<C: Named>(
     case: Case,
     contestants: &[Rc<C>],
@@ -107,7 +108,7 @@ pub fn take_turns<C: Named>(
 }
 
 impl Case {
-    /// The case with its rounds.
+    /// Combines the case with its results.
     pub fn row(self, contests: Vec<Contest>) -> Row {
         Row {
             workload: self.workload.to_owned(),
@@ -126,7 +127,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn each_contestant_takes_every_round_and_follows_each_other_one_in_some() {
+    fn order_covers_all_contestants_and_all_adjacent_pairs() {
         let orders: Vec<Vec<usize>> = (0..30).map(|number| order(4, number)).collect();
         assert!(orders.iter().all(|order| order.len() == 4 && (0..4).all(|place| order.contains(&place))));
         let neighbours: BTreeSet<&[usize]> = orders.iter().flat_map(|order| order.windows(2)).collect();

@@ -1,7 +1,8 @@
-//! TLS for the loads and for the ceiling. An address that begins with `tls://` is connected to with it, so every load
-//! runs over either.
+//! TLS for the load generators and the ceiling. An address that starts with `tls://` is connected to over TLS, so every
+//! load can run with or without it.
 //!
-//! The load looks at no certificate: it knows whom it has started, and a check would only cost it time.
+//! The load generator does not verify certificates: it knows which broker it started, and verification would only cost
+//! time.
 
 use conformance::fault::{During, Fault};
 use rustls::client::Resumption;
@@ -16,7 +17,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-/// The beginning of the address of a listener with TLS.
+/// The address prefix of a TLS listener.
 pub const SCHEME: &str = "tls://";
 
 /// A client's connection.
@@ -26,7 +27,7 @@ static CLIENT: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
     let builder = builder.expect("the provider has TLS 1.3").dangerous();
     let mut config = builder.with_custom_certificate_verifier(Arc::new(Anybody)).with_no_client_auth();
-    // Every handshake is a whole one, as a new client's is.
+    // Make every handshake a full one, as for a new client.
     config.resumption = Resumption::disabled();
     Arc::new(config)
 });
@@ -36,7 +37,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..ring::default_provider() })
 }
 
-/// Begins TLS 1.3 on a socket, and waits until the handshake is over.
+/// Starts TLS 1.3 on a socket and waits for the handshake to complete.
 pub fn begin(mut socket: TcpStream) -> Result<Client, Fault> {
     let name = ServerName::try_from("localhost").map_err(other)?;
     let mut connection = ClientConnection::new(Arc::clone(&CLIENT), name).map_err(other)?;
@@ -46,7 +47,7 @@ pub fn begin(mut socket: TcpStream) -> Result<Client, Fault> {
     Ok(Box::new(StreamOwned::new(connection, socket)))
 }
 
-/// The ceiling's side, with the key and certificate of a PEM file.
+/// Returns the ceiling's server config, using the key and certificate in a PEM file.
 pub fn server(pem: &Path) -> Result<Arc<ServerConfig>, Fault> {
     let chain = CertificateDer::pem_file_iter(pem).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(other);
     let key = PrivateKeyDer::from_pem_file(pem).map_err(other).during(pem.display())?;

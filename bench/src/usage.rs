@@ -1,4 +1,4 @@
-//! The resources that a process has used, from the kernel's accounting.
+//! A process's resource usage, from the kernel's accounting.
 
 use conformance::fault::{During, Fault};
 use conformance::process::anonymous_kib;
@@ -6,13 +6,14 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::File;
 use std::io::Write;
 
-/// The limit of open files that a broker's manual asks for.
+/// The open file limit that broker documentation recommends.
 const OPEN_FILES: u64 = 200_000;
-/// Takes the microseconds that a core may need to wake (Linux, `Documentation/power/pm_qos_interface.rst`).
+/// The device that sets a core's maximum wakeup latency in microseconds (Linux,
+/// `Documentation/power/pm_qos_interface.rst`).
 const WAKE_LATENCY: &str = "/dev/cpu_dma_latency";
 
-/// User and system time of a process, its ended threads included, in seconds. From the process's CPU clock, which has
-/// the scheduler's nanoseconds: `/proc/PID/stat` has ticks of 10 ms, too coarse for a round that waits for a disk.
+/// Returns a process's user and system time in seconds, including its exited threads. Uses the process CPU clock, which
+/// has nanosecond resolution; the 10 ms ticks of `/proc/PID/stat` are too coarse for a disk-bound round.
 #[expect(unsafe_code, reason = "clock_getcpuclockid has no safe wrapper")]
 pub fn cpu_seconds(pid: u32) -> Result<f64, Fault> {
     let pid = libc::pid_t::try_from(pid).map_err(|_| Fault::Failed(format!("no process has the id {pid}")))?;
@@ -33,17 +34,17 @@ pub fn memory_mib(pid: u32) -> Result<f64, Fault> {
     anonymous_kib(pid).map(|kib| kib as f64 / 1024.0)
 }
 
-/// The seconds so far in which a virtual machine's host has kept a core waiting, as the mean of all cores.
+/// Returns the CPU steal time so far in seconds, averaged over all cores.
 pub fn stolen_seconds() -> Result<f64, Fault> {
     let stat = std::fs::read_to_string("/proc/stat").during("/proc/stat")?;
-    // The first line is `cpu` and the sums of all cores in hundredths of a second. Steal is the eighth sum.
+    // The first line is `cpu` followed by totals over all cores in hundredths of a second. Steal is the eighth total.
     let ticks = stat.split_whitespace().nth(8).and_then(|ticks| ticks.parse::<f64>().ok());
     let ticks = ticks.ok_or_else(|| Fault::Failed("/proc/stat has no steal time".to_owned()))?;
     Ok(ticks / 100.0 / std::thread::available_parallelism()?.get() as f64)
 }
 
-/// Keeps idle cores polling until the returned file is closed. A virtual core that sleeps has to wait for its host
-/// when it is woken, on a busy host for milliseconds.
+/// Keeps idle cores polling until the returned file is closed. A sleeping virtual core must wait for its host when
+/// woken, which takes milliseconds on a busy host.
 pub fn keep_cores_awake() -> Result<File, Fault> {
     let doing = format!("--awake needs root and {WAKE_LATENCY}");
     let mut request = File::options().write(true).open(WAKE_LATENCY).during(&doing)?;
@@ -51,7 +52,7 @@ pub fn keep_cores_awake() -> Result<File, Fault> {
     Ok(request)
 }
 
-/// The number of descriptors that a process holds of files whose names are gone.
+/// Returns the number of file descriptors that a process holds for deleted files.
 pub fn deleted_files_open(pid: u32) -> Result<usize, Fault> {
     let folder = format!("/proc/{pid}/fd");
     let mut count = 0;
@@ -66,8 +67,9 @@ pub fn deleted_files_open(pid: u32) -> Result<usize, Fault> {
     Ok(count)
 }
 
-/// Lets this process and its children open many files: thousands of connections, and for a broker several of each of
-/// ten thousand partitions. Only root may go beyond the hard limit; others get that.
+/// Raises the open file limit for this process and its children, for thousands of connections and for a broker's
+/// several files in each of ten thousand partitions. Only root may exceed the hard limit; other users get the hard
+/// limit.
 pub fn raise_open_files() -> Result<(), Fault> {
     if setrlimit(Resource::Nofile, Rlimit { current: Some(OPEN_FILES), maximum: Some(OPEN_FILES) }).is_ok() {
         return Ok(());
@@ -84,7 +86,7 @@ mod tests {
     use std::process::{Command, Stdio};
 
     #[test]
-    fn a_deleted_file_that_a_process_holds_is_counted() {
+    fn deleted_file_held_open_is_counted() {
         let path = std::env::temp_dir().join(format!("thalweg-held-{}", std::process::id()));
         let file = std::fs::File::create(&path).unwrap();
         let mut holder = Command::new("cat").stdin(Stdio::piped()).stdout(file).spawn().unwrap();
@@ -96,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_works_uses_time_and_none_that_is_not_there() {
+    fn cpu_time_increases_and_fails_for_missing_process() {
         let me = std::process::id();
         let before = cpu_seconds(me).expect("this process is there");
         let worked: u64 = (0..1_000_000).map(std::hint::black_box).sum();

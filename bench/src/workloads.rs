@@ -1,4 +1,4 @@
-//! The table of cases, and what all of them measure alike.
+//! The list of benchmark cases, and the measurements that they share.
 
 mod acls;
 mod bystander;
@@ -28,9 +28,9 @@ use conformance::process::now;
 
 /// One case of a workload.
 pub struct Entry {
-    /// Selects all its cases.
+    /// The workload name, which selects all of its cases.
     pub workload: &'static str,
-    /// Unique.
+    /// The unique case name.
     pub case: String,
     run: Box<Measured>,
 }
@@ -46,13 +46,13 @@ impl Entry {
         Entry { workload, case: case.into(), run: Box::new(run) }
     }
 
-    /// Runs its rounds.
+    /// Runs the case's rounds.
     pub fn run(&self, lab: &Lab<'_>) -> Result<Row, Fault> {
         (self.run)(lab)
     }
 }
 
-/// All cases, in the order in which they run.
+/// Returns all cases, in the order in which they run.
 pub fn all() -> Vec<Entry> {
     let mut all = ingest::entries();
     all.extend(clients::entries());
@@ -75,13 +75,13 @@ pub fn all() -> Vec<Entry> {
     all
 }
 
-/// An answer is about the page cache on every side.
+/// The guarantee text for cases in which every contestant responds from the page cache.
 const PAGE_CACHE: &str = "acks=1: answered from the page cache by all. `thalweg` (default settings) also syncs it to disk soon after; \
     `thalweg pagecache` and Kafka leave that to the kernel";
-/// An answer is about the disk on every side.
+/// The guarantee text for cases in which every contestant syncs before responding.
 const ON_DISK: &str = "acks=all: on disk before the answer on every side (Kafka: flush.messages=1)";
 
-/// The work of a load, its time, and its cost to the contestant.
+/// A load's counts, its duration and its cost to the contestant.
 struct Done {
     counts: Counts,
     seconds: f64,
@@ -102,7 +102,7 @@ impl Done {
         self.counts.bytes as f64 / 1e9
     }
 
-    /// Of loads that move bytes.
+    /// Returns the metrics for a load that transfers data.
     fn transfer(mut self) -> Measure {
         let [p50, p99] = self.counts.quantiles([0.5, 0.99]);
         let requests = self.counts.requests as f64;
@@ -123,7 +123,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn cases_have_names_of_their_own_that_start_with_their_workload() {
+    fn case_names_are_unique_and_start_with_workload() {
         let all = all();
         let names: BTreeSet<&str> = all.iter().map(|entry| entry.case.as_str()).collect();
         assert_eq!(names.len(), all.len());

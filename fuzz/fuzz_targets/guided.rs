@@ -1,4 +1,4 @@
-//! libFuzzer around one target of `fuzz::TARGETS`, which `THALWEG_FUZZ_TARGET` names.
+//! The libFuzzer entry point. `THALWEG_FUZZ_TARGET` selects one of `fuzz::TARGETS`.
 #![no_main]
 
 use std::sync::LazyLock;

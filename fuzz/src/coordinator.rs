@@ -1,10 +1,10 @@
-//! Records of `__consumer_offsets`, and the bytes that members of classic groups hand to each other.
+//! Fuzz targets for `__consumer_offsets` records and the embedded consumer protocol of classic groups.
 
 use crate::heap::bounded;
 use crate::take::Take;
 use group_coordinator::{Record, embedded};
 
-/// Keys and values in turn, each after its length; a value may be a tombstone.
+/// Fuzzes coordinator records. The input alternates length-prefixed keys and values; a value may be a tombstone.
 pub fn coordinator(data: &[u8]) {
     let mut take = Take(data);
     while !take.is_empty() {
@@ -18,13 +18,13 @@ pub fn coordinator(data: &[u8]) {
     }
 }
 
-/// Subscriptions and assignments of the consumer protocol, one kind by the first byte.
+/// Fuzzes consumer protocol subscriptions and assignments. The first byte selects which.
 pub fn embedded(data: &[u8]) {
     let mut take = Take(data);
     let kind = take.byte();
     let bytes = take.0;
     if kind & 1 == 0 {
-        // Names and a set of them.
+        // The allocation allowance covers the topic names and a set of them.
         let read = bounded(bytes.len(), 48 * bytes.len(), || {
             drop(embedded::subscribed_topics(bytes));
             embedded::subscription(bytes)

@@ -1,4 +1,5 @@
-//! Small files of a log dir, read whole: indexes, producer snapshots, checkpoints, leader epochs, identities.
+//! Fuzz targets for the small files of a log directory: indexes, producer snapshots, checkpoints, leader epochs and
+//! `meta.properties`.
 
 use crate::heap::bounded;
 use crate::take::Take;
@@ -11,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use types::Offset;
 
-/// Index entries and producer snapshots.
+/// Fuzzes index entries and producer snapshots.
 pub fn indexes(data: &[u8]) {
     bounded(data.len(), 0, || {
         let offsets = OffsetEntry::all(data);
@@ -20,7 +21,7 @@ pub fn indexes(data: &[u8]) {
         assert!(times.is_sorted_by(|a, b| a.timestamp < b.timestamp), "times ascend");
         assert_eq!(TxnEntry::all(data).count(), data.len() / TxnEntry::SIZE);
     });
-    // A producer's entry of 46 bytes is held in a map with its last batches.
+    // Each 46-byte producer entry expands to a map entry that holds its last batches.
     bounded(data.len(), 16 * data.len(), || {
         if let Some(states) = ProducerStates::from_snapshot(data) {
             let written = states.to_snapshot();
@@ -30,7 +31,7 @@ pub fn indexes(data: &[u8]) {
     });
 }
 
-/// Text files, one kind by the first byte.
+/// Fuzzes text files and file names. The first byte selects the kind.
 pub fn checkpoints(data: &[u8]) {
     let mut take = Take(data);
     let kind = take.byte();
@@ -39,7 +40,7 @@ pub fn checkpoints(data: &[u8]) {
     write(&disk, &dir.join("leader-epoch-checkpoint"), take.0);
     write(&disk, &dir.join("checkpoint"), take.0);
     write(&disk, &dir.join("meta.properties"), take.0);
-    // The text, its lines and their fields, each a small piece on the heap.
+    // The allowance covers the text, its lines and their fields, each a small heap allocation.
     bounded(data.len(), 32 * data.len(), || match kind % 6 {
         0 => {
             let Ok(read) = OffsetCheckpoint::load(&disk, &dir.join("checkpoint")) else { return };
@@ -86,7 +87,7 @@ pub fn checkpoints(data: &[u8]) {
     });
 }
 
-/// Puts a file on a disk in memory.
+/// Writes a file to an in-memory disk.
 pub(crate) fn write(disk: &FaultyMemDisk, path: &Path, bytes: &[u8]) {
     if let Some(dir) = path.parent() {
         disk.create_dir(dir).expect("this disk does not fail");
@@ -96,7 +97,7 @@ pub(crate) fn write(disk: &FaultyMemDisk, path: &Path, bytes: &[u8]) {
     file.sync_data().expect("this disk does not fail");
 }
 
-/// A disk as the trait's object.
+/// Returns the disk as a trait object.
 pub(crate) fn shared(disk: &FaultyMemDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }

@@ -18,7 +18,7 @@ use std::sync::LazyLock;
 
 /// The time at which tokens are checked.
 const NOW_MS: i64 = 1_750_000_000_000;
-/// The memory that parsed text may take for each of its bytes.
+/// The memory allowance per byte of parsed text.
 const PER_BYTE: usize = 256;
 
 /// An identity provider whose key is new in each process, so that no input can contain a valid signature.
@@ -68,7 +68,8 @@ impl Accounts for Everyone {
     }
 }
 
-/// A byte that selects the SASL mechanism, then the client's messages, each after its length.
+/// Fuzzes SASL authentication. The input is a byte that selects the mechanism, followed by length-prefixed client
+/// messages.
 pub fn sasl(data: &[u8]) {
     let mechanisms = [
         Mechanism::Plain,
@@ -89,8 +90,8 @@ pub fn sasl(data: &[u8]) {
     });
 }
 
-/// A JSON web token's header and claims, each after its length, then a key set. The token is checked with a valid
-/// signature, to reach its claims, and with a forged one.
+/// Fuzzes JWT validation. The input is a length-prefixed header and claims, followed by a key set. The token is checked
+/// with a valid signature, to reach its claims, and with a forged one.
 pub fn jwt(data: &[u8]) {
     let Provider { key, keys, rules } = &*PROVIDER;
     let mut take = Take(data);
@@ -108,7 +109,7 @@ pub fn jwt(data: &[u8]) {
     });
 }
 
-/// The bytes of a Postgres client, in pieces that each follow their length.
+/// Fuzzes the Postgres startup handshake. The input is the client's bytes in length-prefixed chunks.
 pub fn postgres_startup(data: &[u8]) {
     let (mut take, mut handshake) = (Take(data), Handshake::new((1, 2), Some(&Everyone), true));
     bounded(data.len(), PER_BYTE * data.len(), || {
@@ -122,7 +123,7 @@ pub fn postgres_startup(data: &[u8]) {
     });
 }
 
-/// The bytes of an HTTP client, through everything that a service reads before it knows the user.
+/// Fuzzes all HTTP request processing that happens before authentication.
 pub fn http(data: &[u8]) {
     let answer = async |mut request: Request| {
         let (path, query, accept) = (&request.path, &request.query, request.accept());

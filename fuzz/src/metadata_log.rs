@@ -1,4 +1,4 @@
-//! The metadata log: frames of records, images made of them, snapshots.
+//! Fuzz targets for the metadata log: record frames, images built from them, and snapshots.
 
 use crate::heap::bounded;
 use crate::records::mend;
@@ -7,11 +7,11 @@ use metadata::{Changes, MetadataImage};
 use protocol::metadata_record::MetadataRecord;
 use raft::{ElectionState, SnapshotReader};
 
-/// Memory that an image may hold beside the records' own bytes: maps with small nodes.
+/// The memory allowance for an image's maps, in addition to the record bytes.
 const IMAGE: usize = 4 << 20;
 
-/// Frames of records, each after its length. Every one that can be read is applied, and the image's own records make it
-/// again.
+/// Fuzzes length-prefixed metadata record frames. Applies every decodable record, and checks that the image round-trips
+/// through its own records.
 pub fn metadata(data: &[u8]) {
     let mut take = Take(data);
     let (mut image, mut records) = (MetadataImage::default(), Vec::new());
@@ -43,18 +43,18 @@ fn frames(image: &MetadataImage) -> Vec<Vec<u8>> {
     image.to_records().into_iter().map(|one| encode(one).expect("an image's records fit their versions")).collect()
 }
 
-/// A snapshot file. The first byte says whether its first batch is mended.
+/// Fuzzes a snapshot file. The first byte selects whether batch lengths and checksums are fixed up.
 pub fn snapshot(data: &[u8]) {
     let mut take = Take(data);
     let mended = take.byte();
     let mut bytes = take.0.to_vec();
     let mut at = 0;
     while mended & 1 != 0 && bytes.len() - at > 12 {
-        // Batch after batch, by the lengths that they have.
+        // Fix each batch in turn, using its declared length.
         let length = i32::from_be_bytes([bytes[at + 8], bytes[at + 9], bytes[at + 10], bytes[at + 11]]);
         at += mend(&mut bytes[at..], usize::try_from(length).unwrap_or(0).saturating_add(12)).max(1);
     }
-    // A compressed snapshot is read batch by batch, of at most so much.
+    // A compressed snapshot is decompressed batch by batch, each up to this size.
     let read = bounded(data.len(), 256 << 20, || SnapshotReader::read(&bytes));
     for frame in read.map(|read| read.frames).unwrap_or_default() {
         drop(MetadataRecord::decode_frame(&frame));

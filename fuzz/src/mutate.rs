@@ -1,20 +1,21 @@
-//! Inputs without libFuzzer: the seeds of a target, and after them seeds with a few changes. The same number always
-//! gives the same input, so that the same tree passes or fails the same. Coverage is not looked at: that is what
-//! `fuzz/fuzz_targets` is for.
+//! Generates inputs without libFuzzer: a target's seeds first, then mutated seeds. The same number always gives the
+//! same input, so results are reproducible for a given source tree. There is no coverage guidance; use
+//! `fuzz/fuzz_targets` for that.
 
 use types::SeededRng;
 
-/// The longest input, in bytes: a target treats longer ones alike.
+/// The maximum input size in bytes. Longer inputs exercise nothing new.
 const INPUT_BYTES_MAX: usize = 16 * 1024;
-/// An input differs from its seed by 1, 2, 4, 8 or 16 changes.
+/// The number of possible mutation counts: an input differs from its seed by 1, 2, 4, 8 or 16 mutations.
 const DOUBLINGS: u64 = 5;
-/// Numbers that lengths, counts and offsets are compared with.
+/// Boundary values for lengths, counts and offsets.
 const EXTREMES: [i64; 9] = [0, 1, -1, 127, 128, 32_767, i32::MAX as i64, i64::MAX, i64::MIN];
 
-/// Input `number` of a target with these seeds.
+/// Returns input `number` for a target with the given seeds.
 ///
 /// # Panics
-/// Without any seed.
+///
+/// Panics if `seeds` is empty.
 #[must_use]
 pub fn input(seeds: &[Vec<u8>], number: usize) -> Vec<u8> {
     if let Some(seed) = seeds.get(number) {
@@ -58,14 +59,14 @@ fn change(bytes: &mut Vec<u8>, other: &[u8], rng: &mut SeededRng) {
         }
         8 => bytes.iter_mut().skip(at).zip(&other[range(other.len(), rng)]).for_each(|(byte, new)| *byte = *new),
         _ => {
-            // The beginning of one input and the end of another.
+            // Splice the start of one input with the end of another.
             bytes.truncate(at);
             bytes.extend(&other[at.min(other.len())..]);
         }
     }
 }
 
-/// Changes the number at `at`, which has 1, 2, 4 or 8 bytes in Kafka's order.
+/// Mutates the big-endian integer of 1, 2, 4 or 8 bytes at `at`.
 fn number(bytes: &mut [u8], at: usize, rng: &mut SeededRng, change: impl FnOnce(i64) -> i64) {
     let width = 1 << rng.below(4);
     let Some(place) = bytes.get_mut(at..at + width) else { return };
@@ -73,7 +74,7 @@ fn number(bytes: &mut [u8], at: usize, rng: &mut SeededRng, change: impl FnOnce(
     place.copy_from_slice(&change(old).to_be_bytes()[8 - width..]);
 }
 
-/// A part of `len` bytes, more often a short one.
+/// Returns a random range within `len` bytes, biased toward short ones.
 fn range(len: usize, rng: &mut SeededRng) -> std::ops::Range<usize> {
     let from = below(rng, len + 1);
     let doublings = rng.below(10);

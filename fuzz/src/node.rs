@@ -1,8 +1,8 @@
-//! A whole node in memory, and the frames of one client: every handler of every API, with what the frames before left
-//! behind.
+//! Fuzzes a complete in-memory node with one client's requests. This covers every API handler, with the state left by
+//! earlier requests.
 //!
-//! Beside what holds for every target: the node does not fail, and each frame is answered, refused or closes its
-//! connection.
+//! In addition to the common properties, the node must not fail, and each request must get a response, be rejected or
+//! close its connection.
 
 use crate::heap::bounded;
 use crate::take::Take;
@@ -20,21 +20,20 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Waker};
 use types::{Clock, Monotonic, NodeId, Timestamp, Uuid};
 
-/// Frames of one input.
+/// The maximum number of requests per input.
 const FRAMES_MAX: usize = 24;
-/// Turns that the node gets after each frame: a change of the metadata takes a few.
+/// The node iterations to run after each request. A metadata change takes several.
 const TURNS: usize = 4;
-/// Memory that the frames of one input may make the node keep: topics with their partitions above all, 10,000 a
-/// request.
+/// The memory allowance for one input, mostly for topics and their partitions (up to 10,000 per request).
 const NODE: usize = 512 << 20;
-/// Where it keeps its files.
+/// The node's log directory.
 pub(crate) const DIR: &str = "/d";
 pub(crate) const DIRECTORY_ID: u128 = 555;
 pub(crate) const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
-/// When it starts.
+/// The node's start time, in milliseconds since the Unix epoch.
 const START_MS: u64 = 1_750_000_000_000;
 
-/// Time that passes when the input says so.
+/// A clock that is advanced by the fuzz input.
 #[derive(Debug, Default)]
 pub(crate) struct InputClock(AtomicU64);
 
@@ -44,7 +43,7 @@ impl InputClock {
     }
 }
 
-/// Other nodes, which requests can register but which never answer.
+/// Peers that requests can register but that never respond.
 #[derive(Debug)]
 struct Unreachable;
 
@@ -68,7 +67,8 @@ impl Clock for InputClock {
     }
 }
 
-/// Frames without their sizes, each after two bytes of length and one of time: so many times 128 ms pass before it.
+/// Fuzzes a node with request frames. Each frame is preceded by a one-byte delay, in units of 128 ms, and a two-byte
+/// length that replaces its size prefix.
 pub fn node(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime without threads");
@@ -133,7 +133,7 @@ fn run(mut take: Take<'_>) {
     }
 }
 
-/// Does the work that a node's threads would do meanwhile.
+/// Runs one iteration of the node's background threads.
 pub(crate) fn turn(node: &mut SteppedNode) {
     for dir in 0..node.log_dirs() {
         if node.begin_commit(dir) {

@@ -1,4 +1,4 @@
-//! Record batches: parsing, walking, validation, every codec and its bounds.
+//! Fuzz targets for record batches: parsing, iteration, validation, and each codec with its size limit.
 
 use crate::heap::bounded;
 use crate::take::Take;
@@ -11,20 +11,20 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 use types::{LeaderEpoch, Offset, Timestamp};
 
-/// One block of lz4 or snappy, whatever the batch: the largest that their formats have.
+/// The memory allowance for one LZ4 or Snappy block: the largest block size in their formats.
 const BLOCK: usize = 4 << 20;
-/// Bytes that records may decompress to here.
+/// The limit on decompressed record bytes in these targets.
 const RECORDS_MAX: usize = 256 << 10;
-/// Where the bytes begin that a batch's checksum covers.
+/// The position of the first byte that a batch's CRC covers.
 const CHECKED_FROM: usize = 21;
 
 thread_local! {
-    /// Kept as a node's thread keeps it.
+    /// Scratch buffers, reused across inputs as on a node's thread.
     static SCRATCH: RefCell<Scratch> = RefCell::default();
 }
 
-/// Gives the batch at the front of `bytes` the length and checksum that its header should have, so that the bytes after
-/// the checksum are reached. Returns its size.
+/// Fixes the length and CRC of the batch at the start of `bytes`, so that fuzzing gets past the CRC check. Returns the
+/// batch size.
 pub fn mend(bytes: &mut [u8], size: usize) -> usize {
     let size = size.clamp(BATCH_OVERHEAD.min(bytes.len()), bytes.len());
     if size >= BATCH_OVERHEAD {
@@ -54,8 +54,8 @@ fn policy(byte: u8) -> ProducePolicy {
     }
 }
 
-/// Batches one after another, as a log or a produce request holds them. The first byte chooses a policy and whether the
-/// first batch is mended.
+/// Fuzzes consecutive batches, as found in a log or Produce request. The first two bytes select a validation policy and
+/// whether the first batch's length and CRC are fixed.
 pub fn batch(data: &[u8]) {
     let mut take = Take(data);
     let (choice, mended) = (take.byte(), take.byte());
@@ -68,8 +68,8 @@ pub fn batch(data: &[u8]) {
     produce(&bytes, &policy(choice));
 }
 
-/// The payload of one batch, in front of which a right header is put: two bytes of choices, two of the count of
-/// records.
+/// Fuzzes a batch payload behind a valid header. The input starts with two bytes that select the policy and codec, and
+/// a two-byte record count.
 pub fn payload(data: &[u8]) {
     let mut take = Take(data);
     let (choice, codec) = (take.byte(), codec(take.byte()));
@@ -95,14 +95,14 @@ pub fn payload(data: &[u8]) {
     produce(&bytes, &policy(choice));
 }
 
-/// Every way in which a stored batch is read.
+/// Reads stored batches through every read path.
 fn walk(bytes: &[u8]) {
     for batch in Batches::new(bytes) {
         let Ok(batch) = batch else { break };
         assert_eq!(BatchHeader::parse(&batch.header.to_bytes()).as_ref(), Ok(&batch.header));
         let whole = read_whole(&batch, bytes.len());
         let streamed = read_streamed(&batch, bytes.len());
-        // Two readers of the same records: both may refuse, but what both read is the same.
+        // Either reader may fail, but if both succeed they must agree.
         if let (Some(whole), Some(streamed)) = (whole, streamed) {
             assert_eq!(whole, streamed, "records read whole and one by one");
             let times: Vec<_> = whole.iter().map(|record| (record.0, record.1)).collect();
@@ -115,13 +115,13 @@ type Read = Vec<(i64, i64, Option<usize>, Option<usize>, usize)>;
 
 fn shape(record: &record::RecordView<'_>) -> (i64, i64, Option<usize>, Option<usize>, usize) {
     let headers = record.headers().count();
-    // Whatever it says is skipped or refused.
+    // Any content must be either skipped or rejected.
     drop(ControlRecord::decode(record));
     (record.offset.0, record.timestamp.0, record.key.map(<[u8]>::len), record.value.map(<[u8]>::len), headers)
 }
 
 fn read_whole(batch: &BatchView<'_>, input: usize) -> Option<Read> {
-    // The records, and the list that this target makes of them.
+    // The allowance covers the records and the list that this target builds from them.
     bounded(input, BLOCK + 4 * RECORDS_MAX + 64 * input, || {
         let mut scratch = Vec::new();
         let records = batch.records(&mut scratch, RECORDS_MAX).ok()?;
@@ -167,7 +167,7 @@ fn read_times(batch: &BatchView<'_>, input: usize) -> Option<Vec<(i64, i64)>> {
     })
 }
 
-/// A batch that validation lets pass is one that a consumer can read.
+/// Checks that a consumer can read any batch that passes validation.
 fn produce(bytes: &[u8], policy: &ProducePolicy) {
     bounded(bytes.len(), BLOCK + 2 * policy.batch_bytes_max, || {
         SCRATCH.with_borrow_mut(|scratch| {
@@ -189,8 +189,8 @@ fn produce(bytes: &[u8], policy: &ProducePolicy) {
     });
 }
 
-/// A codec's stream: a byte chooses the codec, one the bound. Never more comes out than the bound, give or take a
-/// chunk; and what was compressed by us comes back.
+/// Fuzzes a codec. One byte selects the codec and one the size limit. Output must not exceed the limit by more than a
+/// chunk, and compression must round-trip.
 pub fn compression(data: &[u8]) {
     let mut take = Take(data);
     let (codec, bound) = (codec(take.byte()), usize::from(take.byte()) << 10);

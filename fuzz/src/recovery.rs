@@ -1,7 +1,7 @@
-//! Recovery of a log: one of the partitions that Kafka wrote (`crates/storage/partition-log/tests/golden`), edited, is
-//! opened as after a crash or after a clean stop.
+//! Fuzzes log recovery. One of the partitions that Kafka wrote (`crates/storage/partition-log/tests/golden`) is edited
+//! and then opened as after a crash or a clean shutdown.
 //!
-//! A log that opens can be read to its end, appended to and opened again. Opening it again finds the same end and
+//! A log that opens can be read to its end, appended to and reopened. Reopening it finds the same log end offset and
 //! changes nothing.
 
 use crate::files::{shared, write};
@@ -15,11 +15,11 @@ use std::path::Path;
 use std::sync::OnceLock;
 use types::{LeaderEpoch, Offset, Timestamp};
 
-/// Edits of one input.
+/// The maximum number of edits per input.
 const EDITS_MAX: usize = 12;
-/// Bytes that an edit may add.
+/// The maximum number of bytes that an edit inserts.
 const ADDED_MAX: usize = 300;
-/// Where the partition is on its disk.
+/// The partition directory.
 const DIR: &str = "/d/t-0";
 /// The partitions, and the index interval that each was written with.
 pub(crate) const PARTITIONS: [(&str, u64); 6] = [
@@ -50,8 +50,8 @@ fn read(partition: &str) -> Files {
     files
 }
 
-/// See the module. The first bytes choose partition, recovery point, log start and whether the stop was clean; edits
-/// follow.
+/// Fuzzes log recovery. The first bytes select the partition, recovery point, log start offset and whether the shutdown
+/// was clean. The rest are edits.
 pub fn recovery(data: &[u8]) {
     let mut take = Take(data);
     let choice = usize::from(take.byte()) % PARTITIONS.len();
@@ -75,7 +75,7 @@ pub fn recovery(data: &[u8]) {
         clean: flags & 1 != 0,
     };
     let size: usize = files.values().map(Vec::len).sum();
-    // Reading a compressed batch by time is streamed; a block of lz4 or snappy is the most that it holds.
+    // Timestamp lookups stream compressed batches, holding at most one LZ4 or Snappy block.
     bounded(size, (6 << 20) + 64 * size, || {
         let Ok((mut log, recovery)) = open(&disk, &options) else { return };
         check(&disk, &mut log, &options, &recovery, size);
@@ -88,7 +88,7 @@ fn open(disk: &FaultyMemDisk, options: &LogOptions) -> Result<(Log, Recovery), L
     Log::open(shared(disk), options.clone())
 }
 
-/// Reads the log from its start to its end, in as many steps as there can be batches.
+/// Reads the log from start to end, with the number of reads bounded by the possible number of batches.
 fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &Recovery, size: usize) {
     assert!(log.log_start() <= log.log_end(), "{} after {}", log.log_start(), log.log_end());
     assert!(log.recovery_point() <= log.log_end(), "{} after {}", log.recovery_point(), log.log_end());
@@ -118,8 +118,8 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
     }
     if whole {
         assert_eq!(beyond(disk, at), None, "a batch that no read has come to, from {at} on");
-        // Compaction may have removed the last records of the last segment but one, and what cut the log those of the
-        // last.
+        // Compaction may have removed the last records of the second-to-last segment, and truncation those of the last
+        // segment.
         let was_compacted = options.config.compact || log.log_end() <= options.compacted_to;
         let is_gap = was_compacted || at == log.log_start();
         assert!(at >= log.log_end() || is_gap, "{at} of {} can be read", log.log_end());
@@ -131,7 +131,7 @@ fn check(disk: &FaultyMemDisk, log: &mut Log, options: &LogOptions, recovery: &R
     drop(log.aborted(log.log_start(), log.log_end()));
 }
 
-/// The last offset of a batch in the segments' files that is not before `at`.
+/// Returns the last offset of a batch in the segment files that ends at or after `at`, if any.
 fn beyond(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
     let names = disk.names(Path::new(DIR)).expect("this disk does not fail");
     let logs = names.iter().filter(|(name, _)| matches!(offset_of_file(name), Some((_, "log"))));
@@ -142,7 +142,7 @@ fn beyond(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
     })
 }
 
-/// Opening it once more as after a crash finds the same and cuts nothing.
+/// Checks that a second crash recovery finds the same state and truncates nothing.
 fn again(disk: &FaultyMemDisk, options: &LogOptions, log: &Log) {
     if options.clean {
         return;
@@ -153,7 +153,7 @@ fn again(disk: &FaultyMemDisk, options: &LogOptions, log: &Log) {
     assert_eq!(second.producers().to_snapshot(), log.producers().to_snapshot(), "producers of the second recovery");
 }
 
-/// Appends, stops, starts, truncates.
+/// Appends to the log, closes and reopens it, and truncates it.
 fn go_on(disk: &FaultyMemDisk, options: &LogOptions, mut log: Log) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { timestamp: Timestamp(1_700_000_000_000), key: Some(b"k"), value: None, headers: &[] });
@@ -176,7 +176,7 @@ fn go_on(disk: &FaultyMemDisk, options: &LogOptions, mut log: Log) {
     }
 }
 
-/// One edit of the files.
+/// Applies one edit to the files.
 fn edit(files: &mut Files, take: &mut Take<'_>) {
     let (what, which, at) = (take.byte(), usize::from(take.byte()), take.short());
     let count = files.len().max(1);
@@ -199,7 +199,7 @@ fn edit(files: &mut Files, take: &mut Take<'_>) {
             bytes.splice(at..at, new.iter().take(ADDED_MAX).copied());
         }
         6 => {
-            // A stale or foreign file: another's bytes.
+            // Simulate a stale or foreign file by using another file's bytes.
             let (other, name) = (usize::from(take.byte()) % count, name.clone());
             let other = files.values().nth(other).cloned().unwrap_or_default();
             files.insert(name, other);
@@ -208,7 +208,7 @@ fn edit(files: &mut Files, take: &mut Take<'_>) {
     }
 }
 
-/// Makes right the checksum of the batch that `at` lies in, so that an edit inside of it is seen.
+/// Fixes the CRC of the batch that contains position `at`, so that an edit inside it gets past the CRC check.
 fn mend_batch(bytes: &mut [u8], at: usize) {
     let mut start = 0;
     while let Some(length) = bytes.get(start + 8..start + 12) {

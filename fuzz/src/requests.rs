@@ -54,8 +54,8 @@ const THEMES: [&str; 9] = [
     "CreateDelegationToken Token Acls Quotas Scram IncrementalAlterConfigs GetTelemetry PushTelemetry UpdateFeatures",
 ];
 
-/// Four bytes that seed the node, then four for each request. If the first byte is even, the seeds of the requests
-/// depend on the whole input, so that every mutation gives new requests.
+/// Fuzzes a node with generated requests. The input has four bytes that seed the node, then four for each request. If
+/// the first byte is even, the request seeds depend on the whole input, so that every mutation gives new requests.
 pub fn requests(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime without threads");
@@ -102,7 +102,7 @@ fn choose_api(part: &str, rng: &mut SeededRng) -> ApiKey {
     *candidates[rng.below(candidates.len() as u64) as usize]
 }
 
-/// The state that outlasts a restart.
+/// The state that survives a restart.
 struct Run<'a> {
     runtime: &'a Runtime,
     disk: FaultyMemDisk,
@@ -115,10 +115,10 @@ struct Run<'a> {
 
 type Pending = Pin<Box<dyn Future<Output = Option<Outgoing>>>>;
 
-/// A started node. Fields drop in order, so the node goes last.
+/// A running node. Fields drop in order, so the node is dropped last.
 struct Node {
     waiting: Vec<(ApiKey, i16, Pending)>,
-    /// To the broker listener and to the controller listener.
+    /// Connections to the broker listener and the controller listener.
     connections: [SteppedConnection; 2],
     _lag_sampler: tokio::sync::oneshot::Sender<()>,
     stepped: SteppedNode,
@@ -183,7 +183,7 @@ impl<'a> Run<'a> {
         self.start()
     }
 
-    /// Sends a request in which one value in `rarity` is extreme, or a request of the setup.
+    /// Sends a request in which one value in `rarity` is extreme. If `rarity` is `None`, sends a setup request.
     fn send(&mut self, node: &mut Node, api: ApiKey, rarity: Option<u64>, mut rng: SeededRng) {
         let versions = api.stable_versions().expect("a served API");
         let older = rng.below(versions.len() as u64) as i16 * i16::from(rarity.is_some() && rng.below(2) == 0);
@@ -206,7 +206,7 @@ impl<'a> Run<'a> {
         self.pass(node, 0);
     }
 
-    /// Advances the clocks, and does the work of the node's threads.
+    /// Advances the clocks and runs the node's background work.
     fn pass(&mut self, node: &mut Node, millis: u64) {
         self.clock.advance(millis);
         self.runtime.block_on(tokio::time::advance(Duration::from_millis(millis)));
@@ -233,7 +233,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Connects to a listener. On the broker listener the client logs in, which delegation tokens require.
+/// Connects to a listener. On the broker listener the client authenticates, which delegation tokens require.
 fn connect(node: &mut SteppedNode, port: u16) -> SteppedConnection {
     let mut connection = node.connect_at(port, ([127, 0, 0, 1], 4242).into()).expect("a listener");
     if port == BROKER_PORT {

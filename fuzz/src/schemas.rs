@@ -1,4 +1,4 @@
-//! Schemas, data by them, and what a registry is asked and reads.
+//! Fuzz targets for schemas, schema-encoded data, and Schema Registry requests and records.
 
 use crate::heap::bounded;
 use crate::take::Take;
@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use types::Timestamp;
 
 const KINDS: [SchemaType; 3] = [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf];
-/// A schema in memory, for each byte of its text.
+/// The memory allowance per byte of schema text.
 const SCHEMA_PER_BYTE: usize = 1024;
 
 fn parse(kind: u8, text: &str) -> Option<Schema> {
@@ -18,7 +18,8 @@ fn parse(kind: u8, text: &str) -> Option<Schema> {
     bounded(text.len(), SCHEMA_PER_BYTE * text.len(), || Schema::parse(kind, text, &[])).ok()
 }
 
-/// A schema's text, its format first. The text that is kept says the same, and it reads what it writes.
+/// Fuzzes a schema's text, preceded by a byte that selects its format. The stored text must parse to an equivalent,
+/// backward-compatible schema.
 pub fn schema(data: &[u8]) {
     let mut take = Take(data);
     let kind = take.byte();
@@ -31,10 +32,11 @@ pub fn schema(data: &[u8]) {
     drop(schema.normalized());
 }
 
-/// An array of nulls is a few bytes long whatever its length says: 65,536 empty values are believed, in each form.
+/// The memory allowance for empty values. An array of nulls takes a few bytes regardless of its length, and up to
+/// 65,536 empty values are accepted in each form.
 const EMPTY_VALUES: usize = 16 << 20;
 
-/// Schemas that have every type, one that names itself among them.
+/// Schemas that cover every type, including a recursive one.
 static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| {
     let avro = r#"{"type": "record", "name": "R", "fields": [
         {"name": "a", "type": ["null", "int", "R", {"type": "map", "values": "string"}]},
@@ -53,7 +55,7 @@ static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| {
     ]
 });
 
-/// Data of one of a few schemas. A value that was read can be written, and says the same.
+/// Fuzzes data for one of a few schemas. A decoded value must round-trip.
 pub fn schema_data(data: &[u8]) {
     let mut take = Take(data);
     let schema = &SCHEMAS[usize::from(take.byte()) % SCHEMAS.len()];
@@ -66,7 +68,8 @@ pub fn schema_data(data: &[u8]) {
     assert_eq!(again.to_string(), json.to_string());
 }
 
-/// Records of `_schemas`, keys and values in turn, each after its length; then a request.
+/// Fuzzes the Schema Registry. The input is `_schemas` records as alternating length-prefixed keys and values, followed
+/// by a request.
 pub fn registry(data: &[u8]) {
     let mut take = Take(data);
     let mut state = State::default();

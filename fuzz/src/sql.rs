@@ -5,14 +5,15 @@ use pgwire::{Catalog, Column, Connection, Datum, Demand, Handshake, Kind, Progre
 use sql_planner::Outcome;
 use std::sync::LazyLock;
 
-/// The memory that a statement's syntax tree and plan may take for each of its bytes.
+/// The memory allowance for a statement's syntax tree and plan, per input byte.
 const PER_BYTE: usize = 16 << 10;
 /// The memory that the limits of the Postgres dialect allow one query.
 const POSTGRES_QUERY: usize = 4 << 30;
-/// The stack of a service's thread, which the nesting limits are chosen for.
+/// The stack size of a service thread, which the nesting limits are chosen for.
 const STACK_BYTES: usize = 8 << 20;
 
-/// A script in the streaming dialect. Every declaration that it creates must be readable again, because it is stored.
+/// Fuzzes a script in the streaming dialect. Every declaration that it creates must be parsable again, because it is
+/// stored.
 pub fn sql(data: &[u8]) {
     let Ok(script) = std::str::from_utf8(data) else { return };
     let mut catalog = sql_planner::Catalog::new(|| 0);
@@ -43,7 +44,7 @@ fn connection() -> Connection {
     *connection
 }
 
-/// A query in the Postgres dialect. It is compiled and run, and its rows are serialized as text and as binary.
+/// Fuzzes a query in the Postgres dialect. It is compiled and run, and its rows are serialized as text and as binary.
 pub fn postgres_sql(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let run = || {
@@ -64,7 +65,7 @@ pub fn postgres_sql(data: &[u8]) {
     });
 }
 
-/// The messages of an authenticated Postgres client. Every statement returns the same two rows.
+/// Fuzzes the messages of an authenticated Postgres client. Every statement returns the same two rows.
 pub fn postgres_session(data: &[u8]) {
     let (mut connection, columns) = (connection(), [Column { name: "n".to_owned(), kind: Kind::INT4 }]);
     bounded(data.len(), 64 << 20, || {

@@ -1,10 +1,10 @@
-//! Text that operators and clients write: properties files, the values of configs.
+//! Fuzz targets for input from operators and clients: properties files, config values and pushed metrics.
 
 use crate::heap::bounded;
 use config::{NodeConfig, Properties, validate_topic};
 use telemetry::read_points;
 
-/// A properties file, as a node's configuration and its values as those of topics.
+/// Fuzzes a properties file, both as a node configuration and as topic configs.
 pub fn properties(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let parsed = bounded(data.len(), 64 * data.len(), || Properties::parse(&text));
@@ -13,11 +13,11 @@ pub fn properties(data: &[u8]) {
     }
     let values = parsed.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     bounded(data.len(), 64 * data.len(), || drop(validate_topic(&values)));
-    // Defaults and warnings of a whole configuration, whatever the file says.
+    // The allowance covers the defaults and warnings of a full configuration, regardless of the input.
     bounded(data.len(), (4 << 20) + 256 * data.len(), || drop(NodeConfig::from_properties(&parsed)));
 }
 
-/// Metrics that a client pushes. Nothing of them is held but the labels of one point.
+/// Fuzzes metrics that a client pushes. Only the labels of one data point may be held in memory.
 pub fn pushed(data: &[u8]) {
     let mut labels = 0;
     let read = bounded(data.len(), 0, || read_points(data, |point| labels += point.labels.len()));

@@ -1,4 +1,4 @@
-//! Frames and messages.
+//! Fuzz targets for protocol frames and messages.
 
 use crate::heap::bounded;
 use crate::take::Take;
@@ -7,7 +7,7 @@ use protocol::ApiKey;
 use protocol::frame::decode_request_header;
 use protocol::wire::Reader;
 
-/// A request as it stands on a connection, without its size: header, then the body that the header names.
+/// Fuzzes a request frame without its size prefix: the header, then the body for that API.
 pub fn frame(data: &[u8]) {
     let mut reader = Reader::new(data);
     let Ok(header) = bounded(data.len(), 0, || decode_request_header(&mut reader)) else { return };
@@ -16,7 +16,8 @@ pub fn frame(data: &[u8]) {
     check(codec.expect("an API with a header has a request"), header.version, reader.rest());
 }
 
-/// Any message in any of its versions: two bytes choose the message, one its version, one a version to write it in.
+/// Fuzzes any message in any version. Two bytes select the message, one its version, and one a version to re-encode it
+/// in.
 pub fn message(data: &[u8]) {
     let mut take = Take(data);
     let codec = &CODECS[take.short() % CODECS.len()];
@@ -24,14 +25,14 @@ pub fn message(data: &[u8]) {
     let mut version = || codec.min_version + (i32::from(take.byte()) % span) as i16;
     let (version, other) = (version(), version());
     check(codec, version, take.0);
-    // Another version may lack a field, which is an error and no panic.
+    // Another version may lack a field, which must cause an error and not a panic.
     if let Ok(Ok(written)) = bounded(take.0.len(), 0, || (codec.transcode)(take.0, version, other)) {
         check(codec, other, &written);
     }
 }
 
-/// Every decoded body can be encoded (the codec's own round trip asserts it, and that the announced length is the
-/// written one), and the written bytes are written the same again.
+/// Checks that every decoded body can be encoded, and that re-encoding is stable. The codec's own round trip also
+/// asserts that the computed size matches the bytes written.
 fn check(codec: &Codec, version: i16, body: &[u8]) {
     let Ok(written) = bounded(body.len(), 0, || (codec.round_trip)(body, version)) else { return };
     let again = (codec.round_trip)(&written, version);

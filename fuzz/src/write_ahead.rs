@@ -1,7 +1,8 @@
-//! Replay of a write-ahead file: a log dir in which some segments lack what was not synced, and whose file is edited.
+//! Fuzzes write-ahead log replay, on a log directory whose write-ahead file is edited and whose segments have lost
+//! unsynced data.
 //!
-//! It is put back or refused, and doing it again changes nothing. As long as no checksum was made right after an edit,
-//! a segment holds only bytes that were written to it.
+//! The file is either replayed or rejected, and a second replay changes nothing. Unless a checksum was fixed after an
+//! edit, a segment contains only bytes that were written to it.
 
 use crate::files::{shared, write};
 use crate::heap::bounded;
@@ -17,20 +18,21 @@ use std::sync::{Arc, OnceLock};
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const ROOT: &str = "/d";
-/// More than are synced one by one.
+/// The number of logs: more than would be synced individually.
 const LOGS: usize = 4;
-/// Rounds, between which the space is given back twice: so there are blocks of several generations in both areas.
+/// The number of group commits. Space is reclaimed twice between them, so both areas contain blocks of several
+/// generations.
 const ROUNDS: usize = 9;
 const AREA_BYTES: u64 = 128 << 10;
 const EDITS_MAX: usize = 8;
-/// Bytes that an edit may put in.
+/// The maximum number of bytes that an edit overwrites.
 const CHANGED_MAX: usize = 64;
-/// Blocks and control slots begin at multiples of this.
+/// The alignment of blocks and control slots, in bytes.
 const ALIGN: usize = 4_096;
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-/// A log dir with everything that was written: before one of its logs was cut, and when the power went.
+/// The full contents of the log directory before one of its logs was truncated, and at the power loss.
 struct Written {
     before_cut: Files,
     last: Files,
@@ -87,7 +89,7 @@ fn append(log: &mut Log, round: usize) {
     log.append(Timestamp(1_000), &batch, LeaderEpoch(0)).expect("this disk does not fail");
 }
 
-/// All files below the log dir.
+/// Returns all files under the log directory.
 fn contents(disk: &FaultyMemDisk) -> Files {
     let mut files = Files::new();
     for (name, is_dir) in disk.names(Path::new(ROOT)).expect("this disk does not fail") {
@@ -107,7 +109,7 @@ fn is_segment(path: &Path) -> bool {
     matches!(offset_of_file(&name), Some((_, "log")))
 }
 
-/// See the module. Each edit says what, of which file, and where.
+/// Fuzzes write-ahead log replay. Each edit in the input gives an operation, a file and a position.
 pub fn write_ahead(data: &[u8]) {
     let mut take = Take(data);
     let mut files = written().last.clone();
@@ -135,7 +137,7 @@ pub fn write_ahead(data: &[u8]) {
             assert_is_written(path, bytes, &files);
         });
     }
-    // As after a crash just before the file was removed: all that it holds is there already.
+    // Simulate a crash just before the file was removed: everything in it is already applied.
     if !is_aside && let Some(bytes) = files.get(&wal()) {
         write(&disk, &wal(), bytes);
         replay(&disk, Path::new(ROOT)).expect("what was put back can be put back again");
@@ -147,8 +149,8 @@ fn wal() -> PathBuf {
     Path::new(ROOT).join(WRITE_AHEAD_FILE)
 }
 
-/// Each byte of a segment is what replay found there, or what was written there once; before what was put back may be a
-/// hole, where an edit took bytes that had been synced.
+/// Asserts that each byte of a segment was there before replay or was once written there. A hole may precede the
+/// replayed data if an edit removed synced bytes.
 fn assert_is_written(path: &Path, bytes: &[u8], found: &Files) {
     let versions = [found, &written().before_cut, &written().last].map(|files| files.get(path));
     for (at, byte) in bytes.iter().enumerate() {
@@ -158,11 +160,11 @@ fn assert_is_written(path: &Path, bytes: &[u8], found: &Files) {
     }
 }
 
-/// One edit; whether it made a checksum right.
+/// Applies one edit. Returns whether it fixed a checksum.
 fn edit(files: &mut Files, take: &mut Take<'_>) -> bool {
     let (what, which, at) = (take.byte(), usize::from(take.byte()), take.short());
     if what % 8 < 3 {
-        // Bytes that were not synced are lost: a segment's end.
+        // Simulate the loss of unsynced bytes at the end of a segment.
         let segments = files.iter_mut().filter(|(path, _)| is_segment(path));
         let mut segments: Vec<&mut Vec<u8>> = segments.map(|(_, bytes)| bytes).collect();
         let count = segments.len().max(1);
@@ -180,7 +182,7 @@ fn edit(files: &mut Files, take: &mut Take<'_>) -> bool {
         return false;
     }
     let Some(bytes) = files.get_mut(&wal()) else { return false };
-    // Most of the file is zeros: a place is a block or slot, and one in its first bytes.
+    // Most of the file is zeros, so pick a block or slot and a position near its start.
     let start = which % (bytes.len() / ALIGN).max(1) * ALIGN;
     let at = (start + at % ALIGN).min(bytes.len());
     match what % 8 {
@@ -196,7 +198,7 @@ fn edit(files: &mut Files, take: &mut Take<'_>) -> bool {
     false
 }
 
-/// Gives the block or control slot at the start its right checksum; whether there is one.
+/// Fixes the checksum of the block or control slot at the start of `bytes`. Returns whether there is one.
 fn mend(bytes: &mut [u8]) -> bool {
     if bytes.starts_with(b"thalctl1") && bytes.len() >= 36 {
         let sum = crc32c(&bytes[..32]);

@@ -1,5 +1,5 @@
-//! Every target over its seeds and over so many inputs that `fuzz::mutate` makes of them. A target runs in a process
-//! of its own, which ends when an input takes more memory or stack than it may; the input is then printed as a line
+//! Runs every target on its seeds and on a fixed number of inputs that `fuzz::mutate` derives from them. Each target
+//! runs in its own process, which aborts if an input uses too much memory or stack. The input is then printed as a line
 //! for the target's file in `fuzz/seeds`.
 //!
 //! `cargo xtask test fuzz [NAME..]` runs the targets whose names contain one of the words.
@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Inputs of each target beside its seeds.
+/// The number of mutated inputs per target, in addition to its seeds.
 const MADE: usize = 300_000;
-/// Targets that recover logs, start a node or parse schemas for each input. They have fewer inputs, and begin first.
+/// Targets that recover logs, start a node or parse schemas for each input. They get fewer inputs and start first.
 const SLOW: [(&str, usize); 10] = [
     ("requests", 2_000),
     ("write_ahead", 60_000),
@@ -27,15 +27,14 @@ const SLOW: [(&str, usize); 10] = [
 ];
 /// Overrides the number of inputs for each target, for a longer run.
 const INPUTS: &str = "THALWEG_FUZZ_INPUTS";
-/// Makes this program run one target: its name and the file that tells how far it is come next.
+/// The flag that runs a single target. It is followed by the target name and the path of the progress file.
 const RUN: &str = "--run";
-/// KiB of stack: a tenth of what a thread of the node has, so that recursion as deep as the input says ends in a
-/// crash here.
+/// The stack size in KiB. It is a tenth of a node thread's, so that input-controlled recursion crashes here.
 const STACK_KIB: u32 = 1024;
-/// Seconds of CPU time, many times what a target needs: an input without an end is found, and a busy machine is no
-/// fault.
+/// The CPU time limit in seconds. It is many times what a target needs, so it catches infinite loops without failing on
+/// a busy machine.
 const CPU_SECONDS_MAX: u32 = 1_800;
-/// The memory that a process may take at its peak. It includes what C code takes, which `fuzz::heap` does not see.
+/// The limit on peak resident memory, in KiB. It includes allocations by C code, which `fuzz::heap` does not see.
 const RESIDENT_KIB_MAX: u64 = 1 << 20;
 
 fn main() -> ExitCode {
@@ -57,7 +56,7 @@ fn main() -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// As many targets at a time as there are cores; how many failed.
+/// Runs the targets, one per core at a time. Returns the number of failures.
 fn in_parallel(names: &[&str]) -> usize {
     let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let work = || {
@@ -100,14 +99,14 @@ fn judge(name: &str) -> Result<(), String> {
     Err(format!("{}\n{said}\nthe input: {input}", output.status))
 }
 
-/// Runs a target. A file holds the number of the input that is under way, for the process that finds this one dead.
+/// Runs a target. Writes the current input number to `progress`, so that the parent can report it after a crash.
 fn run(name: &str, progress: &Path) {
     let target = target(name).expect("a known target");
     let seeds = seeds(name);
     let progress = std::fs::File::create(progress).expect("a file of its own");
     let default = SLOW.iter().find(|(slow, _)| *slow == name).map_or(MADE, |(_, made)| *made);
     let made = std::env::var(INPUTS).map_or(default, |count| count.parse().expect("a number of inputs"));
-    // Tokio catches the panic of a task.
+    // Abort on any panic, because tokio would catch a panic in a task.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
@@ -121,7 +120,7 @@ fn run(name: &str, progress: &Path) {
     assert!(peak <= RESIDENT_KIB_MAX, "the process took {peak} KiB at its peak");
 }
 
-/// The inputs that a target begins with.
+/// Reads a target's seed inputs.
 fn seeds(name: &str) -> Vec<Vec<u8>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("seeds/{name}.txt"));
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -130,7 +129,7 @@ fn seeds(name: &str) -> Vec<Vec<u8>> {
     text.lines().filter(|line| !line.starts_with('#')).map(bytes).collect()
 }
 
-/// The peak of resident memory, as the system counts it.
+/// Returns the peak resident memory reported by the OS, in KiB.
 fn peak_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -1,6 +1,8 @@
-//! `cargo xtask bench`: builds the node as it is released and the loads, and measures; `bench/README.md` says what.
+//! `cargo xtask bench`: builds the release binary and the load generators, and runs the benchmarks described in
+//! `bench/README.md`.
 //!
-//! The gate counts instructions of a quicker build, the one that the conformance tests use, so that CI builds it once.
+//! The regression gate counts instructions in the faster-to-compile build that the conformance tests use, so that CI
+//! only builds once.
 
 use crate::process;
 use crate::steps::Steps;
@@ -10,7 +12,7 @@ use std::path::Path;
 /// The profile of the packages that users install.
 const RELEASE: &str = "dist";
 
-/// Builds, then hands the arguments to `bench`.
+/// Builds the binaries, then runs `bench` with the arguments.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let counts = args.iter().any(|arg| arg == "--gate");
     let measures = !args.iter().any(|arg| arg == "--list" || arg == "--page");
@@ -28,13 +30,14 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     process::run(root, &args.collect::<Vec<_>>())
 }
 
-/// Compares what a request costs with what it did cost, after [`suite::build`].
+/// Compares the cost per request with its recorded baseline. Call after [`suite::build`].
 pub(crate) fn gate(steps: &Steps<'_>) {
     let command = command(steps.root, PROFILE, PROFILE);
     steps.test("gate", &command.iter().map(String::as_str).chain(["--gate"]).collect::<Vec<_>>());
 }
 
-/// The load tool and the node that it starts, each by its profile. The environment may name another node.
+/// Returns the command for the load tool and the node that it starts, each from the given profile. The environment can
+/// override the node binary.
 fn command(root: &Path, load_profile: &str, node_profile: &str) -> [String; 3] {
     let node = std::env::var("THALWEG_CONFORMANCE_BINARY")
         .unwrap_or_else(|_| built(root, node_profile, "thalweg").display().to_string());

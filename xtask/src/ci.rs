@@ -1,5 +1,5 @@
-//! `cargo xtask ci`: what must hold before a change lands. It begins with what needs no compiler, and ends with a
-//! table of what each step took.
+//! `cargo xtask ci`: the checks that must pass before a change is merged. Starts with those that need no compiler, and
+//! ends with a table of each step's duration.
 
 use crate::steps::Steps;
 use crate::{bench, process, suite};
@@ -7,10 +7,10 @@ use std::path::Path;
 
 /// The version that `deny.toml` is written for.
 const CARGO_DENY_VERSION: &str = "0.20.2";
-/// Where it is kept between runs, from the root.
+/// The directory where cargo-deny is cached between runs, relative to the workspace root.
 const CARGO_DENY_HOME: &str = "target/tools/cargo-deny";
 
-/// Runs every check, all tests, and the gate on what noise cannot move, which has the machine for itself.
+/// Runs all checks and tests, and then the deterministic performance gate with nothing else running.
 pub(crate) fn run(root: &Path) -> Result<(), String> {
     let steps = Steps::new(root);
     if let Err(why) = text(&steps) {
@@ -23,7 +23,7 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
     checked.and(steps.close_tests())
 }
 
-/// Checks that need no compiler.
+/// Runs the checks that need no compiler.
 fn text(steps: &Steps<'_>) -> Result<(), String> {
     steps.run("format", &["cargo", "fmt", "--all", "--check"])?;
     steps.run("format of fuzz_targets", &["rustfmt", "--check", "--edition", "2024", "fuzz/fuzz_targets/guided.rs"])?;
@@ -31,21 +31,21 @@ fn text(steps: &Steps<'_>) -> Result<(), String> {
     steps.run("tidy", &[&this.display().to_string(), "tidy"])
 }
 
-/// Checks of dependencies and code.
+/// Runs the dependency checks and Clippy.
 fn code(steps: &Steps<'_>) -> Result<(), String> {
     deny(steps)?;
     steps.run_patiently("clippy", &["cargo", "clippy", "--workspace", "--all-targets", "--", "-D", "warnings"])
 }
 
-/// Licences, sources and bans. Not `advisories`: its database is a git repository, which a machine that reaches only
-/// package registries cannot fetch, and a check that depends on today's database would fail an unchanged tree.
+/// Checks licenses, sources and bans. Skips `advisories`: its database is a git repository, which a machine that only
+/// reaches package registries cannot fetch, and a check against a changing database could fail an unchanged tree.
 fn deny(steps: &Steps<'_>) -> Result<(), String> {
     let program = cargo_deny(steps)?;
     steps.run("deny", &[&program, "--all-features", "check", "bans", "licenses", "sources"])
 }
 
-/// cargo-deny from the path, from an earlier run, or fetched: as a prebuilt wheel (seconds), else built from source
-/// (minutes).
+/// Returns cargo-deny from the `PATH` or an earlier run, or else installs it from a prebuilt wheel (seconds) or from
+/// source (minutes).
 fn cargo_deny(steps: &Steps<'_>) -> Result<String, String> {
     let root = steps.root;
     if process::works(root, &["cargo-deny", "--version"]) {

@@ -1,8 +1,8 @@
-//! Writes `crates/common/protocol/src/messages` from `wire-protocol/`: one readable file a message, the module list and
-//! the API table; and the table of all messages in `crates/testing/codec-table`.
+//! Generates `crates/common/protocol/src/messages` from `wire-protocol/`: one readable file per message, the module
+//! list and the API table. Also generates the table of all messages in `crates/testing/codec-table`.
 //!
-//! With `--check` nothing is written; a file that differs from what would be written is an error, so that generated
-//! code can neither be stale nor edited by hand.
+//! With `--check`, nothing is written and any difference is an error, so generated code cannot become stale or be
+//! edited by hand.
 
 mod emit;
 mod errors;
@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Where the generated files of the protocol are, from the root.
+/// The directory of the generated protocol files, relative to the workspace root.
 const PROTOCOL: &str = "crates/common/protocol/src";
 const CODECS: &str = "crates/testing/codec-table/src/table.rs";
-/// Where generated text is formatted before it is compared, from the root.
+/// The directory where generated code is formatted before comparison, relative to the workspace root.
 const SCRATCH: &str = "target/codegen";
 
-/// Generates everything below `root`, or checks it.
+/// Generates all files under `root`, or with `check` verifies that they are up to date.
 pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
     let mut messages = Vec::new();
     for file in ["rpc.txt", "metadata.txt", "log.txt"] {
@@ -59,7 +59,7 @@ pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
     Err(format!("generated files are stale, run `cargo xtask codegen`: {}", stale.join(", ")))
 }
 
-/// Files in the generated folder that no schema makes: removed, or reported by a check.
+/// Removes files in the generated directory that no schema produces. With `check`, returns them instead.
 fn strays(root: &Path, folder: &Path, files: &BTreeMap<PathBuf, String>, check: bool) -> Result<Vec<String>, String> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(root.join(folder)).map_err(|error| format!("{}: {error}", folder.display()))? {
@@ -82,7 +82,7 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
     std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// The same files as rustfmt writes them. One process formats them all, in a folder of its own.
+/// Formats the files with a single rustfmt process in a scratch directory.
 fn rustfmt(root: &Path, files: &BTreeMap<PathBuf, String>) -> Result<BTreeMap<PathBuf, String>, String> {
     let scratch = root.join(SCRATCH).join(std::process::id().to_string());
     for (name, text) in files {

@@ -1,42 +1,41 @@
-//! `cargo xtask fuzz [TARGET..] [--seconds N]`: the targets of `fuzz/`, guided by coverage, on stable Rust. It looks
-//! for what is new; `cargo xtask test` runs the same targets over the same inputs each time (`fuzz/tests/inputs.rs`).
+//! `cargo xtask fuzz [TARGET..] [--seconds N]`: runs the targets in `fuzz/` with coverage guidance, on stable Rust.
+//! This searches for new bugs, whereas `cargo xtask test` runs the same targets on fixed inputs
+//! (`fuzz/tests/inputs.rs`).
 //!
-//! It needs no cargo-fuzz and no nightly: the flags that make rustc count edges for libFuzzer are stable ones. Only the
-//! address sanitizer is missing without nightly, and safe Rust needs it least. libFuzzer itself is C++ and is compiled
-//! by its crate. Two targets run at a time, each on a corpus of its own below `target/fuzz`, which grows from run to
-//! run.
+//! It needs neither cargo-fuzz nor nightly, because rustc's coverage flags for libFuzzer are stable. Only
+//! AddressSanitizer needs nightly, and safe Rust benefits little from it. libFuzzer itself is C++ and is compiled by
+//! its crate. Two targets run at a time, each with its own corpus under `target/fuzz`, which grows across runs.
 
 use crate::process;
 use std::path::{Path, PathBuf};
 
-/// Seconds that each target gets, unless `--seconds` says it.
+/// The default run time per target, in seconds. `--seconds` overrides it.
 const SECONDS: u32 = 60;
-/// Targets that run at the same time.
+/// The number of targets that run concurrently.
 const PARALLEL: usize = 2;
-/// Built and kept apart from everything else.
+/// The separate directory for fuzz builds and corpora.
 const HOME: &str = "target/fuzz";
-/// The longest input, in bytes: what a target does with a longer one it does with a shorter one too.
+/// The maximum input size in bytes. Longer inputs exercise nothing new.
 const INPUT_BYTES_MAX: u32 = 16 * 1024;
-/// KiB of stack: a tenth of what a thread of the node has, so that recursion that follows the input ends in a crash
-/// here.
+/// The stack size in KiB. It is a tenth of a node thread's, so that input-controlled recursion crashes here.
 const STACK_KIB: u32 = 1024;
 
-/// The flags that cargo-fuzz gives rustc without a sanitizer: count edges, and report the operands of comparisons.
+/// The flags that cargo-fuzz passes to rustc without a sanitizer: count edges and trace comparison operands.
 const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares --cfg fuzzing";
 
 /// The result of one target.
 struct Outcome {
-    /// The target.
+    /// The target's name.
     target: String,
-    /// Inputs that were run.
+    /// The number of inputs executed.
     executions: u64,
-    /// The last output of libFuzzer, where an input broke something.
+    /// The end of libFuzzer's output, if an input caused a failure.
     broken: Option<String>,
 }
 
-/// Runs what `args` names.
+/// Runs the targets named in `args`.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let (mut names, mut seconds, mut rest) = (Vec::new(), SECONDS, args.iter());
     while let Some(arg) = rest.next() {
@@ -53,7 +52,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     if broken == 0 { Ok(()) } else { Err(format!("{broken} targets are broken")) }
 }
 
-/// Builds and runs the targets that are named (none: all), and prints a line for each.
+/// Builds and runs the named targets, or all by default, and prints a line for each.
 fn targets(root: &Path, names: &[String], seconds: u32) -> Result<Vec<Outcome>, String> {
     let all = list(root)?;
     if let Some(unknown) = names.iter().find(|name| !all.contains(name)) {
@@ -93,25 +92,25 @@ fn list(root: &Path) -> Result<Vec<String>, String> {
 
 const LOCK: &str = "fuzz/fuzz_targets/Cargo.lock";
 
-/// The versions of the root's lock file are those that are fuzzed.
+/// Copies the root lock file, so that the same dependency versions are fuzzed.
 fn lock(root: &Path) -> Result<(), String> {
     let copied = std::fs::copy(root.join("Cargo.lock"), root.join(LOCK));
     copied.map(|_| ()).map_err(|error| format!("{LOCK}: {error}"))
 }
 
-/// Builds the program that runs a target; where it is.
+/// Builds the libFuzzer binary and returns its path.
 fn build(root: &Path) -> Result<PathBuf, String> {
     lock(root)?;
     let host = process::output(root, &["rustc", "--version", "--verbose"])?;
     let host = host.lines().find_map(|line| line.strip_prefix("host: ")).ok_or("rustc does not say its host")?;
-    // With `--target`, the flags are for what runs and not for build scripts, which have no libFuzzer in them.
+    // With `--target`, the flags do not apply to build scripts, which do not link libFuzzer.
     let manifest = ["cargo", "build", "--release", "--manifest-path", "fuzz/fuzz_targets/Cargo.toml"];
     let command = [&manifest[..], &["--target-dir", HOME, "--target", host]].concat();
     process::run_with(root, &command, &[("RUSTFLAGS", FLAGS)])?;
     Ok(root.join(HOME).join(host).join("release/guided"))
 }
 
-/// Writes the seeds of a target as libFuzzer wants them: a file each.
+/// Writes a target's seeds to its corpus, one file each, as libFuzzer expects.
 fn plant(root: &Path, target: &str) -> Result<(), String> {
     let corpus = root.join(HOME).join("corpus").join(target);
     let failed = |error: std::io::Error| format!("{}: {error}", corpus.display());
@@ -133,7 +132,7 @@ fn unhex(line: &str) -> Option<Vec<u8>> {
 
 fn start(root: &Path, program: &Path, target: &str, seconds: u32) -> Result<process::Started, String> {
     let (corpus, found) = (root.join(HOME).join("corpus").join(target), root.join(HOME).join("found"));
-    // The shell sets the limit of the main thread's stack, on which libFuzzer runs a target.
+    // Use the shell to limit the stack of the main thread, on which libFuzzer runs the target.
     let script = format!("ulimit -S -s {STACK_KIB} && exec \"$@\"");
     let (program, chosen) = (program.display().to_string(), format!("THALWEG_FUZZ_TARGET={target}"));
     let [time, length] = [format!("-max_total_time={seconds}"), format!("-max_len={INPUT_BYTES_MAX}")];

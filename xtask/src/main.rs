@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the simulator, whose arguments are its own.
+/// Runs the simulator, passing the arguments through.
 fn simulate(args: &[String]) -> Result<(), String> {
     let mut command =
         vec!["cargo", "run", "--quiet", "--profile", suite::FAST_PROFILE, "--package", "thalweg-simulator", "--"];
@@ -62,7 +62,7 @@ fn simulate(args: &[String]) -> Result<(), String> {
     process::run(&root(), &command)
 }
 
-/// The workspace's folder.
+/// Returns the workspace root.
 fn root() -> PathBuf {
     let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     here.parent().map_or(here.clone(), PathBuf::from)

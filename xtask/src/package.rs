@@ -1,9 +1,9 @@
-//! `cargo xtask package [--try] [ARCHITECTURE..]`: what users install, in `target/package`: the executables as static
-//! binaries in an archive, a Debian package and a container image, with their sizes and checksums. Architectures go by
-//! Debian's names; the default is all of them.
+//! `cargo xtask package [--try] [ARCHITECTURE..]`: builds the release artifacts in `target/package`: an archive of
+//! static binaries, a Debian package and a container image, with their sizes and checksums. Architectures use Debian's
+//! names, and the default is all of them.
 //!
-//! Binaries are linked with musl, so that one file runs on every Linux. Zig compiles the few parts in C and links for
-//! any architecture. The same source gives the same archives: they hold the time of the last commit.
+//! Binaries are linked with musl, so that one file runs on every Linux. Zig compiles the few C parts and cross-links.
+//! Archives are reproducible: they use the timestamp of the last commit.
 
 mod debian;
 mod fresh;
@@ -12,12 +12,12 @@ mod image;
 use crate::process;
 use std::path::{Path, PathBuf};
 
-/// Where all of it goes, from the root.
+/// The output directory, relative to the workspace root.
 const OUT: &str = "target/package";
-/// Where the compiler and linker are kept between runs, from the root.
+/// The directory where the compiler and linker are cached between runs, relative to the workspace root.
 const BUILDER: &str = "target/tools/builder";
 
-/// An architecture by Debian's name, which is also that of container images, and its Rust target.
+/// Each architecture's Debian name, which container images also use, and its Rust target.
 const ARCHITECTURES: [(&str, &str); 2] =
     [("amd64", "x86_64-unknown-linux-musl"), ("arm64", "aarch64-unknown-linux-musl")];
 
@@ -27,14 +27,14 @@ const EXECUTABLES: [&str; 2] = ["thalweg", "thalweg-sql"];
 /// The executables for one architecture.
 struct Built {
     architecture: &'static str,
-    /// The directory that contains them.
+    /// The directory that contains the executables.
     dir: PathBuf,
 }
 
-/// Version and time, which all archives hold.
+/// The version and timestamp recorded in all archives.
 struct Release {
     version: String,
-    /// Seconds since 1970 of the last commit.
+    /// The Unix time of the last commit, in seconds.
     time: String,
 }
 
@@ -89,7 +89,7 @@ fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
     Ok(folder.join(target).join("dist"))
 }
 
-/// Fetches the compiler and linker unless they are there; returns a search path that begins with them.
+/// Installs the compiler and linker if needed. Returns a `PATH` that starts with them.
 fn builder(root: &Path) -> Result<String, String> {
     let home = root.join(BUILDER);
     let bin = home.join("bin");
@@ -104,7 +104,7 @@ fn builder(root: &Path) -> Result<String, String> {
     Ok(format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default()))
 }
 
-/// Packs a folder so that the same content gives the same bytes; `owner` has what is in it.
+/// Creates a reproducible tar archive of a directory, with all files owned by `owner`.
 fn tar(root: &Path, folder: &Path, archive: &Path, release: &Release, owner: &str) -> Result<(), String> {
     let (folder, archive, time) =
         (folder.display().to_string(), archive.display().to_string(), format!("--mtime=@{}", release.time));
@@ -118,7 +118,7 @@ fn sha256(root: &Path, file: &Path) -> Result<String, String> {
     Ok(said.split(' ').next().unwrap_or_default().to_owned())
 }
 
-/// Writes the checksums beside the files, and prints them with the sizes.
+/// Writes `SHA256SUMS` next to the files, and prints the checksums and sizes.
 fn tell(out: &Path) -> Result<(), String> {
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(out).map_err(on(out))?.flatten().map(|entry| entry.path()).collect();

@@ -1,18 +1,18 @@
-//! `cargo xtask peers`: fetches the clients and tools that the rigs drive, all at once. The rigs would fetch them too,
-//! each when it is first needed; CI does it while the node is compiled.
+//! `cargo xtask peers`: concurrently downloads the clients and tools that the test harnesses use. The harnesses would
+//! otherwise download each on first use; CI does it while the node compiles.
 
 use conformance::fault::Fault;
 use conformance::peers;
 
-/// The client's script that is copied beside its packages; any will do.
+/// A client script to copy next to the Node packages. Any one will do.
 const NODE_SCRIPT: &str = "peer.mjs";
 
-/// A package manager, and what it fetches.
+/// A package manager's name and the function that downloads its packages.
 type Fetch = (&'static str, fn() -> Result<(), Fault>);
 
 const FETCHES: [Fetch; 5] = [("apt-get", debian), ("maven", java), ("pip", python), ("npm", node), ("go", go)];
 
-/// Fetches everything. A peer that cannot be had is no failure here: the tests that want it say so.
+/// Downloads everything. An unavailable peer is not an error here; the tests that need it report it.
 pub(crate) fn run() {
     std::thread::scope(|scope| {
         for (manager, fetch) in FETCHES {

@@ -1,12 +1,12 @@
-//! Child processes of the tasks: run, streamed, checked.
+//! Helpers for running the tasks' child processes.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::JoinHandle;
 
-/// A command without the variables that `cargo run` has set for this program. The build script of ring watches them,
-/// so `cargo xtask` and a plain `cargo build` would each compile it again, with all that depends on it.
+/// Creates a command without the variables that `cargo run` set for this program. ring's build script watches them, so
+/// alternating between `cargo xtask` and `cargo build` would recompile it and all its dependents.
 pub(crate) fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
@@ -16,13 +16,13 @@ pub(crate) fn command(program: &str) -> Command {
     command
 }
 
-/// Runs `args[0]` with the rest, output straight through; an error when it fails.
+/// Runs `args[0]` with the remaining arguments, passing its output through. Fails if the command fails.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
     let status = stream(root, args, &mut |_| {})?;
     if status.success() { Ok(()) } else { Err(format!("`{}` failed: {status}", args.join(" "))) }
 }
 
-/// As [`run`], with these environment variables.
+/// Like [`run`], with additional environment variables.
 pub(crate) fn run_with(root: &Path, args: &[&str], environment: &[(&str, &str)]) -> Result<(), String> {
     let shown = args.join(" ");
     println!("$ {shown}");
@@ -33,7 +33,7 @@ pub(crate) fn run_with(root: &Path, args: &[&str], environment: &[(&str, &str)])
     if status.success() { Ok(()) } else { Err(format!("`{shown}` failed: {status}")) }
 }
 
-/// The output of a command on stdout.
+/// Runs a command and returns its stdout.
 pub(crate) fn output(root: &Path, args: &[&str]) -> Result<String, String> {
     let shown = args.join(" ");
     let (program, rest) = args.split_first().ok_or("an empty command")?;
@@ -45,14 +45,14 @@ pub(crate) fn output(root: &Path, args: &[&str]) -> Result<String, String> {
     String::from_utf8(output.stdout).map_err(|error| format!("`{shown}`: {error}"))
 }
 
-/// A command that runs beside others, its output kept.
+/// A background command whose output is captured.
 pub(crate) struct Started {
     shown: String,
     child: Child,
     said: JoinHandle<std::io::Result<String>>,
 }
 
-/// Starts a command; what it says on stderr is kept, stdout is not wanted.
+/// Starts a command, capturing its stderr and discarding its stdout.
 #[expect(clippy::disallowed_methods, reason = "a pipe that nobody reads would stop the command")]
 pub(crate) fn start(root: &Path, args: &[&str]) -> Result<Started, String> {
     let shown = args.join(" ");
@@ -70,7 +70,7 @@ pub(crate) fn start(root: &Path, args: &[&str]) -> Result<Started, String> {
 }
 
 impl Started {
-    /// Waits for its end: whether it succeeded, and what it said.
+    /// Waits for the command to exit. Returns whether it succeeded, and its stderr.
     pub(crate) fn finish(mut self) -> Result<(bool, String), String> {
         let status = self.child.wait().map_err(|error| format!("`{}`: {error}", self.shown))?;
         let said = self.said.join().map_err(|_| format!("`{}`: its reader panicked", self.shown))?;
@@ -78,7 +78,8 @@ impl Started {
     }
 }
 
-/// As [`run`], handing every line of stdout to `line` after it is printed; the status is the caller's to judge.
+/// Like [`run`], but also passes each line of stdout to `line` after printing it, and returns the exit status
+/// unchecked.
 pub(crate) fn stream(root: &Path, args: &[&str], line: &mut dyn FnMut(&str)) -> Result<ExitStatus, String> {
     let shown = args.join(" ");
     println!("$ {shown}");
@@ -101,7 +102,7 @@ pub(crate) fn stream(root: &Path, args: &[&str], line: &mut dyn FnMut(&str)) -> 
     child.wait().map_err(failed)
 }
 
-/// Whether a program runs at all.
+/// Returns whether a command runs successfully.
 pub(crate) fn works(root: &Path, args: &[&str]) -> bool {
     let Some((program, rest)) = args.split_first() else { return false };
     let quiet = command(program).args(rest).current_dir(root).stdout(Stdio::null()).stderr(Stdio::null()).status();

@@ -1,8 +1,7 @@
-//! `cargo xtask test --repeat N [--under-load] ..`: the same tests again and again, and a list of what did not pass in
-//! which run.
+//! `cargo xtask test --repeat N [--under-load] ..`: runs the same tests repeatedly and lists which failed in which
+//! runs.
 //!
-//! A test that fails once in many runs says nothing about the change before it. This finds such tests before they are
-//! believed.
+//! A flaky test says nothing about the change under test. This finds such tests before their results are trusted.
 
 use crate::process;
 use std::collections::BTreeMap;
@@ -12,24 +11,24 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const USAGE: &str = "usage: cargo xtask test --repeat N [--under-load] [what `cargo xtask test` takes]";
 
-/// The plan that the arguments ask for.
+/// The parsed arguments.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan<'a> {
     runs: u32,
     under_load: bool,
-    /// The arguments of each run.
+    /// The arguments passed to each run.
     tests: Vec<&'a str>,
 }
 
-/// The numbers of the runs in which a test failed, by its name.
+/// The numbers of the runs in which each test failed, by test name.
 type Failures = BTreeMap<String, Vec<u32>>;
 
-/// Whether this is a call for several runs.
+/// Returns whether the arguments request repeated runs.
 pub(crate) fn is_wanted(args: &[String]) -> bool {
     args.iter().any(|arg| arg == "--repeat")
 }
 
-/// Runs all that is asked for, whatever fails; an error unless every run passed.
+/// Executes all runs, even after failures. Fails unless every run passed.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let plan = plan(args)?;
     let _load = plan.under_load.then(Load::begin).transpose()?;
@@ -66,7 +65,7 @@ fn plan(args: &[String]) -> Result<Plan<'_>, String> {
     if plan.runs == 0 { Err(USAGE.to_owned()) } else { Ok(plan) }
 }
 
-/// The test that this line of a runner calls failed, or the runner that died. The name of a step may stand before it.
+/// Returns the failed test or crashed runner that an output line reports. The line may be prefixed with a step name.
 fn failed(line: &str) -> Option<&str> {
     if line.ends_with("counted as one failure") {
         return Some(line);
@@ -94,7 +93,7 @@ fn close(failures: &Failures, runs: u32) -> Result<(), String> {
     Err(format!("{} tests did not pass each time", failures.len()))
 }
 
-/// As many busy threads as the machine has cores, until it is dropped.
+/// CPU load: one busy thread per core, until this is dropped.
 struct Load(Arc<AtomicBool>);
 
 impl Load {
@@ -121,7 +120,7 @@ mod tests {
     use super::{Failures, Plan, close, failed, note, plan};
 
     #[test]
-    fn what_is_not_for_the_repetition_is_for_each_run() {
+    fn other_arguments_are_passed_to_each_run() {
         let args = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let line = args("conformance --repeat 3 kill_9 --under-load");
         assert_eq!(plan(&line), Ok(Plan { runs: 3, under_load: true, tests: vec!["conformance", "kill_9"] }));
@@ -131,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_found_in_what_every_runner_prints() {
+    fn failures_are_parsed_from_every_runner_format() {
         assert_eq!(failed("test a::b ... FAILED"), Some("a::b"));
         assert_eq!(failed("conformance: test kill_9 ... FAILED (3.2 s): 5 records are lost"), Some("kill_9"));
         assert_eq!(
@@ -145,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn one_failure_in_any_run_is_a_failure_of_all() {
+    fn failure_in_any_run_fails_the_whole_task() {
         let mut failures = Failures::new();
         assert_eq!(close(&failures, 5), Ok(()));
         note(&mut failures, "a", 2);

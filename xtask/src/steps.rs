@@ -1,8 +1,8 @@
-//! Steps of the tests and of CI: a step is a command with a name. Its lines are printed as they come, what its tests
-//! say is added up, and a table at the end says what each step took.
+//! Test and CI steps. A step is a named command. Its output is streamed, its test results are totaled, and a final
+//! table shows each step's duration.
 //!
-//! Steps may run side by side; the name of its step then stands before each line. Compilers
-//! that run beside tests leave the processor to them, because tests have deadlines.
+//! Steps may run concurrently, in which case each line is prefixed with its step's name. Compilers that run alongside
+//! tests get a low priority, because tests have deadlines.
 
 use crate::process;
 use crate::tally::Tally;
@@ -13,16 +13,16 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// Runs a command in a shell whose last words are the CPU times of itself and of its children.
+/// A shell script that runs a command and then prints the CPU times of itself and its children.
 const MEASURED: &str = "\"$@\"; status=$?; times; exit $status";
 
-/// All steps of one call of `cargo xtask`.
+/// All steps of one `cargo xtask` invocation.
 pub(crate) struct Steps<'a> {
-    /// Where commands run.
+    /// The working directory of the commands.
     pub(crate) root: &'a Path,
     tally: Mutex<Tally>,
     costs: Mutex<Vec<Cost>>,
-    /// Calls of [`Steps::beside`] that are under way.
+    /// The number of [`Steps::beside`] calls in progress.
     beside: AtomicUsize,
 }
 
@@ -38,19 +38,19 @@ impl<'a> Steps<'a> {
         Steps { root, tally: Mutex::default(), costs: Mutex::default(), beside: AtomicUsize::new(0) }
     }
 
-    /// Runs a command; an error when it fails.
+    /// Runs a command, and fails if it does.
     pub(crate) fn run(&self, name: &str, command: &[&str]) -> Result<(), String> {
         let status = self.measured(name, command, &mut |_| {})?;
         if status.success() { Ok(()) } else { Err(format!("{name} failed: `{}`: {status}", command.join(" "))) }
     }
 
-    /// As [`Steps::run`], with a low priority.
+    /// Like [`Steps::run`], with a low priority.
     pub(crate) fn run_patiently(&self, name: &str, command: &[&str]) -> Result<(), String> {
         self.run(name, &[&["nice", "-n", "10"], command].concat())
     }
 
-    /// Runs tests and adds up what they say. When their runner fails without a failing test (it did not compile, it
-    /// died), that counts as one.
+    /// Runs tests and totals their results. A runner that fails without a failing test, such as by a compile error or
+    /// crash, counts as one failure.
     pub(crate) fn test(&self, name: &str, command: &[&str]) {
         let mut tally = Tally::default();
         match self.measured(name, command, &mut |line| tally.read(line)) {
@@ -63,12 +63,12 @@ impl<'a> Steps<'a> {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner).add(tally);
     }
 
-    /// Counts a failure that no test told of.
+    /// Counts a failure that no test reported.
     pub(crate) fn fail(&self, why: &str) {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner).died(why);
     }
 
-    /// Does both at the same time.
+    /// Runs both closures concurrently.
     pub(crate) fn beside<A: Send, B>(&self, one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
         self.beside.fetch_add(1, Relaxed);
         let done = std::thread::scope(|scope| {
@@ -83,7 +83,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Prints what each step took.
+    /// Prints each step's wall and CPU time.
     pub(crate) fn print_costs(&self) {
         println!("\n{:<24} {:>8} {:>12}", "step", "seconds", "CPU-seconds");
         let costs = self.costs.lock().unwrap_or_else(PoisonError::into_inner);
@@ -94,7 +94,7 @@ impl<'a> Steps<'a> {
         println!("{:<24} {:>8} {all:>12.1}\n", "all", "");
     }
 
-    /// Says what failed and what was skipped, and prints the closing line; an error unless all is well.
+    /// Prints the failures, the skipped tests and the summary line. Fails unless the run succeeded.
     pub(crate) fn close_tests(&self) -> Result<(), String> {
         let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
         self.tally.lock().unwrap_or_else(PoisonError::into_inner).close(ci)
@@ -111,7 +111,7 @@ impl<'a> Steps<'a> {
         shell.stdout(said.try_clone().map_err(failed)?).stderr(said);
         self.print(name, &format!("$ {shown}"));
         let mut child = shell.spawn().map_err(failed)?;
-        // Until this end of the pipe is closed too, reading it has no end.
+        // Close this process's write end of the pipe, or reading would never reach EOF.
         drop(shell);
         let mut cpu_seconds = 0.0;
         for read in BufReader::new(lines).split(b'\n') {
@@ -138,7 +138,7 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// The sum of a line of the shell's `times`, such as `1m2.50s 0m0.50s`: user and system time.
+/// Parses a line of the shell's `times`, such as `1m2.50s 0m0.50s`, and returns user plus system time.
 fn cpu_times(line: &str) -> Option<f64> {
     let seconds = |time: &str| {
         let (minutes, seconds) = time.strip_suffix('s')?.split_once('m')?;
@@ -154,7 +154,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn cpu_times_are_read_as_shells_write_them() {
+    fn cpu_times_are_parsed_from_shell_output() {
         assert_eq!(cpu_times("1m2.50s 0m0.50s"), Some(63.0));
         assert_eq!(cpu_times("0m0.000000s 0m0.250000s"), Some(0.25));
         assert_eq!(cpu_times("test a ... ok"), None);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_are_done_and_both_are_told_of() {
+    fn concurrent_steps_both_run_and_are_reported() {
         let steps = Steps::new(Path::new("."));
         let run = |name, command: &[&str]| steps.run(name, command);
         let (one, other) = steps.beside(|| run("one", &["true"]), || run("other", &["false"]));

@@ -1,21 +1,22 @@
-//! `cargo xtask test`: the one test command. It closes with one line, `N passed, N failed, N skipped`.
+//! `cargo xtask test`: the single test command. It ends with the line `N passed, N failed, N skipped`.
 //!
-//! Clients drive the node while the crates' own tests are compiled and run.
+//! The tests with real clients run while the crates' own tests are compiled and run.
 
 use crate::process;
 use crate::steps::Steps;
 use std::path::{Path, PathBuf};
 
-/// Property tests try the same cases each time, as the fuzz targets do; `cargo test` alone tries others.
+/// A fixed seed, so that property tests try the same cases each time, like the fuzz targets. Plain `cargo test` tries
+/// different ones.
 const PROPERTIES_BEGIN_AT: &str = "PROPTEST_RNG_SEED=44";
 
-/// Optimised where the node and the simulator spend their time.
+/// The profile that optimizes the hot code of the node and the simulator.
 pub(crate) const PROFILE: &str = "testing";
-/// Optimised for speed throughout: for long runs of the simulator, and for loads that are timed.
+/// The fully optimized profile, for long simulator runs and timed workloads.
 pub(crate) const FAST_PROFILE: &str = "release";
 
-/// The node and all that drives it. Every optimised build names the same packages, because features depend on what is
-/// built together: with others, most crates would be compiled again.
+/// The node and its test drivers. Every optimized build names the same packages, because feature unification depends on
+/// the set; a different set would recompile most crates.
 const PACKAGES: [&str; 7] = [
     "--package=thalweg",
     "--package=thalweg-sql",
@@ -30,12 +31,12 @@ const PACKAGES: [&str; 7] = [
 const EXECUTABLES: [&str; 5] =
     ["--bin=thalweg", "--bin=thalweg-sql", "--bin=conformance", "--bin=crash", "--bin=bench"];
 
-/// This scenario runs one of the crates' own tests, so it comes after them. Any earlier, it would spend its deadline
+/// A scenario that runs one of the crates' own tests, and so must come after them. Any earlier, it would time out
 /// waiting for the compiler.
 const AFTER_WORKSPACE: &str = "every_api_and_version_answers_as_kafka_does";
 
-/// Runs the tests that `args` name (none: all): `workspace`, or one of `sim`, `fuzz`, `conformance` and `crash`, each
-/// with parts of the names of its tests.
+/// Runs the tests named in `args`, or all by default: `workspace`, or one of `sim`, `fuzz`, `conformance` and `crash`
+/// with optional test name filters.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let steps = Steps::new(root);
     let names: Vec<&str> = args.iter().skip(1).map(String::as_str).collect();
@@ -63,9 +64,9 @@ pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
     steps.run("build", &[&["cargo", "build", "--profile", PROFILE], &PACKAGES[..], &EXECUTABLES[..]].concat())
 }
 
-/// Builds the node and runs every test, on two sides that take about equally long. One has `checks` and the crates'
-/// own tests. The other builds the node, and has it driven by clients, which is mostly waiting, and then by the
-/// crash rig, beside which the simulator runs. An error of `checks` ends only their side.
+/// Builds the node and runs every test in two parallel tracks of similar duration. One runs `checks` and the crates'
+/// own tests. The other builds the node, runs the conformance tests, which mostly wait, and then runs the crash tests
+/// alongside the simulator. An error from `checks` only stops its own track.
 pub(crate) fn all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     let driven = || {
         steps.beside(|| build(steps), || fetch_peers(steps)).0.map(|()| {
@@ -82,13 +83,13 @@ pub(crate) fn all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), String>
     checked
 }
 
-/// Fetches the clients before the rigs want them. Whatever cannot be had is told of by the tests that miss it.
+/// Downloads the clients before the harnesses need them. Tests report any that are unavailable.
 fn fetch_peers(steps: &Steps<'_>) -> Result<(), String> {
     let this = std::env::current_exe().map_err(|error| format!("the path of this program: {error}"))?;
     steps.run("peers", &[&this.display().to_string(), "peers"])
 }
 
-/// The tests of all crates, but for those of [`optimised`].
+/// Runs the tests of all crates except those of [`optimised`].
 fn workspace(steps: &Steps<'_>) {
     cargo_test(
         steps,
@@ -98,14 +99,14 @@ fn workspace(steps: &Steps<'_>) {
     );
 }
 
-/// The tests of `sim` and `fuzz`, which would run for minutes unless they are optimised: `files` is one of their
-/// files or `*`, and `names` are parts of the names of tests. They have no deadlines, so they get a low priority.
+/// Runs the `sim` and `fuzz` tests, which take minutes unless optimized. `files` is a test file name or `*`, and
+/// `names` are test name filters. These tests have no deadlines, so they get a low priority.
 fn optimised(steps: &Steps<'_>, step: &str, files: &str, names: &[&str]) {
     let chosen = ["--profile", PROFILE, "--test", files];
     cargo_test(steps, step, &[&["nice", "-n", "10", "cargo", "test"], &chosen[..], &PACKAGES].concat(), names);
 }
 
-/// Compiles what `command`, a call of `cargo test`, runs, and then runs it.
+/// Compiles and then runs the tests of `command`, a `cargo test` invocation.
 fn cargo_test(steps: &Steps<'_>, name: &str, command: &[&str], names: &[&str]) {
     let command = [&["env", PROPERTIES_BEGIN_AT], command].concat();
     match steps.run_patiently(&format!("{name}, compiling"), &[&command[..], &["--no-run"]].concat()) {
@@ -114,12 +115,13 @@ fn cargo_test(steps: &Steps<'_>, name: &str, command: &[&str], names: &[&str]) {
     }
 }
 
-/// Runs a rig that drives the node from the outside.
+/// Runs a black-box test harness.
 fn drive(steps: &Steps<'_>, rig: &str, args: &[&str]) {
     drive_as(steps, rig, rig, args);
 }
 
-/// Runs the conformance rig as two processes that share its scenarios: clients and nodes mostly wait for each other.
+/// Runs the conformance harness as two processes that share its scenarios, because clients and nodes mostly wait for
+/// each other.
 fn drive_together(steps: &Steps<'_>) {
     let folder = steps.root.join(format!("target/shared-{}", std::process::id()));
     if let Err(error) = std::fs::create_dir_all(&folder) {
@@ -138,7 +140,7 @@ fn drive_as(steps: &Steps<'_>, step: &str, rig: &str, args: &[&str]) {
     steps.test(step, &[&[program.as_str()], args].concat());
 }
 
-/// Where a build has put a program.
+/// Returns the path of a built binary.
 pub(crate) fn built(root: &Path, profile: &str, program: &str) -> PathBuf {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     target.join(profile).join(program)
@@ -146,11 +148,11 @@ pub(crate) fn built(root: &Path, profile: &str, program: &str) -> PathBuf {
 
 /// The page that `cargo xtask diff` writes.
 const DIFFERENCES: &str = "docs/book/differences.md";
-/// Parts of the names of the scenarios in which one broker goes on with what the other has written.
+/// Name filters for the scenarios in which one broker continues from the other's files.
 const TAKEOVERS: [&str; 5] = ["takes_over", "taken_over", "is_shared", "kafka_starts_on", "same_workload"];
 
-/// `cargo xtask diff [--only clients|requests]`: our node and Apache Kafka side by side, and the page about it. Fails
-/// when a difference has no reason.
+/// `cargo xtask diff [--only clients|requests]`: compares Thalweg with Apache Kafka and writes the differences page.
+/// Fails on an unexplained difference.
 pub(crate) fn diff(root: &Path, args: &[String]) -> Result<(), String> {
     build(&Steps::new(root))?;
     let program = built(root, PROFILE, "conformance").display().to_string();
@@ -158,13 +160,14 @@ pub(crate) fn diff(root: &Path, args: &[String]) -> Result<(), String> {
     process::run(root, &[program.as_str(), "--diff", DIFFERENCES].into_iter().chain(args).collect::<Vec<_>>())
 }
 
-/// `cargo xtask takeover`: one data dir, both brokers, both ways, and the files that the same workload makes of each.
+/// `cargo xtask takeover`: hands one data directory between the two brokers in both directions, and compares the files
+/// that each writes for the same workload.
 pub(crate) fn takeover(root: &Path) -> Result<(), String> {
     let args: Vec<String> = ["conformance"].iter().chain(&TAKEOVERS).map(|word| (*word).to_owned()).collect();
     run(root, &args)
 }
 
-/// `cargo xtask crash`: the crash rig alone, with its own arguments.
+/// `cargo xtask crash`: runs only the crash harness, passing the arguments through.
 pub(crate) fn run_crash(root: &Path, args: &[String]) -> Result<(), String> {
     let steps = Steps::new(root);
     build(&steps)?;

@@ -1,9 +1,9 @@
-//! The sum of what test runners said: the closing line `N passed, N failed, N skipped`.
+//! Totals the results of all test runners into the summary line `N passed, N failed, N skipped`.
 //!
-//! A skipped test is named with its reason; in CI it is a failure, so that a green run means that everything ran.
-//! Failures are repeated before the closing line, because a CI service may keep only the end of the output.
+//! Each skipped test is listed with its reason. In CI a skip is a failure, so a green run means that everything ran.
+//! Failures are repeated before the summary, because a CI service may keep only the end of the output.
 
-/// Lines that are repeated of one failure, and of all together.
+/// The number of lines repeated per failure. The next constant limits the total.
 const LINES_PER_FAILURE: usize = 12;
 const FAILURE_LINES_MAX: usize = 120;
 
@@ -21,8 +21,8 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Takes in one line of a runner: cargo's results, its ignored tests, and the conformance rig's, which prints the
-    /// same forms.
+    /// Parses one line of runner output: cargo's results and ignored tests, which the conformance harness prints in the
+    /// same format.
     pub(crate) fn read(&mut self, line: &str) {
         self.keep_failure(line);
         if let Some((_, counts)) = line.split_once("test result: ") {
@@ -41,7 +41,8 @@ impl Tally {
         }
     }
 
-    /// A rig gives the reason right after `FAILED`. Cargo gives it later, where the test's thread has panicked.
+    /// Captures the reason for a failure. A harness prints it right after `FAILED`; cargo prints it later, at the test
+    /// thread's panic message.
     fn keep_failure(&mut self, line: &str) {
         if line.contains(" ... FAILED") || (line.starts_with("thread '") && line.contains(" panicked at ")) {
             self.lines_left = LINES_PER_FAILURE;
@@ -61,7 +62,7 @@ impl Tally {
         self.failures.push(why.to_owned());
     }
 
-    /// Takes in what another has counted.
+    /// Adds the counts of another tally.
     pub(crate) fn add(&mut self, other: Tally) {
         self.passed += other.passed;
         self.failed += other.failed;
@@ -71,7 +72,8 @@ impl Tally {
         }
     }
 
-    /// Prints what failed, what was skipped, and the closing line; an error unless tests ran and none failed.
+    /// Prints the failures, the skipped tests and the summary line. Fails if a test failed or none ran, or if one was
+    /// skipped in CI.
     pub(crate) fn close(&self, ci: bool) -> Result<(), String> {
         for line in self.failures.iter().take(FAILURE_LINES_MAX) {
             println!("| {line}");
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skip_is_named_and_fails_only_ci() {
+    fn skipped_test_is_listed_and_fails_only_in_ci() {
         let tally = read(&[
             "test result: ok. 1 passed; 0 failed; 1 ignored",
             "test kcat_round_trip ... ignored, kcat is not installed",
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_of_rigs_and_of_cargo_are_kept_with_their_reasons() {
+    fn harness_and_cargo_failures_keep_their_reasons() {
         let rig = ["test kill_9 ... FAILED (3.2 s): 5 records are lost", "    its files: here"];
         let cargo = ["test a::b ... FAILED", "thread 'a::b' (7) panicked at a.rs:1:1:", "1 is not 2"];
         let lines =
@@ -134,12 +136,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_run_is_no_success() {
+    fn run_without_tests_fails() {
         assert!(Tally::default().close(false).is_err());
     }
 
     #[test]
-    fn other_lines_count_nothing() {
+    fn unrelated_lines_are_ignored() {
         assert_eq!(read(&["running 3 tests", "test a::b ... ok", "12 passed"]), Tally::default());
     }
 }

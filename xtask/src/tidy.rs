@@ -1,8 +1,8 @@
-//! Checks on the repository itself that no compiler makes: layers, import cycles, lengths, manners of tests, paths that
-//! the docs name, hosts.
+//! Repository checks that the compiler does not perform: layers, import cycles, lengths, test conventions, paths in the
+//! docs, and hard-coded hosts.
 //!
-//! Every rule is a pure function from text to [`Finding`]s, so each has tests for what it must catch and what it must
-//! let pass. Tidy knows nothing of git beyond the list of files, and never changes one.
+//! Each rule is a pure function from text to [`Finding`]s, with tests for what it must catch and what it must allow.
+//! Tidy only uses git to list files, and never changes them.
 
 mod cycles;
 mod docs;
@@ -15,14 +15,14 @@ mod rust;
 use std::path::Path;
 use std::process::Command;
 
-/// One broken rule: where, and what to do about it.
+/// A rule violation: its location and how to fix it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// `path` or `path:line`, from the repository's root.
+    /// `path` or `path:line`, relative to the repository root.
     pub(crate) at: String,
-    /// The fault, and the right way.
+    /// The problem and its fix.
     pub(crate) what: String,
-    /// A wish only is printed, but does not fail.
+    /// Whether this is only a warning, which is printed but does not fail the check.
     pub(crate) wish: bool,
 }
 
@@ -38,9 +38,9 @@ impl Finding {
 
 /// A text file of the repository.
 pub(crate) struct SourceFile {
-    /// From the root, with `/`.
+    /// The path relative to the repository root, with `/` as separator.
     pub(crate) path: String,
-    /// Its content; binary files are not handed to the rules.
+    /// The file's content. Binary files are not passed to the rules.
     pub(crate) text: String,
 }
 
@@ -76,12 +76,12 @@ fn report(findings: &[Finding], files: usize) -> Result<(), String> {
     if broken == 0 { Ok(()) } else { Err(format!("{broken} rules are broken (listed above)")) }
 }
 
-/// Tracked files and new ones that are not ignored, so that a rule speaks before the commit does.
+/// Returns tracked files and new files that are not ignored, so that violations show up before a commit.
 fn repository_files(root: &Path) -> Result<Vec<SourceFile>, String> {
     let listing = output(root, "git", &["ls-files", "-z", "--cached", "--others", "--exclude-standard"])?;
     let mut files = Vec::new();
     for path in listing.split('\0').filter(|path| !path.is_empty()) {
-        // A file that is listed but deleted in the work tree is not there to be checked.
+        // Skip files that are tracked but deleted in the work tree.
         let Ok(bytes) = std::fs::read(root.join(path)) else { continue };
         if let Ok(text) = String::from_utf8(bytes) {
             files.push(SourceFile { path: path.to_owned(), text });

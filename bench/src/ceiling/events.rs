@@ -9,12 +9,12 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// Taken from the kernel at once.
+/// The maximum number of events per epoll call.
 const EVENTS: usize = 1024;
-/// The listener among the connections.
+/// The epoll token of the listener.
 const LISTENER: u64 = u64::MAX;
-/// A slice up to this is copied after its header, which is cheaper than a sendfile; larger ones are not asked of this
-/// shell.
+/// The maximum fetch size. A slice this small is copied after its header, which is cheaper than sendfile; larger ones
+/// are never requested from the event loop.
 const COPIED_BYTES_MAX: usize = 64 << 10;
 
 struct Connection {
@@ -58,7 +58,7 @@ pub fn serve(listener: &TcpListener, broker: &Arc<Broker>) -> Result<(), Fault> 
     }
 }
 
-/// Everything that a connection has sent; whether it is still there.
+/// Processes everything that a connection has sent. Returns whether it is still open.
 fn turn(connections: &mut [Option<Connection>], id: usize, waiting: &mut Vec<(usize, Fetch)>) -> Result<bool, Fault> {
     let Some(Connection { stream, session }) = connections.get_mut(id).and_then(Option::as_mut) else {
         return Ok(true);
@@ -80,7 +80,7 @@ fn turn(connections: &mut [Option<Connection>], id: usize, waiting: &mut Vec<(us
                 Answer::Wait(fetch) => waiting.push((id, fetch)),
             }
         }
-        // Before the buffer is used again: what has a place in a file is still in it.
+        // Commit before the buffer is reused: it still holds the batches that have been assigned file positions.
         session.commit()?;
         if read < wanted {
             break;
@@ -89,7 +89,7 @@ fn turn(connections: &mut [Option<Connection>], id: usize, waiting: &mut Vec<(us
     Ok(send(stream, session))
 }
 
-/// Answers the fetches that find something now.
+/// Completes the waiting fetches that now have data.
 fn wake(connections: &mut [Option<Connection>], waiting: &mut Vec<(usize, Fetch)>) -> Result<(), Fault> {
     let mut at = 0;
     while let Some((id, fetch)) = waiting.get(at) {
@@ -116,7 +116,8 @@ fn copy_slice(session: &mut Session, file: &std::fs::File, from: u64, length: us
     file.read_exact_at(&mut session.out[start..], from).during("reading a slice")
 }
 
-/// Small answers fit into a socket's buffer; whether the other side is still there.
+/// Sends the pending responses, which are small enough for the socket buffer. Returns whether the peer is still
+/// connected.
 fn send(stream: &mut TcpStream, session: &mut Session) -> bool {
     let sent = session.out.is_empty() || stream.write_all(&session.out).is_ok();
     session.out.clear();

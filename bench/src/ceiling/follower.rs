@@ -1,5 +1,5 @@
-//! The least work that catching up takes, without a broker: one thread sends a file's bytes over loopback, and another
-//! writes them to the disk a slice at a time.
+//! The minimum work of a follower catching up, without a broker: one thread sends a file's bytes over loopback, and
+//! another writes them to disk in chunks.
 
 use crate::load::bystander::pause;
 use conformance::fault::{During, Fault};
@@ -10,7 +10,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// Bytes that are written back at a time. With fewer the disk does not reach a follower's rate.
+/// The number of bytes per writeback. With fewer, the disk cannot reach a follower's rate.
 const SLICE_BYTES: usize = 256 << 10;
 
 /// Copies `bytes` at `rate` MB/s to a file in `folder`, syncs it, and removes it.
@@ -23,7 +23,7 @@ pub fn catch_up(folder: &Path, bytes: u64, rate: f64) -> Result<(), Fault> {
     let (from, sender) = (std::fs::File::open(&source)?, TcpStream::connect(listener.local_addr()?)?);
     let mut receiver = listener.accept()?.0;
     std::thread::scope(|scope| {
-        // It ends with an error once the receiver is closed.
+        // This thread exits on an error once the receiver is closed.
         scope.spawn(move || while rustix::fs::sendfile(&sender, &from, Some(&mut 0), SLICE_BYTES).is_ok() {});
         let started = now();
         for position in (0..slices).map(|at| at * SLICE_BYTES as u64) {

@@ -1,6 +1,7 @@
-//! The ceiling's topics: a file a partition, and in memory where each batch starts.
+//! The ceiling's topics: one file per partition, with batch positions kept in memory.
 //!
-//! A partition has one producer at a time: what is reserved is written in order by the connection that reserved it.
+//! A partition has one producer at a time, so reserved ranges are written in order by the connection that reserved
+//! them.
 
 use super::Disk;
 use crate::wire::batch;
@@ -14,18 +15,18 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// More in one append costs a VM's page cache several times as much.
+/// The maximum size of one append. Larger ones cost several times as much in a VM's page cache.
 const APPEND_BYTES_MAX: usize = 64 << 10;
 /// IOV_MAX.
 const SLICES_MAX: usize = 1024;
-/// The write-ahead file starts again from its beginning.
+/// The size at which the write-ahead file wraps around.
 const WAL_BYTES_MAX: u64 = 256 << 20;
 
-/// All topics.
+/// The ceiling's state: all topics.
 pub struct Broker {
-    /// The work on each batch.
+    /// What is done with each batch.
     pub disk: Disk,
-    /// For Metadata.
+    /// The port returned in Metadata responses.
     pub port: u16,
     data: PathBuf,
     topics: Mutex<BTreeMap<Vec<u8>, Arc<Topic>>>,
@@ -34,13 +35,13 @@ pub struct Broker {
 
 /// The partitions of a topic.
 pub struct Topic {
-    /// In order of their ids.
+    /// The partitions, ordered by index.
     pub partitions: Vec<Arc<Partition>>,
 }
 
-/// A log.
+/// A partition's log.
 pub struct Partition {
-    /// All batches one after the other.
+    /// The file with all batches, in order.
     pub file: File,
     inner: Mutex<Inner>,
     grown: Condvar,
@@ -48,34 +49,34 @@ pub struct Partition {
 
 #[derive(Default)]
 struct Inner {
-    /// Reserved bytes and offsets.
+    /// The reserved bytes and offsets.
     bytes: u64,
     next: i64,
-    /// Written ones: what a reader may see.
+    /// The written bytes and offsets, which consumers may see.
     written: u64,
     visible: i64,
     /// The first offset and the position of each batch.
     batches: Vec<(i64, u64)>,
 }
 
-/// A batch in a connection's buffer that has its place in a file.
+/// A batch in a connection's buffer that has been assigned a file position.
 pub struct Placed {
     partition: Arc<Partition>,
     position: u64,
     next: i64,
-    /// In the buffer.
+    /// The batch's range in the buffer.
     pub range: Range<usize>,
 }
 
 impl Broker {
-    /// Without topics.
+    /// Creates a broker with no topics.
     pub fn new(disk: Disk, port: u16, data: PathBuf) -> Result<Broker, Fault> {
         std::fs::create_dir_all(&data).during(data.display())?;
         let wal = File::options().create(true).truncate(true).write(true).open(data.join("wal")).during("the WAL")?;
         Ok(Broker { disk, port, data, topics: Mutex::default(), wal: Mutex::new((wal, 0)) })
     }
 
-    /// Makes the files of a topic, or of the partitions that it shall have beside those that it has.
+    /// Creates a topic's files, or those of its additional partitions.
     pub fn create(&self, name: &[u8], partitions: i32) -> Result<(), Fault> {
         let text = String::from_utf8_lossy(name);
         let mut made = self.topic(name).map(|topic| topic.partitions.clone()).unwrap_or_default();
@@ -102,12 +103,12 @@ impl Broker {
         Ok(())
     }
 
-    /// The topic of this name.
+    /// Looks up a topic by name.
     pub fn topic(&self, name: &[u8]) -> Option<Arc<Topic>> {
         lock(&self.topics).get(name).map(Arc::clone)
     }
 
-    /// Writes what has a place, makes it as durable as this ceiling does, and shows it to readers.
+    /// Writes the placed batches, syncs them as configured, and makes them visible to consumers.
     pub fn commit(&self, buffer: &[u8], placed: &mut Vec<Placed>) -> Result<(), Fault> {
         if placed.is_empty() {
             return Ok(());
@@ -119,12 +120,12 @@ impl Broker {
         self.settle(placed)
     }
 
-    /// The first half of [`Broker::commit`] where that syncs: writes what has a place.
+    /// Writes the placed batches. This is the first half of [`Broker::commit`] when it syncs.
     pub fn write(&self, buffer: &[u8], placed: &[Placed]) -> Result<(), Fault> {
         if self.disk == Disk::Nothing { Ok(()) } else { append(buffer, placed) }
     }
 
-    /// The second half: syncs what was written, and shows it to readers.
+    /// Syncs the written batches and makes them visible to consumers. This is the second half of a commit.
     pub fn settle(&self, placed: &mut Vec<Placed>) -> Result<(), Fault> {
         if self.disk == Disk::Sync {
             sync_each(placed)?;
@@ -148,7 +149,7 @@ impl Broker {
     }
 }
 
-/// One gathered write for neighbours in a file, up to a bound.
+/// Writes batches that are adjacent in a file with one vectored write, up to a size limit.
 fn append(buffer: &[u8], placed: &[Placed]) -> Result<(), Fault> {
     let mut slices: Vec<IoSlice<'_>> = Vec::new();
     let mut at = 0;
@@ -174,7 +175,7 @@ fn append(buffer: &[u8], placed: &[Placed]) -> Result<(), Fault> {
 fn write(file: &File, slices: &[IoSlice<'_>], position: u64) -> Result<u64, Fault> {
     let wanted: usize = slices.iter().map(|slice| slice.len()).sum();
     let written = pwritev(file, slices, position).map_err(|error| Fault::Failed(format!("pwritev: {error}")))?;
-    // A regular file takes everything unless the disk is full.
+    // A write to a regular file is complete unless the disk is full.
     if written == wanted {
         Ok(written as u64)
     } else {
@@ -194,7 +195,7 @@ fn sync_each(placed: &[Placed]) -> Result<(), Fault> {
 }
 
 impl Partition {
-    /// Gives the batch at `range` of a buffer its place and its offset, which is written into it.
+    /// Assigns a file position and base offset to the batch at `range` of `buffer`, and writes the offset into it.
     pub fn place(self: &Arc<Partition>, buffer: &mut [u8], range: Range<usize>) -> Result<(i64, Placed), Fault> {
         let batch = &mut buffer[range.clone()];
         let count = batch::first(batch).ok_or_else(|| Fault::Failed("a torn batch".to_owned()))?.count;
@@ -216,7 +217,8 @@ impl Partition {
         self.grown.notify_all();
     }
 
-    /// The offset after the last visible record, and where the batch with `offset` starts and how many bytes are there.
+    /// Returns the offset after the last visible record, the position of the batch that contains `offset`, and the
+    /// bytes available from there.
     pub fn locate(&self, offset: i64) -> (i64, u64, u64) {
         let inner = lock(&self.inner);
         if offset >= inner.visible {
@@ -227,10 +229,10 @@ impl Partition {
         (inner.visible, position, inner.written.saturating_sub(position))
     }
 
-    /// Blocks until `offset` is visible or the time is up.
+    /// Blocks until `offset` is visible or the timeout expires.
     pub fn wait_for(&self, offset: i64, timeout: Duration) {
         let inner = lock(&self.inner);
-        // Spurious and early ends are fine: the caller looks again, and an empty answer is an answer.
+        // Spurious and early wakeups are fine: the caller checks again, and an empty response is valid.
         drop(self.grown.wait_timeout_while(inner, timeout, |inner| inner.visible <= offset));
     }
 }

@@ -1,8 +1,8 @@
-//! Three synced copies that travel as replicated batches do, without a broker: no protocol and no indexes.
+//! A minimal three-way replication with fsync, without a broker: no protocol and no indexes.
 //!
-//! A producer sends a round of batches over loopback. The leader validates and writes them, sends them on to two
-//! followers and syncs. Each follower verifies their checksums, and writes and syncs them too. The producer gets its
-//! answer when all three have. Any broker that speaks Kafka's protocol has to do at least this.
+//! A producer sends a round of batches over loopback. The leader validates and writes them, forwards them to two
+//! followers and syncs. Each follower verifies the checksums, then writes and syncs too. The producer gets its response
+//! when all three have synced. Any broker that implements the Kafka protocol has to do at least this.
 
 use crate::connection::{UNPACED, connect};
 use crate::load::counts::{Counts, Until};
@@ -16,7 +16,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use types::Timestamp;
 
-/// Takes uncompressed batches of up to 1 MiB, whatever their timestamps are.
+/// Accepts uncompressed batches of up to 1 MiB, with any timestamps.
 const POLICY: ProducePolicy = ProducePolicy {
     batch_bytes_max: 1 << 20,
     decompressed_bytes_max: 1 << 20,
@@ -29,8 +29,8 @@ const POLICY: ProducePolicy = ProducePolicy {
     now: Timestamp(0),
 };
 
-/// Runs rounds of `depth` times `batch` until `until`, and counts each round as a request. `paths` are the three
-/// copies, which are removed afterwards.
+/// Replicates rounds of `depth` copies of `batch` until `until`, counting each round as one request. `paths` are the
+/// three replica files, which are removed afterward.
 pub fn replicate(paths: &[PathBuf; 3], batch: &[u8], depth: usize, until: &Until) -> Result<Counts, Fault> {
     let create = |path: &PathBuf| {
         File::options().read(true).write(true).create(true).truncate(true).open(path).during(path.display())
@@ -55,7 +55,7 @@ pub fn replicate(paths: &[PathBuf; 3], batch: &[u8], depth: usize, until: &Until
     Ok(counts)
 }
 
-/// Both ends of a connection over loopback.
+/// Returns both ends of a loopback connection.
 fn link() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED)?;
@@ -75,7 +75,7 @@ fn produce(leader: &mut TcpStream, batch: &[u8], depth: usize, until: &Until) ->
     Ok(counts)
 }
 
-/// A replica: it keeps the rounds that come from `source` until that closes, and passes them on to its `followers`.
+/// Runs a replica: stores the rounds from `source` until it closes, and forwards them to `followers`.
 fn keep(
     file: &File,
     mut source: TcpStream,
@@ -123,7 +123,7 @@ mod tests {
     use conformance::process::CLIENT_DEADLINE;
 
     #[test]
-    fn bare_replicas_take_whole_rounds_of_sound_batches_and_leave_no_files() {
+    fn bare_replicas_accept_only_valid_batches_and_clean_up() {
         let name = |id| format!("thalweg-bare-replica-{}-{id}", std::process::id());
         let paths = [1, 2, 3].map(|id| std::env::temp_dir().join(name(id)));
         let mut batch = batch::batch(1_000, 100);

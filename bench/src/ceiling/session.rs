@@ -1,4 +1,5 @@
-//! One connection of the ceiling: cuts frames and answers the few requests that the loads and librdkafka send.
+//! One connection of the ceiling: splits the stream into frames and handles the few requests that the load generators
+//! and librdkafka send.
 
 use super::Disk;
 use super::log::{Broker, Partition, Placed, Topic};
@@ -9,43 +10,43 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Room for a few frames of the usual sizes; grows to the largest frame.
+/// The initial buffer size, enough for a few typical frames. It grows to fit the largest frame.
 const BUFFER: usize = 1 << 20;
-/// The same for one of thousands of connections.
+/// The initial buffer size when there are thousands of connections.
 const BUFFER_SMALL: usize = 4 << 10;
-/// Frames above this are not ours.
+/// The maximum frame size. The load generators never send more.
 const FRAME_BYTES_MAX: usize = 64 << 20;
-/// Key, lowest and highest version of what is served, for clients that ask.
+/// The supported APIs as (key, minimum version, maximum version), for ApiVersions.
 const APIS: [(i16, i16, i16); 8] =
     [(0, 3, 7), (1, 4, 11), (2, 1, 2), (3, 0, 4), (18, 0, 2), (19, 4, 4), (20, 3, 3), (22, 0, 1)];
 
-/// The result of a frame, beyond bytes in [`Session::out`].
+/// The result of handling a frame, in addition to the bytes in [`Session::out`].
 pub enum Answer {
-    /// Nothing more.
+    /// Nothing else to send.
     Done,
     /// File bytes that follow what is in `out`.
     Slice {
-        /// The partition whose file it is.
+        /// The partition whose file to read.
         partition: Arc<Partition>,
-        /// In the file.
+        /// The position in the file.
         from: u64,
-        /// How many.
+        /// The number of bytes.
         length: usize,
     },
-    /// A fetch at the end of the log.
+    /// A fetch at the end of the log, which has to wait.
     Wait(Fetch),
 }
 
-/// A Fetch request of one partition.
+/// A Fetch request for one partition.
 pub struct Fetch {
     correlation_id: i32,
     topic: Vec<u8>,
     index: i32,
     /// The partition whose log is read.
     pub partition: Arc<Partition>,
-    /// From where.
+    /// The fetch offset.
     pub offset: i64,
-    /// How long it may wait.
+    /// The maximum wait time.
     pub patience: Duration,
     max_bytes: u64,
 }
@@ -63,14 +64,14 @@ pub struct Session {
 }
 
 impl Session {
-    /// Nothing received yet; `many` where thousands of such are held.
+    /// Creates a session. `many` selects a small buffer, for use with thousands of connections.
     pub fn new(broker: &Arc<Broker>, many: bool) -> Session {
         let buffer = vec![0; if many { BUFFER_SMALL } else { BUFFER }];
         let broker = Arc::clone(broker);
         Session { broker, buffer, from: 0, to: 0, placed: Vec::new(), known: None, out: Vec::new() }
     }
 
-    /// Where received bytes go.
+    /// Returns the free buffer space to receive into.
     pub fn room(&mut self) -> &mut [u8] {
         if self.from == self.to {
             (self.from, self.to) = (0, 0);
@@ -85,12 +86,12 @@ impl Session {
         &mut self.buffer[self.to..]
     }
 
-    /// So many bytes were put into [`Session::room`].
+    /// Records that `bytes` bytes were written into [`Session::room`].
     pub fn received(&mut self, bytes: usize) {
         self.to += bytes;
     }
 
-    /// Answers the next whole frame, if there is one.
+    /// Handles the next complete frame, if there is one.
     pub fn next(&mut self) -> Result<Option<Answer>, Fault> {
         if self.to - self.from < 4 {
             return Ok(None);
@@ -105,19 +106,19 @@ impl Session {
         self.answer(frame).map(Some)
     }
 
-    /// Makes what was received durable, as far as this ceiling does; before `out` is sent.
+    /// Makes the received batches as durable as this ceiling is configured to. Call this before sending `out`.
     pub fn commit(&mut self) -> Result<(), Fault> {
         self.broker.commit(&self.buffer, &mut self.placed)
     }
 
-    /// As [`Session::commit`], but leaves the sync to the caller, which gets the answers and the batches that they
-    /// confirm.
+    /// Writes like [`Session::commit`], but leaves the sync to the caller. Returns the responses and the batches that
+    /// they acknowledge.
     pub fn write(&mut self) -> Result<(Vec<u8>, Vec<Placed>), Fault> {
         self.broker.write(&self.buffer, &self.placed)?;
         Ok((std::mem::take(&mut self.out), std::mem::take(&mut self.placed)))
     }
 
-    /// Batches that have a place and are not written.
+    /// Returns the number of batches that have a file position but are not written yet.
     pub fn unwritten(&self) -> usize {
         self.placed.len()
     }
@@ -192,7 +193,7 @@ impl Session {
         }
     }
 
-    /// Answers a fetch when there is something, or anyhow.
+    /// Responds to a fetch if there is data, or unconditionally if `anyhow` is set.
     pub fn try_fetch(&mut self, fetch: &Fetch, anyhow: bool) -> Option<Answer> {
         let (visible, from, there) = fetch.partition.locate(fetch.offset);
         if there == 0 && !anyhow {
@@ -209,7 +210,7 @@ impl Session {
         Some(Answer::Slice { partition: Arc::clone(&fetch.partition), from, length })
     }
 
-    /// Everything that is not measured, and the small request that is: Metadata of no topics.
+    /// Handles all unmeasured requests, and the one small measured request: Metadata for no topics.
     fn rare(&mut self, key: i16, version: i16, correlation_id: i32, body: Range<usize>) -> Result<Answer, Fault> {
         let start = self.out.len();
         let mut out = Writer(std::mem::take(&mut self.out));
@@ -247,7 +248,7 @@ impl Session {
         Ok(Answer::Done)
     }
 
-    /// Puts the size of the frame at `start`, which `further` file bytes follow, into its first bytes.
+    /// Writes the size prefix of the frame at `start`, which is followed by `further` bytes from a file.
     fn size(&mut self, start: usize, further: usize) {
         if let Some(size) = (self.out.len() - start + further).checked_sub(4) {
             let size = i32::try_from(size).unwrap_or(i32::MAX);
@@ -278,7 +279,7 @@ fn at_index(topic: &Topic, index: i32) -> Result<&Arc<Partition>, Fault> {
     found.ok_or_else(|| Fault::Failed(format!("no partition {index}")))
 }
 
-/// Metadata v0 to v4.
+/// Handles Metadata v0 to v4.
 fn metadata(broker: &Broker, version: i16, reader: &mut Reader<'_>, out: &mut Writer) -> Result<(), Fault> {
     if version >= 3 {
         out.i32(0);

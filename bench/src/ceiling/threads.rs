@@ -1,4 +1,4 @@
-//! The ceiling with a blocking thread a connection.
+//! The ceiling with one blocking thread per connection.
 
 use super::Disk;
 use super::log::{Broker, Placed};
@@ -12,7 +12,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Bytes of a file that are encrypted at a time.
+/// The number of file bytes encrypted at a time.
 const COPY_BYTES: usize = 64 << 10;
 
 /// Serves every connection until the process is killed.
@@ -59,13 +59,13 @@ fn encrypted(stream: TcpStream, broker: &Arc<Broker>, tls: Arc<rustls::ServerCon
     receive(&mut StreamOwned::new(connection, stream), broker, None)
 }
 
-/// A connection with a thread of its own.
+/// A connection that has its own thread.
 trait Blocking: Read + Write {
-    /// Sends bytes, then bytes of a file, as cheaply as it can. Whether the reader is still there.
+    /// Sends `bytes` followed by a file range, as cheaply as possible. Returns whether the peer is still connected.
     fn send_slice(&mut self, bytes: &[u8], file: &File, from: u64, length: usize) -> Result<bool, Fault>;
 }
 
-/// Syncs while the connection receives more: everything that was written meanwhile shares the next sync.
+/// Syncs while the connection keeps receiving. Everything written in the meantime shares the next sync.
 #[derive(Default)]
 struct Syncer {
     queue: Mutex<Queue>,
@@ -102,8 +102,8 @@ impl Syncer {
         }
     }
 
-    /// A single batch is synced where it was received, unless others are on their way: a hand-over costs more than it
-    /// saves.
+    /// Returns whether to hand these batches to the syncer. A single batch is synced on the receiving thread unless
+    /// others are in flight, because a handoff costs more than it saves.
     fn wants(&self, batches: usize) -> bool {
         let queue = lock(&self.queue);
         batches > 1 || (batches > 0 && (queue.busy || !queue.placed.is_empty()))
@@ -126,7 +126,7 @@ fn receive(stream: &mut impl Blocking, broker: &Arc<Broker>, syncer: Option<&Syn
     loop {
         match stream.read(session.room()) {
             Ok(0) => return Ok(()),
-            // The load is over and has hung up with answers on their way.
+            // The load generator has finished and disconnected with responses in flight.
             Err(error) if [ErrorKind::ConnectionReset, ErrorKind::UnexpectedEof].contains(&error.kind()) => {
                 return Ok(());
             }
@@ -164,7 +164,7 @@ fn receive(stream: &mut impl Blocking, broker: &Arc<Broker>, syncer: Option<&Syn
 }
 
 impl Blocking for TcpStream {
-    /// In as few segments as the kernel makes of them.
+    /// Sends in as few TCP segments as the kernel allows.
     fn send_slice(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, Fault> {
         let flags = if length > 0 { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
         if !rustix::net::send(&*self, bytes, flags).is_ok_and(|sent| sent == bytes.len()) {
@@ -175,7 +175,7 @@ impl Blocking for TcpStream {
             match rustix::fs::sendfile(&*self, file, Some(&mut from), left) {
                 Ok(0) => return Err(Fault::Failed("sendfile found the end of the file".to_owned())),
                 Ok(sent) => left -= sent,
-                // The reader has hung up, as it does when its round is over.
+                // The consumer has disconnected, as it does at the end of its round.
                 Err(_) => return Ok(false),
             }
         }
@@ -184,7 +184,7 @@ impl Blocking for TcpStream {
 }
 
 impl Blocking for StreamOwned<ServerConnection, TcpStream> {
-    /// Through this process, since only it has the keys.
+    /// Copies the file through this process, since only it has the TLS keys.
     fn send_slice(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, Fault> {
         let mut sent = self.write_all(bytes);
         let mut buffer = vec![0; length.min(COPY_BYTES)];

@@ -1,5 +1,5 @@
-//! The counters: strace for system calls, callgrind for instructions, each around a node from its start to its clean
-//! stop.
+//! The counting tools: strace for system calls and callgrind for instructions. Each wraps a node from startup to clean
+//! shutdown.
 
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::peers;
@@ -10,33 +10,33 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A node runs fifty times slower under callgrind.
+/// The startup and shutdown timeout. A node runs fifty times slower under callgrind.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// A program that counts.
+/// A counting tool.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Tool {
-    /// System calls.
+    /// Counts system calls.
     Strace,
-    /// Instructions.
+    /// Counts instructions.
     Callgrind,
 }
 
-/// The counts of one run, by name where the tool tells names.
+/// The counts of one run, broken down by name if the tool reports names.
 #[derive(Default)]
 pub struct Counts {
     total: u64,
     by_name: BTreeMap<String, u64>,
 }
 
-/// The cost of one more request.
+/// The cost of one additional request.
 pub struct Each {
-    /// All together.
+    /// The total count.
     pub total: f64,
     by_name: Vec<(String, f64)>,
 }
 
-/// A node that is counted.
+/// A node running under a counting tool.
 pub struct Counted {
     tool: Tool,
     address: String,
@@ -46,10 +46,10 @@ pub struct Counted {
 }
 
 impl Tool {
-    /// Both.
+    /// All tools.
     pub const ALL: [Tool; 2] = [Tool::Strace, Tool::Callgrind];
 
-    /// The unit that it counts.
+    /// Returns the unit that the tool counts.
     pub fn unit(self) -> &'static str {
         match self {
             Tool::Strace => "system calls",
@@ -57,7 +57,7 @@ impl Tool {
         }
     }
 
-    /// How many requests make the count of one exact enough in a few seconds.
+    /// Returns the number of requests that gives an accurate per-request count within a few seconds.
     pub fn requests(self) -> usize {
         match self {
             Tool::Strace => 1_000,
@@ -65,7 +65,7 @@ impl Tool {
         }
     }
 
-    /// Whether it can be had.
+    /// Checks that the tool is available.
     pub fn find(self) -> Result<(), Fault> {
         let name = match self {
             Tool::Strace => "strace",
@@ -74,12 +74,12 @@ impl Tool {
         peers::debian(name, "--version").map(|_| ())
     }
 
-    /// Starts a node on an empty folder.
+    /// Starts a node under the tool, in an empty directory.
     pub fn start(self, scene: &Scene<'_>, settings: &[(&str, &str)]) -> Result<Counted, Fault> {
         let (output, data) = (scene.path("counts"), scene.path("data"));
         drop(std::fs::remove_file(&output));
         let mut command = match self {
-            // With -D the node itself is our child and gets our signals; strace looks on from beside it.
+            // With -D, the node itself is the child process and receives the signals; strace runs detached.
             Tool::Strace => {
                 let mut command = Command::new("strace");
                 command.args(["-D", "-f", "-c", "-o"]).arg(&output);
@@ -102,12 +102,12 @@ impl Tool {
 }
 
 impl Counted {
-    /// `HOST:PORT`.
+    /// Returns the node's `HOST:PORT`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Stops the node and reads what was counted.
+    /// Stops the node and reads the counts.
     pub fn finish(self) -> Result<Counts, Fault> {
         let status = self.running.terminate(DEADLINE)?;
         ensure(status.success(), || format!("SIGTERM ended it with {status}"))?;
@@ -117,7 +117,7 @@ impl Counted {
     }
 }
 
-/// strace writes its table after the node is gone.
+/// Waits for the counts, because strace writes its table after the node has exited.
 fn await_counts(tool: Tool, path: &Path) -> Result<Counts, Fault> {
     let until = now() + DEADLINE;
     loop {
@@ -134,7 +134,8 @@ fn await_counts(tool: Tool, path: &Path) -> Result<Counts, Fault> {
     }
 }
 
-/// The table of `strace -c`, once its last line is there: time, seconds, us a call, calls, perhaps errors, name.
+/// Parses the table of `strace -c` once its last line is present. The columns are time, seconds, us per call, calls,
+/// optional errors, and name.
 fn read_strace(text: &str) -> Option<Counts> {
     let mut counts = Counts::default();
     for line in text.lines() {
@@ -150,7 +151,7 @@ fn read_strace(text: &str) -> Option<Counts> {
     None
 }
 
-/// The line `totals: N` at the end of callgrind's file.
+/// Parses the line `totals: N` at the end of callgrind's output.
 fn read_callgrind(text: &str) -> Option<Counts> {
     let line = text.lines().rev().find_map(|line| line.strip_prefix("totals:"))?;
     let total = line.split_whitespace().next()?.parse().ok()?;
@@ -158,7 +159,7 @@ fn read_callgrind(text: &str) -> Option<Counts> {
 }
 
 impl Counts {
-    /// The cost of each of `requests` beyond what was there without them.
+    /// Returns the cost of each of `requests` requests, relative to the `idle` run.
     pub fn per_request(&self, idle: &Counts, requests: usize) -> Each {
         let each = |busy: u64, idle: u64| (busy as f64 - idle as f64) / requests as f64;
         let by_name = self
@@ -171,7 +172,7 @@ impl Counts {
 }
 
 impl Each {
-    /// The names that a request needs, for the reader of a failure.
+    /// Formats the per-request counts by name, to help diagnose a failure.
     pub fn shown(&self) -> String {
         let named: Vec<String> = self
             .by_name
@@ -197,7 +198,7 @@ mod tests {
 ";
 
     #[test]
-    fn calls_are_read_with_and_without_errors() {
+    fn strace_rows_are_parsed_with_and_without_errors() {
         let busy = read_strace(TABLE).expect("it is whole");
         assert_eq!((busy.total, busy.by_name["recvfrom"]), (350, 150));
         let idle = read_strace(&TABLE.replace("200", "100")).expect("it is whole");
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_not_whole_yet_is_none() {
+    fn incomplete_output_is_not_parsed() {
         assert!(read_strace(&TABLE[..TABLE.len() - 40]).is_none());
         assert!(read_callgrind("events: Ir\nfn=x\n1 2\n").is_none());
         assert_eq!(read_callgrind("events: Ir\ntotals: 12345\n").map(|counts| counts.total), Some(12_345));

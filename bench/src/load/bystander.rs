@@ -1,4 +1,5 @@
-//! Clients that go on while a broker does something large for another one: each asks one request after the other.
+//! Bystanders: clients that keep sending one request at a time while a broker runs a large operation for another
+//! client.
 
 use super::counts::Counts;
 use crate::connection::Connection;
@@ -8,24 +9,24 @@ use conformance::process::now;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A request that a bystander sends again and again.
+/// A request that a bystander sends repeatedly.
 pub struct Ask {
-    /// For messages.
+    /// The request's name in error messages.
     pub name: &'static str,
     /// The encoded request.
     pub request: Vec<u8>,
-    /// Where its answer has the error code.
+    /// The position of the error code in the response.
     pub error_at: usize,
 }
 
-/// A client that writes one record after the other with acks=all.
+/// Returns a Produce request for one record with acks=all.
 pub fn one_record(topic: &str) -> Ask {
     // Correlation id, topics, name, partitions, index.
     let error_at = 4 + 4 + 2 + topic.len() + 4 + 4;
     Ask { name: "Produce", request: requests::produce(topic, -1, 0..1, &batch::records(1, 200)), error_at }
 }
 
-/// Does `work` while every bystander asks, and says what it gave, how long it took and what each answer took.
+/// Runs `work` while every bystander sends requests. Returns the result of `work` and each bystander's latencies.
 pub fn beside<T>(
     address: &str,
     asks: &[Ask],
@@ -45,7 +46,7 @@ pub fn beside<T>(
     })
 }
 
-/// Lets time pass. It can take the place of the work that bystanders ask beside, to get their usual times.
+/// Sleeps for `time`. Use it as the `work` to measure the bystanders' baseline latency.
 #[expect(clippy::disallowed_methods, reason = "a node is measured meanwhile, in real time")]
 pub fn pause(time: Duration) -> Result<(), Fault> {
     std::thread::sleep(time);

@@ -1,10 +1,10 @@
-//! Counts the work of a load, and says when it ends.
+//! Counts the work of a load and decides when it ends.
 
 use conformance::fault::Fault;
 use conformance::process::now;
 use std::time::{Duration, Instant};
 
-/// When a load stops sending: at a time, or before that when it has moved so many bytes.
+/// A load's stop condition: a deadline or a byte limit, whichever comes first.
 #[derive(Clone, Copy)]
 pub struct Until {
     at: Instant,
@@ -12,12 +12,12 @@ pub struct Until {
 }
 
 impl Until {
-    /// From now on.
+    /// Creates a condition that ends `time` from now, or after `bytes` bytes.
     pub fn new(time: Duration, bytes: u64) -> Until {
         Until { at: now() + time, bytes }
     }
 
-    /// Whether it is over at `time` with so many bytes.
+    /// Returns whether the load is over at `time`, having moved `bytes` bytes.
     pub fn is_over(&self, time: Instant, bytes: u64) -> bool {
         time >= self.at || bytes >= self.bytes
     }
@@ -26,25 +26,25 @@ impl Until {
 /// The work of one or more connections.
 #[derive(Default)]
 pub struct Counts {
-    /// Bytes of batches.
+    /// The total size of the batches in bytes.
     pub bytes: u64,
-    /// Requests answered.
+    /// The number of completed requests.
     pub requests: u64,
-    /// Of each request, in nanoseconds.
+    /// The latency of each request, in nanoseconds.
     pub latencies: Vec<u64>,
-    /// Requests of each connection, where there were several.
+    /// The request count of each connection, if there were several.
     pub shares: Vec<u64>,
 }
 
 impl Counts {
-    /// One request more.
+    /// Records one request.
     pub fn add(&mut self, bytes: usize, latency: Duration) {
         self.bytes += bytes as u64;
         self.requests += 1;
         self.latencies.push(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// Another connection's.
+    /// Adds another connection's counts.
     pub fn merge(&mut self, other: Counts) {
         self.shares.push(other.requests);
         self.bytes += other.bytes;
@@ -52,7 +52,7 @@ impl Counts {
         self.latencies.extend(other.latencies);
     }
 
-    /// These quantiles of the times from send to answer, in microseconds.
+    /// Returns the given latency quantiles, in microseconds.
     pub fn quantiles<const N: usize>(&mut self, quantiles: [f64; N]) -> [f64; N] {
         self.latencies.sort_unstable();
         let last = self.latencies.len().saturating_sub(1);
@@ -63,7 +63,7 @@ impl Counts {
     }
 }
 
-/// Runs `work` for 0 to `connections` at the same time, each in a thread, and adds up what they did.
+/// Runs `work` concurrently for each index below `connections`, one thread each, and sums the counts.
 pub fn on_each(connections: i32, work: impl Fn(i32) -> Result<Counts, Fault> + Sync) -> Result<Counts, Fault> {
     if connections == 1 {
         return work(0);
@@ -86,7 +86,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn quantiles_are_of_the_sorted_times() {
+    fn quantiles_use_sorted_latencies() {
         let mut counts = Counts::default();
         for micros in [30, 10, 20, 40] {
             counts.add(1, Duration::from_micros(micros));

@@ -1,5 +1,5 @@
-//! Readers: a drain that only follows the offsets, so that it costs the machine little, and the second reader, which
-//! looks at every byte.
+//! Consumers: a drain that only follows offsets, so that it uses little CPU, and a verifying reader that checks every
+//! byte.
 
 use super::counts::{Counts, Until};
 use crate::connection::Connection;
@@ -8,20 +8,20 @@ use conformance::fault::{During, Fault, ensure, fail};
 use conformance::process::now;
 use std::time::Duration;
 
-/// The second reader waits so long for records that were confirmed, and only then are they missing.
+/// How long the verifying reader waits for acknowledged records before reporting them missing.
 const VISIBLE_DEADLINE: Duration = Duration::from_secs(20);
-/// Bytes that the second reader asks for.
+/// The verifying reader's fetch size in bytes.
 const SECOND_READER_BYTES: i32 = 1 << 20;
 
-/// The answer to a Fetch of one partition.
+/// The response to a Fetch of one partition.
 pub struct Fetched<'a> {
     /// The offset after the last record that may be read.
     pub high_watermark: i64,
-    /// Whole batches and perhaps the start of one.
+    /// Complete batches, possibly followed by a partial one.
     pub records: &'a [u8],
 }
 
-/// Checks a Fetch v11 reply about one partition of a topic.
+/// Checks and parses a Fetch v11 response for one partition.
 pub fn fetched<'a>(reply: &'a [u8], topic: &str) -> Result<Fetched<'a>, Fault> {
     // correlation id, throttle time, error, session, topics, name, partitions, index; then the error
     let error_at = 4 + 4 + 2 + 4 + 4 + 2 + topic.len() + 4 + 4;
@@ -38,7 +38,7 @@ pub fn fetched<'a>(reply: &'a [u8], topic: &str) -> Result<Fetched<'a>, Fault> {
     }
 }
 
-/// Reads a partition from its start to its end, again and again, until it is over.
+/// Reads a partition from start to end repeatedly, until the stop condition is met.
 pub fn drain(address: &str, topic: &str, partition: i32, max_bytes: i32, until: &Until) -> Result<Counts, Fault> {
     let mut connection = Connection::open(address)?;
     let mut counts = Counts::default();
@@ -56,26 +56,25 @@ pub fn drain(address: &str, topic: &str, partition: i32, max_bytes: i32, until: 
     Ok(counts)
 }
 
-/// The records that a log must hold: the batch of one record that probed it, then nothing but copies of one batch.
+/// The expected contents of a log: the one-record probe batch, followed only by copies of one batch.
 pub struct Expected {
-    /// Checksum of the copies; `None` where a client made its own batches.
+    /// The checksum of the copies; `None` if a client built its own batches.
     pub crc: Option<u32>,
-    /// How many copies.
+    /// The number of copies.
     pub batches: Option<u64>,
-    /// Records, the probe's included.
+    /// The number of records, including the probe.
     pub records: i64,
 }
 
 impl Expected {
-    /// So many copies of this batch.
+    /// Expects `count` copies of `batch`.
     pub fn copies(batch: &[u8], count: u64) -> Expected {
         let (crc, records) = batch::first(batch).map_or((0, 0), |view| (view.crc(), i64::from(view.count)));
         Expected { crc: Some(crc), batches: Some(count), records: 1 + records * count as i64 }
     }
 }
 
-/// The second reader: reads a partition once and checks each batch's place, checksum and bytes, and that nothing is
-/// missing.
+/// Reads a partition once and verifies each batch's offset, checksum and contents, and that nothing is missing.
 pub fn check(address: &str, topic: &str, partition: i32, expected: &Expected) -> Result<(), Fault> {
     let mut connection = Connection::open(address)?;
     let (mut offset, mut batches) = (0, 0);
@@ -115,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_is_taken_apart_and_an_error_code_fails() {
+    fn fetch_response_is_parsed_and_error_code_fails() {
         let bytes = reply(0, b"abc");
         let found = fetched(&bytes, "t").expect("well-formed");
         assert_eq!((found.high_watermark, found.records), (9, &b"abc"[..]));
@@ -124,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_count_the_probing_record() {
+    fn expected_count_includes_probe_record() {
         let expected = Expected::copies(&batch::records(3, 5), 4);
         assert_eq!((expected.records, expected.batches), (13, Some(4)));
     }

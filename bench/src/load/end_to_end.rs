@@ -1,7 +1,7 @@
-//! From a producer to a consumer that waits: one record at a time, or on a schedule.
+//! End-to-end latency from a producer to a waiting consumer, one record at a time or on a fixed schedule.
 //!
-//! On a schedule the clock of a record starts when it was *meant* to be sent: a broker that stalls is charged for every
-//! record that had to wait meanwhile, not only for the one that it stalled on.
+//! On a schedule, a record's latency is measured from its *intended* send time. A broker that stalls is therefore
+//! charged for every record delayed by the stall, not only for the one that it stalled on.
 
 use super::counts::Counts;
 use super::drain::fetched;
@@ -12,26 +12,26 @@ use conformance::process::now;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-/// Time for the consumer's request to arrive before the record does.
+/// The time allowed for the consumer's fetch to arrive before the record does.
 const HEAD_START: Duration = Duration::from_micros(5);
-/// Bytes that a consumer asks for.
+/// The consumer's fetch size in bytes.
 const FETCH_BYTES: i32 = 64 << 10;
-/// A record that is not there by then is lost.
+/// A record that has not arrived within this time counts as lost.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The records to send, and where to.
+/// The records to send and their destination.
 pub struct Plan<'a> {
-    /// Partition 0 of it; nothing else writes there.
+    /// The topic. Only partition 0 is used, and nothing else writes to it.
     pub topic: &'a str,
-    /// 1, or -1 for all.
+    /// The acks setting: 1, or -1 for all.
     pub acks: i16,
-    /// Bytes of the only record of a batch.
+    /// The size in bytes of each batch's single record.
     pub record: usize,
-    /// The offset of the first record: what the log holds already.
+    /// The offset of the first record, which is the current log end offset.
     pub start: i64,
 }
 
-/// One record at a time for so long: the next is sent when the one before is read and confirmed.
+/// Sends one record at a time for `time`. Each is sent once the previous one is consumed and acknowledged.
 pub fn one_at_a_time(address: &str, plan: &Plan<'_>, time: Duration) -> Result<Counts, Fault> {
     let batch = batch::records(1, plan.record);
     let mut produce = requests::produce(plan.topic, plan.acks, 0..1, &batch);
@@ -60,17 +60,17 @@ pub fn one_at_a_time(address: &str, plan: &Plan<'_>, time: Duration) -> Result<C
     Ok(counts)
 }
 
-/// `count` records, one every `gap`, whatever the broker does.
+/// Sends `count` records, one every `gap`, regardless of the broker's responses.
 pub fn on_schedule(address: &str, plan: &Plan<'_>, count: u32, gap: Duration) -> Result<Counts, Fault> {
     let batch = batch::records(1, plan.record);
     let mut confirmations = Connection::open(address)?;
     let mut sender = confirmations.sender()?;
     let mut consumer = Connection::open(address)?;
-    // The first is due when the consumer waits.
+    // Schedule the first record for when the consumer is already waiting.
     let first = now() + gap * 5;
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| {
-            // Linux lets sleeps of a thread end late by its slack, 50 us unless told otherwise.
+            // Linux lets a thread oversleep by its timer slack, which defaults to 50 us.
             rustix::thread::set_current_timer_slack(NonZeroU64::new(1)).during("timer slack")?;
             let mut produce = requests::produce(plan.topic, plan.acks, 0..1, &batch);
             for index in 0..count {
@@ -102,7 +102,7 @@ pub fn on_schedule(address: &str, plan: &Plan<'_>, count: u32, gap: Duration) ->
     })
 }
 
-/// The offset after the records of a Fetch reply, each of which must be whole.
+/// Reads a Fetch response, checks that each batch is intact, and returns the offset after its records.
 fn receive(consumer: &mut Connection, plan: &Plan<'_>, offset: i64) -> Result<i64, Fault> {
     let found = fetched(consumer.reply()?, plan.topic)?;
     batch::walk(found.records, offset, |view| {

@@ -1,4 +1,4 @@
-//! Drives `failover.py`: a librdkafka producer that times for how long each partition confirms nothing.
+//! Drives `failover.py`, a librdkafka producer that measures how long each partition goes without an acknowledgement.
 
 use conformance::fault::{During, Fault, ensure};
 use conformance::peers;
@@ -8,19 +8,19 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-/// The producer's process. It sends from [`Producer::begin`] to [`Producer::settle`], and rests otherwise.
+/// The producer process. It sends from [`Producer::begin`] to [`Producer::settle`] and is idle otherwise.
 pub struct Producer {
     process: Child,
     commands: ChildStdin,
     answers: BufReader<ChildStdout>,
 }
 
-/// The time since [`Producer::begin`].
+/// The results since [`Producer::begin`].
 #[derive(Deserialize)]
 pub struct Settled {
-    /// The longest time without a confirmed record, by partition.
+    /// The longest time without an acknowledged record, by partition.
     pub gaps_ms: Vec<f64>,
-    /// Records whose failure reached the application.
+    /// The number of records whose failure reached the application.
     pub errors: u32,
 }
 
@@ -34,7 +34,7 @@ struct Checked {
 }
 
 impl Producer {
-    /// Starts it for a topic that is there. `configs` are librdkafka's, as `name=value`.
+    /// Starts the producer for an existing topic. `configs` are librdkafka settings, as `name=value`.
     pub fn start(bootstrap: &str, topic: &str, partitions: i32, configs: &[&str]) -> Result<Producer, Fault> {
         let mut command = Command::new(peers::python()?);
         command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/load/failover.py"));
@@ -45,17 +45,17 @@ impl Producer {
         Ok(Producer { process, commands, answers: BufReader::new(answers) })
     }
 
-    /// Begins to send, and returns when every partition confirms records.
+    /// Starts sending, and returns once every partition is acknowledging records.
     pub fn begin(&mut self) -> Result<(), Fault> {
         self.ask("begin").map(|Nothing {}| ())
     }
 
-    /// Waits until every partition has confirmed a record that is sent from now on, and stops sending.
+    /// Waits until every partition has acknowledged a record sent after this call, then stops sending.
     pub fn settle(&mut self) -> Result<Settled, Fault> {
         self.ask("settle")
     }
 
-    /// Reads everything back and ends. Fails unless each confirmed record is there once.
+    /// Reads everything back and exits. Fails unless each acknowledged record is present exactly once.
     pub fn check(mut self) -> Result<(), Fault> {
         let checked: Checked = self.ask("check")?;
         let Producer { mut process, commands, answers } = self;

@@ -1,5 +1,5 @@
 //! A storm of group members: all join at once, and when every group is complete they heartbeat and commit as fast as
-//! they are answered.
+//! the broker responds.
 
 use crate::connection::Connection;
 use crate::wire::{Reader, requests};
@@ -9,38 +9,38 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// A group that is not complete by then never will be.
+/// The timeout for a group to become complete.
 const STABLE_DEADLINE: Duration = Duration::from_secs(60);
-/// The coordinator's topic is being made.
+/// The error codes returned while the coordinator's topic is being created.
 const NOT_YET: [i16; 3] = [14, 15, 16];
-/// Others join: join again.
+/// Other members are joining, so the member must rejoin.
 const REBALANCE_IN_PROGRESS: i16 = 27;
-/// It happened meanwhile.
+/// A rebalance completed in the meantime.
 const ILLEGAL_GENERATION: i16 = 22;
 
-/// How many.
+/// The size of the storm.
 #[derive(Clone, Copy)]
 pub struct Crowd {
-    /// Groups.
+    /// The number of groups.
     pub groups: usize,
-    /// Members of each.
+    /// The number of members per group.
     pub members: usize,
-    /// How long they heartbeat, and then how long they commit.
+    /// The duration of the heartbeat phase, and of the commit phase.
     pub phase: Duration,
 }
 
 /// The work of all members together.
 #[derive(Default)]
 pub struct Done {
-    /// From the first JoinGroup to the last group that was complete.
+    /// The time from the first JoinGroup until the last group was complete.
     pub stable: Duration,
-    /// Heartbeats answered, and in which time.
+    /// The number of completed heartbeats and the time they took.
     pub heartbeats: (u64, Duration),
-    /// The same for commits.
+    /// The number of completed commits and the time they took.
     pub commits: (u64, Duration),
 }
 
-/// Runs all three parts; the groups' names begin with `prefix`, and commits name `topic`.
+/// Runs the join, heartbeat and commit phases. Group names start with `prefix`, and offsets are committed for `topic`.
 pub fn storm(address: &str, prefix: &str, topic: &str, crowd: Crowd) -> Result<Done, Fault> {
     let total = crowd.groups * crowd.members;
     let (barrier, failed) = (Barrier::new(total), AtomicBool::new(false));
@@ -86,8 +86,8 @@ pub fn await_coordinator(connection: &mut Connection, group: &str) -> Result<(),
     }
 }
 
-/// Does `work` while a group has one member. `work` gets that member's Heartbeat request. The member then leaves,
-/// which fails if it has lost its session.
+/// Runs `work` while a group has one member, passing it that member's Heartbeat request. The member then leaves, which
+/// fails if its session has expired.
 pub fn with_a_member<T>(
     address: &str,
     group: &str,
@@ -113,7 +113,7 @@ impl<'a> Member<'a> {
         Member { address, group, id: String::new(), generation: -1 }
     }
 
-    /// Every member passes each barrier, also one that has failed, so that none waits for it.
+    /// Runs all phases. Every member passes each barrier, even after a failure, so that no other member waits for it.
     fn run(mut self, topic: &str, crowd: Crowd, barrier: &Barrier, failed: &AtomicBool) -> Result<Done, Fault> {
         let mut done = Done::default();
         let mut first: Option<Fault> = None;
@@ -178,12 +178,12 @@ impl<'a> Member<'a> {
         ensure(error == 0, || format!("LeaveGroup answered error {error}"))
     }
 
-    /// Joins until the leader's assignment says that the group is complete.
+    /// Rejoins until the leader's assignment shows that the group is complete.
     fn join_all(&mut self, connection: &mut Connection, members: usize, until: Instant) -> Result<(), Fault> {
         loop {
             ensure(now() < until, || "it is not complete in time".to_owned())?;
             let Some(others) = self.join(connection)? else { continue };
-            // The leader tells everybody how many they are.
+            // The leader sends the group size to every member.
             let size = (others.len() as u32).to_be_bytes().to_vec();
             let assignments: Vec<_> = others.into_iter().map(|member| (member, size.clone())).collect();
             let request = &mut requests::sync_group(&self.group, self.generation, &self.id, &assignments);
@@ -202,7 +202,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// One JoinGroup; for the leader all members' ids, for the others none.
+    /// Sends one JoinGroup. Returns all member IDs on the leader, and none on the other members.
     fn join(&mut self, connection: &mut Connection) -> Result<Option<Vec<String>>, Fault> {
         let mut reply = Reader::new(connection.ask(&mut requests::join_group(&self.group, &self.id))?);
         reply.at = 8;
@@ -238,13 +238,13 @@ impl<'a> Member<'a> {
     }
 }
 
-/// A member that is not complete does not flood: its heartbeats would be the load, and not the joins.
+/// Pauses between heartbeats of an incomplete group. Otherwise the heartbeats, not the joins, would be the load.
 #[expect(clippy::disallowed_methods, reason = "a client's pause between heartbeats, in real time")]
 fn pause() {
     std::thread::sleep(Duration::from_millis(2));
 }
 
-/// Sends a request again and again for so long; every answer must be without error.
+/// Sends a request repeatedly for `time`. Every response must be free of errors.
 fn repeat(
     connection: &mut Connection,
     request: &mut [u8],

@@ -1,4 +1,4 @@
-//! Replays encoded Produce requests, a fixed number in flight a connection.
+//! Replays encoded Produce requests, with a fixed number in flight per connection.
 
 use super::counts::{Counts, Until, on_each};
 use crate::admin;
@@ -11,19 +11,19 @@ use std::ops::Range;
 
 /// One connection's load.
 pub struct Plan<'a> {
-    /// To which topic.
+    /// The topic to produce to.
     pub topic: &'a str,
-    /// 1, or -1 for all.
+    /// The acks setting: 1, or -1 for all.
     pub acks: i16,
-    /// Requests in flight.
+    /// The number of requests in flight.
     pub depth: usize,
-    /// Written in turn, one batch a request.
+    /// The partitions, written round-robin with one batch per request.
     pub partitions: Range<i32>,
-    /// Sent again and again.
+    /// The batch, which is sent repeatedly.
     pub batch: &'a [u8],
 }
 
-/// Sends the same batch again and again until it is over, then waits for what is in flight.
+/// Sends the same batch repeatedly until the stop condition is met, then waits for the requests in flight.
 pub fn pipeline(address: &str, plan: &Plan<'_>, until: &Until) -> Result<Counts, Fault> {
     let encode = |partition| requests::produce(plan.topic, plan.acks, partition..partition + 1, plan.batch);
     let mut ready: Vec<Vec<u8>> = plan.partitions.clone().map(encode).collect();
@@ -50,12 +50,12 @@ pub fn pipeline(address: &str, plan: &Plan<'_>, until: &Until) -> Result<Counts,
     }
 }
 
-/// As [`pipeline`], `connections` times, each connection with a partition of its own.
+/// Runs [`pipeline`] on `connections` connections, each with its own partition.
 pub fn on_own_partitions(address: &str, plan: &Plan<'_>, connections: i32, until: &Until) -> Result<Counts, Fault> {
     on_each(connections, |which| pipeline(address, &Plan { partitions: which..which + 1, ..*plan }, until))
 }
 
-/// One request that writes a batch to every partition, again and again; a count is a request of all of them.
+/// Repeatedly sends one request that writes a batch to every partition. Each such request counts once.
 pub fn to_all(address: &str, plan: &Plan<'_>, until: &Until) -> Result<Counts, Fault> {
     let mut request = requests::produce(plan.topic, plan.acks, plan.partitions.clone(), plan.batch);
     let mut connection = Connection::open(address)?;

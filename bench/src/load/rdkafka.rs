@@ -1,4 +1,4 @@
-//! librdkafka as a load: the client that most others are made of, in a process of its own.
+//! A load generator that uses librdkafka, the basis of most other clients, in its own process.
 
 use conformance::fault::{During, Fault, ensure};
 use conformance::peers;
@@ -8,21 +8,21 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// Start, load, and the last deliveries.
+/// The timeout for startup, the load and the final deliveries together.
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// The figures that the script prints at its end.
+/// The results that the script prints when it finishes.
 #[derive(Debug, Deserialize)]
 pub struct Said {
-    /// Delivered.
+    /// The number of delivered records.
     pub records: u64,
-    /// From the first record to the last delivery.
+    /// The time from the first record to the last delivery.
     pub seconds: f64,
-    /// Delivery reports with an error.
+    /// The number of delivery reports with an error.
     pub errors: u64,
 }
 
-/// Sends records of `record` bytes to partition 0 for so long, linger 5 ms.
+/// Sends records of `record` bytes to partition 0 for `time`, with a linger of 5 ms.
 pub fn produce(address: &str, topic: &str, record: usize, acks: i16, time: Duration) -> Result<Said, Fault> {
     let mut command = Command::new(peers::python()?);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/load/rdkafka.py"));

@@ -1,5 +1,4 @@
-//! Topics with replicas on several nodes: made, moved and watched by our own client, which speaks the same to every
-//! broker.
+//! Creates, reassigns and monitors replicated topics using Thalweg's client, which treats every broker the same.
 
 use super::transactions::on_a_loop;
 use crate::admin::CREATED_AT_ONCE;
@@ -9,7 +8,7 @@ use conformance::process::{CLIENT_DEADLINE, now};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The pause between two looks at a topic.
+/// The poll interval for topic metadata.
 const LOOK: Duration = Duration::from_millis(5);
 
 fn run<T>(address: &str, job: impl AsyncFnOnce(Admin) -> Result<T, Error>) -> Result<T, Fault> {
@@ -22,13 +21,13 @@ fn new_topic(topic: &str, configs: &[(&str, &str)]) -> NewTopic {
     NewTopic { name: topic.to_owned(), configs, ..NewTopic::default() }
 }
 
-/// Makes a topic with one partition on these nodes, of which the first leads.
+/// Creates a topic with one partition on these nodes. The first is the leader.
 pub fn create_on(address: &str, topic: &str, nodes: &[i32], configs: &[(&str, &str)]) -> Result<(), Fault> {
     let new = NewTopic { assignments: BTreeMap::from([(0, nodes.to_vec())]), ..new_topic(topic, configs) };
     run(address, async |admin| admin.create_topic(&new, false).await.map(drop))
 }
 
-/// Makes a topic with three replicas of each partition, wherever the controller puts them.
+/// Creates a topic with replication factor 3, placed by the controller.
 pub fn create_wide(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), Fault> {
     let first = partitions.min(CREATED_AT_ONCE);
     let new = NewTopic { partitions: Some(first), replication_factor: Some(3), ..new_topic(topic, configs) };
@@ -41,7 +40,7 @@ pub fn create_wide(address: &str, topic: &str, partitions: i32, configs: &[(&str
     })
 }
 
-/// Waits until a topic has `partitions` partitions, and each of them is as `wanted` says.
+/// Waits until a topic has `partitions` partitions and each satisfies `wanted`.
 pub fn await_all(
     address: &str,
     topic: &str,
@@ -51,12 +50,12 @@ pub fn await_all(
     run(address, async |admin| look_until(&admin, topic, partitions, wanted).await)
 }
 
-/// Whether all replicas of a partition are in sync.
+/// Returns whether a partition has a leader and all its replicas are in sync.
 pub fn is_whole(partition: &PartitionMetadata) -> bool {
     partition.leader >= 0 && partition.isr.len() == partition.replicas.len()
 }
 
-/// Waits until a topic's replicas are in sync, and gives each partition back to its preferred leader.
+/// Waits until a topic's replicas are in sync, then elects each partition's preferred leader.
 pub fn await_preferred(address: &str, topic: &str, partitions: i32) -> Result<(), Fault> {
     run(address, async |admin| {
         look_until(&admin, topic, partitions, is_whole).await?;
@@ -69,12 +68,12 @@ pub fn await_preferred(address: &str, topic: &str, partitions: i32) -> Result<()
     })
 }
 
-/// The id of the active controller.
+/// Returns the ID of the active controller.
 pub fn controller(address: &str) -> Result<i32, Fault> {
     run(address, async |admin| Ok(admin.describe_quorum().await?.leader_id))
 }
 
-/// Gives a partition of node 1 a replica on node 2, and takes it away again. Returns how long it took to be in sync.
+/// Adds a replica on node 2 to a partition on node 1, then removes it. Returns how long it took to join the ISR.
 pub fn add_and_remove(address: &str, topic: &str) -> Result<Duration, Fault> {
     run(address, async |admin| {
         let begun = now();
@@ -96,7 +95,7 @@ async fn look_until(
     let until = now() + CLIENT_DEADLINE;
     loop {
         let begun = now();
-        // A broker may not have heard of a new topic yet.
+        // A broker may not know about a new topic yet.
         let found = admin.client().refresh_topic(topic, false).await;
         match found {
             Ok(found) if found.partitions.len() == partitions as usize && found.partitions.iter().all(&wanted) => {
@@ -104,7 +103,7 @@ async fn look_until(
             }
             Err(error) if now() > until => return Err(error),
             Ok(_) if now() > until => return Err(Error::Invalid(format!("{topic} never becomes what it should"))),
-            // A look at thousands of partitions must not take a core from the brokers.
+            // Polling thousands of partitions must not take a core away from the brokers.
             _ => tokio::time::sleep(LOOK.max((now() - begun) * 3)).await,
         }
     }

@@ -1,5 +1,5 @@
-//! Members of a share group: many that take what there is, and two that hand one record to each other. By our own
-//! client, which speaks the same to every broker.
+//! Share group loads: many members that consume a backlog, and two that pass one record back and forth. They use
+//! Thalweg's client, which treats every broker the same.
 
 use super::counts::Counts;
 use super::transactions::on_a_loop;
@@ -15,30 +15,30 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Barrier;
 
-/// Bytes of a record.
+/// The record size in bytes.
 const RECORD: usize = 100;
-/// Bytes of a record that is handed on.
+/// The value of the record that is passed between members.
 const ONE: &[u8] = b"once more";
-/// After so many deliveries a new record takes the place of the one that is handed on: brokers give up after five.
+/// The number of deliveries after which the passed record is replaced, because brokers give up after five.
 const DELIVERIES: i16 = 4;
 
-/// The members of a group, which read a topic that has records enough.
+/// A share group that consumes a topic with a sufficient backlog.
 pub struct Plan<'a> {
-    /// Also the name of the group.
+    /// The topic, which is also the group's name.
     pub topic: &'a str,
-    /// Members at once.
+    /// The number of concurrent members.
     pub members: usize,
-    /// How long they read.
+    /// How long the members consume.
     pub time: Duration,
 }
 
-/// Writes so many records, each partition its part.
+/// Writes `records` records, split evenly across the partitions.
 pub fn fill(address: &str, topic: &str, partitions: i32, records: usize) -> Result<(), Fault> {
     on_a_loop(async {
         let client = Client::connect(address, ClientOptions::default()).await?;
         let producer = Producer::new(client, ProducerOptions::default()).await?;
         for number in 0..records {
-            // Long runs of one partition make large batches.
+            // Long runs to one partition produce large batches.
             let partition = (number * partitions as usize / records) as i32;
             send(&producer, topic, partition, &[b'x'; RECORD]).await?;
         }
@@ -51,7 +51,7 @@ async fn send(producer: &Producer, topic: &str, partition: i32, value: &[u8]) ->
     producer.send(topic, &record).await.map(drop)
 }
 
-/// A client whose groups begin with the first record.
+/// Connects a client and configures `group` to start at the earliest offset.
 async fn connect(address: &str, group: &str) -> Result<Client, Error> {
     let client = Client::connect(address, ClientOptions::default()).await?;
     let earliest = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
@@ -69,7 +69,8 @@ fn member(client: &Client, topic: &str, max_records: i32) -> ShareConsumer {
     ShareConsumer::new(client.clone(), options)
 }
 
-/// Reads and accepts records. Calls `begin` when every member has its first ones; what is counted comes after it.
+/// Consumes and accepts records. Calls `begin` once every member has received its first records; counting starts after
+/// that.
 pub fn consume(address: &str, plan: &Plan<'_>, begin: impl FnOnce() -> Result<(), Fault>) -> Result<u64, Fault> {
     let mut begun = Ok(());
     let count = on_a_loop(async {
@@ -116,8 +117,8 @@ async fn next(member: &mut ShareConsumer) -> Result<Vec<ShareRecords>, Error> {
     }
 }
 
-/// Times how long a record takes from the member that releases it to another one that waits. The clock runs from the
-/// second time on: at the first the other member joins the group.
+/// Measures the time from one member releasing a record until a waiting member receives it. The first handoff is not
+/// measured, because the other member is joining the group.
 pub fn hand_on(address: &str, topic: &str, time: Duration) -> Result<Counts, Fault> {
     on_a_loop(async {
         let client = connect(address, topic).await?;

@@ -12,21 +12,21 @@ use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::time::Instant;
 
-/// Taken from the kernel at once.
+/// The maximum number of events per epoll call.
 const EVENTS: usize = 1024;
-/// No answer to the smallest request is larger.
+/// The maximum size of a response to the smallest request.
 const ANSWER_BYTES_MAX: usize = 4096;
-/// A broker's queue of connections that it has not accepted is short; wait for it after so many.
+/// The number of connections opened before waiting for the broker, whose accept backlog is short.
 const OPENED_AT_ONCE: usize = 32;
-/// Half a minute without any answer is the end.
+/// The run fails after this many seconds without any response.
 const SILENCE_SECONDS: i64 = 30;
 
-/// Connections that are open.
+/// A set of open connections.
 pub struct Storm {
     epoll: OwnedFd,
     clients: Vec<Client>,
     request: Vec<u8>,
-    /// Every answer must be this after its correlation id.
+    /// The expected bytes of every response after its correlation ID.
     answer: Vec<u8>,
 }
 
@@ -38,7 +38,7 @@ struct Client {
 }
 
 impl Storm {
-    /// Opens the connections and has each answered once.
+    /// Opens the connections and waits until the broker has accepted them.
     pub fn open(address: &str, connections: usize) -> Result<Storm, Fault> {
         let request = requests::metadata(&[]);
         let answer = Connection::open(address)?.ask(&mut request.clone())?.to_vec();
@@ -49,7 +49,8 @@ impl Storm {
             let mut stream = wire::connect(address).during(format!("connection {index}"))?;
             stream.set_nodelay(true).during("TCP_NODELAY")?;
             if index % OPENED_AT_ONCE == 0 {
-                // Connections are accepted in their order, so an answer on this one is an answer about the ones before.
+                // Connections are accepted in order, so a response on this one shows that the earlier ones were
+                // accepted.
                 let mut first = storm.request.clone();
                 number(&mut first, 0);
                 stream.write_all(&first).during("sending")?;
@@ -62,7 +63,8 @@ impl Storm {
         Ok(storm)
     }
 
-    /// Each connection asks again as soon as it is answered, until it is over; then all answers are waited for.
+    /// Sends the next request on each connection as soon as it has a response, until the stop condition is met. Then
+    /// waits for all outstanding responses.
     pub fn run(&mut self, until: &Until) -> Result<Counts, Fault> {
         let mut counts = Counts::default();
         for client in &mut self.clients {
@@ -103,7 +105,8 @@ impl Client {
         self.stream.write_all(request).during("sending")
     }
 
-    /// Whether the answer is whole; a whole one must be the right one.
+    /// Reads from the socket and returns whether the response is complete. Fails if a complete response is not the
+    /// expected one.
     fn receive(&mut self, wanted: &[u8]) -> Result<bool, Fault> {
         let mut bytes = [0; ANSWER_BYTES_MAX];
         match self.stream.read(&mut bytes) {
@@ -120,7 +123,7 @@ impl Client {
     }
 }
 
-/// Metadata v4 of no topics: one broker, no topic.
+/// Checks a Metadata v4 response for no topics: it must list one broker and no topic.
 fn check_metadata(reply: &[u8]) -> Result<(), Fault> {
     let mut reply = Reader::new(reply);
     reply.i32()?;

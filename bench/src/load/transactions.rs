@@ -1,5 +1,5 @@
-//! Transactional producers, each a task with one transaction after the other, and topics of keyed records. Both by our
-//! own client, which speaks the same to every broker.
+//! Transactional producers, each a task that runs one transaction at a time, and topics of keyed records. Both use
+//! Thalweg's client, which treats every broker the same.
 
 use super::counts::Counts;
 use client::{Admin, Client, ClientOptions, ConfigResource, Error, Producer, ProducerOptions, ToSend, Transactional};
@@ -9,37 +9,37 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes of a record.
+/// The record size in bytes.
 const RECORD: usize = 100;
 
 /// The transactions of a round.
 pub struct Plan<'a> {
-    /// Its records go to one partition after the other.
+    /// The topic. Records go to its partitions in turn.
     pub topic: &'a str,
-    /// Partitions that each transaction writes a record to.
+    /// The number of partitions that each transaction writes a record to.
     pub partitions: i32,
-    /// Producers at once.
+    /// The number of concurrent producers.
     pub producers: usize,
-    /// How long new ones are begun.
+    /// How long new transactions are started.
     pub time: Duration,
 }
 
-/// Runs on a loop of its own.
+/// Runs `job` on its own event loop.
 pub(super) fn on_a_loop<T>(job: impl Future<Output = Result<T, Error>>) -> Result<T, Fault> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().during("a runtime")?;
     runtime.block_on(tokio::task::LocalSet::new().run_until(job)).map_err(|error| Fault::Failed(error.to_string()))
 }
 
-/// The times of transactions.
+/// Transaction latencies.
 #[derive(Default)]
 pub struct Committed {
-    /// From the first record to the answer to the commit.
+    /// The time from the first record to the commit response.
     pub whole: Counts,
-    /// Of these the commit, whose records are on disk already.
+    /// The time of the commit alone, when the records are already on disk.
     pub commits: Counts,
 }
 
-/// Commits transactions of one record a partition.
+/// Commits transactions with one record per partition.
 pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, Fault> {
     on_a_loop(async {
         let client = Client::connect(address, ClientOptions::default()).await?;
@@ -83,7 +83,7 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, Fault> {
     })
 }
 
-/// Writes `records` records of 100 B with `keys` keys in turn to partition 0.
+/// Writes `records` records of 100 B to partition 0, with keys drawn from `keys` distinct values.
 pub fn fill(address: &str, topic: &str, records: u64, keys: u64) -> Result<(), Fault> {
     on_a_loop(async {
         let client = Client::connect(address, ClientOptions::default()).await?;

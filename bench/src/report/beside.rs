@@ -1,5 +1,5 @@
-//! Our build against that of `--beside`, round by round. The two take a round within a second of each other, so a slow
-//! minute of the host cancels out of their ratio.
+//! Compares this build with the `--beside` build, round by round. The two run each round within a second of each other,
+//! so a slow period on the host cancels out of their ratio.
 
 use super::Report;
 use super::glance::headline;
@@ -8,10 +8,10 @@ use crate::figures::{Better, Figure, MEMORY, Row};
 use crate::lab::{OTHER, OTHER_PAGECACHE, THALWEG, THALWEG_PAGECACHE};
 use std::fmt::Write;
 
-/// An interval of so many standard deviations to each side holds a normal value in 99 of 100 cases.
+/// The z-score for a two-sided 99% confidence interval.
 const DEVIATIONS: f64 = 2.58;
 
-/// The section with its table; nothing when no other build has taken part.
+/// Writes the comparison section with its table. Writes nothing if no other build took part.
 pub fn section(run: &Report, out: &mut String) {
     let mut lines = String::new();
     for row in &run.rows {
@@ -35,7 +35,7 @@ pub fn section(run: &Report, out: &mut String) {
     }
 }
 
-/// The ratio of a figure of two contestants, with its range and a verdict.
+/// Formats the ratio of a metric between two contestants, with its confidence interval and a verdict.
 fn compared(row: &Row, pair: [&str; 2], figure: &Figure) -> Option<String> {
     let [ours, other] = pair.map(|name| row.contest(name).and_then(|contest| contest.figure(figure.name)));
     let ratios = ours?.rounds.iter().zip(&other?.rounds).map(|(ours, other)| ours / other);
@@ -51,7 +51,8 @@ fn compared(row: &Row, pair: [&str; 2], figure: &Figure) -> Option<String> {
     Some(format!("{median:.2} ({low:.2}-{high:.2}){verdict}"))
 }
 
-/// The range of the sign test: the number of `sorted` values below the true median is binomial. `None` for too few.
+/// Returns the sign-test confidence interval of the median: the number of `sorted` values below the true median is
+/// binomial. Returns `None` for too few values.
 fn range_of_median(sorted: &[f64]) -> Option<(f64, f64)> {
     let count = sorted.len() as f64;
     let left_out = (count - DEVIATIONS * count.sqrt()) / 2.0;
@@ -63,7 +64,8 @@ mod tests {
     use super::{OTHER, Report, Row, THALWEG, section};
     use crate::figures::{Contest, Measure, START};
 
-    /// The section for starts that take `factor(round)` times the other build's, on a host that gets ever slower.
+    /// Renders the section for startups that take `factor(round)` times as long as the other build's, on a host that
+    /// keeps slowing down.
     fn page(rounds: u32, factor: impl Fn(u32) -> f64) -> String {
         let [mut ours, mut other] = [THALWEG, OTHER].map(Contest::new);
         for round in 1..=rounds {

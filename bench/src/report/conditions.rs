@@ -1,4 +1,4 @@
-//! Where and how a run was made: without it no figure means anything.
+//! The conditions of a run, without which its results cannot be interpreted.
 
 use crate::options::Options;
 use conformance::fault::{During, Fault};
@@ -14,32 +14,32 @@ const DEADLINE: Duration = Duration::from_secs(20);
 /// Machine, versions and command.
 #[derive(Serialize, Deserialize)]
 pub struct Conditions {
-    /// UTC, `2026-11-27 15:25`.
+    /// The date in UTC, such as `2026-11-27 15:25`.
     pub date: String,
-    /// As it was typed.
+    /// The command line as typed.
     pub command: String,
-    /// Beside the warm-up.
+    /// The number of rounds, excluding the warm-up.
     pub rounds: usize,
-    /// Of a round.
+    /// The length of a round in seconds.
     pub seconds: f64,
-    /// Of the whole run.
+    /// The duration of the whole run in seconds.
     pub took_seconds: u64,
-    /// Name, cores and memory.
+    /// The CPU model, core count and memory.
     pub machine: String,
-    /// Release and machine.
+    /// The kernel release and architecture.
     pub kernel: String,
-    /// Of the folder where everybody's data was.
+    /// The file system that held all contestants' data.
     pub file_system: String,
-    /// Processes that wanted a core before the run began: 0.0 is a quiet machine.
+    /// The load average before the run started; 0.0 is an idle machine.
     pub load_before: f64,
-    /// Version, commit, profile.
+    /// Thalweg's version, commit and build profile.
     pub thalweg: String,
-    /// Version, Java, flags.
+    /// Kafka's version, Java version and flags.
     pub kafka: String,
 }
 
 impl Conditions {
-    /// Of figures that were not measured.
+    /// Returns placeholder conditions for results that were not measured.
     #[cfg(test)]
     pub fn unknown() -> Conditions {
         let unknown = String::new;
@@ -58,7 +58,7 @@ impl Conditions {
         }
     }
 
-    /// Looks at the machine before anything is started on it.
+    /// Inspects the machine before anything is started on it.
     pub fn observe(options: &Options) -> Result<Conditions, Fault> {
         let binary = peers::thalweg()?;
         let version = said(Command::new(&binary).arg("--version"));
@@ -91,12 +91,13 @@ impl Conditions {
     }
 }
 
-/// A courtesy to the reader: what cannot be told is said to be unknown.
+/// Returns a command's output, or "unknown" if it fails.
 fn said(command: &mut Command) -> String {
     run(command, DEADLINE).map_or_else(|_| "unknown".to_owned(), |said| said.text().trim().to_owned())
 }
 
-/// The system's default. One that paces (BBR) makes a broker that leaves it alone pay several times for its sending.
+/// Returns the system's default TCP congestion control. With one that paces (BBR), sending costs several times as much
+/// for a broker that does not override it.
 fn congestion_control() -> String {
     let said = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_congestion_control");
     said.map_or_else(|_| "unknown".to_owned(), |name| name.trim().to_owned())

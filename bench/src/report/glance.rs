@@ -1,4 +1,4 @@
-//! All cases at a glance: one figure each, with what it cost, as ratios to the ceiling's and to Kafka's.
+//! The summary table: one headline metric and its cost per case, as ratios to the ceiling and to Kafka.
 
 use super::Report;
 use super::text::short;
@@ -11,7 +11,7 @@ use crate::figures::{
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 use std::fmt::Write;
 
-/// The figure that a workload is about, and a second one: mostly its cost.
+/// Each workload's headline metric and a second one, usually its cost.
 const HEADLINES: &[(&str, Figure, Figure)] = &[
     ("ingest-64k", RATE, CPU_BYTES),
     ("ingest-1k", REQUESTS, CPU_REQUEST),
@@ -46,12 +46,12 @@ const HEADLINES: &[(&str, Figure, Figure)] = &[
     ("cluster-partitions", MAKING, IDLE),
 ];
 
-/// The two figures of [`HEADLINES`] for a case.
+/// Returns the two [`HEADLINES`] metrics for a case.
 pub fn headline(row: &Row) -> Option<(&'static Figure, &'static Figure)> {
     HEADLINES.iter().find(|(workload, ..)| *workload == row.workload).map(|(_, first, second)| (first, second))
 }
 
-/// The section with its table.
+/// Writes the summary section with its table.
 pub fn section(run: &Report, out: &mut String) {
     out.push_str(
         "## At a glance\n\nThalweg's best round of each case, and how many times the ceiling's and Kafka's best round it is: of rates more is better, of times \
@@ -69,7 +69,7 @@ pub fn section(run: &Report, out: &mut String) {
             write!(out, "| [{0}](#{1}) | {2}, {3} | {best} |", row.case, anchor(&row.case), figure.name, figure.unit);
         let ratios = |figure| [CEILING, KAFKA].map(|other| ratio(row, ours, figure, other)).join(" | ");
         let _ = write!(out, " {} | {} | {} |", ratios(figure), cost.name, ratios(cost));
-        // Runs of earlier versions do not tell.
+        // Results from earlier versions have no duration.
         let took = if row.seconds > 0.0 { format!("{:.0} s", row.seconds) } else { "-".to_owned() };
         let _ = writeln!(out, " {took} |");
     }
@@ -81,7 +81,7 @@ fn ratio(row: &Row, ours: &str, figure: &Figure, other: &str) -> String {
     ratio.filter(|ratio| ratio.is_finite()).map_or_else(|| "-".to_owned(), short)
 }
 
-/// How Markdown names a heading.
+/// Returns the Markdown anchor of a heading.
 fn anchor(case: &str) -> String {
     case.to_lowercase()
 }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_has_ratios_to_both() {
+    fn summary_row_has_ratios_to_ceiling_and_kafka() {
         let measure = |rate, cpu| Measure::default().with(RATE, rate).with(CPU_BYTES, cpu);
         let round =
             [("ceiling", measure(500.0, 0.5)), ("thalweg", measure(400.0, 1.0)), ("kafka", measure(100.0, 4.0))];

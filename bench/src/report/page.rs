@@ -1,5 +1,5 @@
-//! The page: conditions first, then all cases at a glance, what we hold ourselves to, plots, and every case with
-//! median, best and spread.
+//! The results page: conditions, a summary of all cases, the targets, plots, and every case with its median, best and
+//! range.
 
 use super::plot::Plot;
 use super::targets::{self, Bound, Target};
@@ -10,7 +10,7 @@ use crate::figures::Row;
 use crate::lab::{CEILING, KAFKA};
 use std::fmt::Write;
 
-/// The whole page as Markdown.
+/// Renders the whole page as Markdown.
 pub fn render(run: &Report, plots: &[Plot]) -> String {
     let mut out =
         String::from("# Benchmarks\n\nWritten by `cargo xtask bench`; how it measures is told in `bench/README.md`.\n");
@@ -66,7 +66,7 @@ fn targets(run: &Report, out: &mut String) {
     out.push('\n');
 }
 
-/// The bound, the value that was found, and the verdict.
+/// Returns the bound, the measured value and the verdict.
 fn judged(run: &Report, target: &Target) -> (String, String, &'static str) {
     let wanted = match target.bound {
         Bound::AtLeast(bound) => format!("at least {bound}"),
@@ -112,7 +112,7 @@ fn case(run: &Report, row: &Row, out: &mut String) {
     }
     out.push('\n');
     for target in targets::all().filter(|target| target.case == row.case) {
-        // The load is told above.
+        // The load is already described above.
         let (_, says) = target.says.split_once(": ").unwrap_or(("", target.says));
         let (wanted, found, verdict) = judged(run, target);
         let _ = writeln!(out, "- {says}: {wanted} wanted, {found} found, {verdict}");

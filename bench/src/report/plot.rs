@@ -1,4 +1,4 @@
-//! Plots as SVG, written by hand: horizontal bars in groups, one colour a contestant.
+//! Handwritten SVG plots: grouped horizontal bars, with one color per contestant.
 
 use super::Report;
 use super::text::short;
@@ -6,13 +6,13 @@ use crate::figures::{CPU_BYTES, CPU_REQUEST, Figure, P50, RATE, REQUESTS, START}
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 use std::fmt::Write;
 
-/// A file beside the page.
+/// A plot file that accompanies the page.
 pub struct Plot {
-    /// Its name.
+    /// The file name.
     pub file: String,
-    /// A line that says what it shows.
+    /// A one-line description of the plot.
     pub title: String,
-    /// Its content.
+    /// The SVG content.
     pub svg: String,
 }
 
@@ -21,7 +21,7 @@ struct Bars {
     file: &'static str,
     title: &'static str,
     unit: &'static str,
-    /// Costs and times span decades.
+    /// Whether to use a logarithmic scale. Costs and times span orders of magnitude.
     logarithmic: bool,
     groups: Vec<(String, Vec<(String, f64)>)>,
 }
@@ -61,7 +61,7 @@ const WAITS: [&str; 9] = [
 const STARTS: [&str; 3] = ["start-empty", "start-10000", "start-kill-9"];
 const ON_DISK: [&str; 3] = ["durable-depth-1", "durable-depth-64", "durable-16-connections"];
 
-/// Every plot that the run has figures for.
+/// Returns every plot for which the run has data.
 pub fn all(run: &Report) -> Vec<Plot> {
     let requests = [&SPREADS[..], &STORMS[..]].concat();
     let plots = [
@@ -149,7 +149,7 @@ impl Bars {
         Plot { file: self.file.to_owned(), title: self.title.to_owned(), svg }
     }
 
-    /// A logarithmic bar starts at the power of ten below the smallest value.
+    /// Returns a bar's length. A logarithmic bar starts at the power of ten below the smallest value.
     fn length(&self, value: f64, low: f64, high: f64) -> f64 {
         if !self.logarithmic {
             return value / high * LENGTH;
@@ -170,7 +170,7 @@ mod tests {
     use super::{Bars, LENGTH};
 
     #[test]
-    fn the_largest_bar_has_the_full_length_and_none_is_negative() {
+    fn largest_bar_has_full_length_and_none_is_negative() {
         let groups = vec![("a".to_owned(), vec![("ceiling".to_owned(), 0.5), ("kafka".to_owned(), 2_000.0)])];
         for logarithmic in [true, false] {
             let bars = Bars { file: "x.svg", title: "X", unit: "us", logarithmic, groups: groups.clone() };

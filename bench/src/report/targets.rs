@@ -1,7 +1,8 @@
-//! The project's targets, as ratios within one run, best round against best round unless a row says otherwise.
+//! The project's performance targets, as ratios within one run. They compare best round with best round unless a row
+//! says otherwise.
 //!
-//! A row that the run has no figures for is not judged, and said so.
-// tidy: table, because each row is one thing that we hold ourselves to
+//! A target for which the run has no data is reported as not measured.
+// tidy: table, because each row is one performance target
 
 mod cluster;
 mod topics;
@@ -15,29 +16,29 @@ use crate::figures::{
 };
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 
-/// Which way a value may go.
+/// The bound on a target's value.
 #[derive(Clone, Copy)]
 pub enum Bound {
-    /// Not below.
+    /// A lower bound, inclusive.
     AtLeast(f64),
-    /// Not above.
+    /// An upper bound, inclusive.
     AtMost(f64),
 }
 
-/// One promise about a run.
+/// One performance target.
 pub struct Target {
-    /// The case that it is about.
+    /// The case that the target applies to.
     pub case: &'static str,
-    /// In words.
+    /// A description of the target.
     pub says: &'static str,
-    /// Within these.
+    /// The bound that the value must meet.
     pub bound: Bound,
-    /// Made of a run's figures.
+    /// Computes the value from a run's results.
     pub value: fn(&Report) -> Option<f64>,
 }
 
 impl Target {
-    /// Whether a value keeps it.
+    /// Returns whether `value` meets the target.
     pub fn is_met(&self, value: f64) -> bool {
         match self.bound {
             Bound::AtLeast(bound) => value >= bound,
@@ -52,7 +53,7 @@ const fn target(case: &'static str, says: &'static str, bound: Bound, value: fn(
 
 use Bound::{AtLeast, AtMost};
 
-/// All of them.
+/// Returns all targets.
 pub fn all() -> impl Iterator<Item = &'static Target> {
     OF_ONE_NODE.iter().chain(topics::TARGETS).chain(cluster::TARGETS)
 }
@@ -271,7 +272,7 @@ fn ratio(run: &Report, case: &str, figure: Figure, other: &str) -> Option<f64> {
     Some(run.best(case, THALWEG, figure.name)? / run.best(case, other, figure.name)?)
 }
 
-/// Our cost above the bare kernel's, as a share of Kafka's cost above it.
+/// Returns Thalweg's cost above the ceiling's, as a fraction of Kafka's cost above it.
 fn above(run: &Report, case: &str, figure: Figure) -> Option<f64> {
     let ceiling = run.best(case, CEILING, figure.name)?;
     let ours = run.best(case, THALWEG, figure.name)? - ceiling;
@@ -291,14 +292,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_above_the_ceiling_is_compared_with_what_is_kafkas() {
+    fn overhead_above_ceiling_is_relative_to_kafkas() {
         let run = run([("ceiling", 0.5), ("thalweg", 1.0), ("kafka", 5.5)]);
         assert_eq!(above(&run, "ingest-64k", CPU_BYTES), Some(0.1));
         assert_eq!(above(&run, "ingest-1k", CPU_BYTES), None, "it was not measured");
     }
 
     #[test]
-    fn a_bound_is_kept_at_its_edge() {
+    fn bounds_are_inclusive() {
         let at_most = target("", "", Bound::AtMost(2.0), |_| None);
         assert!(at_most.is_met(2.0) && !at_most.is_met(2.1));
         assert!(!target("", "", Bound::AtLeast(2.0), |_| None).is_met(1.9));
@@ -306,7 +307,7 @@ mod tests {
 
     #[test]
     fn every_case_that_a_target_names_exists() {
-        // A run that has every case with every figure: then no target may be left unjudged.
+        // With every case and every metric present, every target must be evaluated.
         use crate::figures::*;
         let transfers =
             [CPU_BYTES, CPU_RECORDS, CPU_REQUEST, FDATASYNC, MEMORY, P50, P99, RATE, RECORDS, REQUESTS, START];

@@ -1,4 +1,4 @@
-//! A case as text for the terminal: median, best and spread of each contestant, and ratios of the best rounds.
+//! Formats a case for the terminal: each contestant's median, best and range, and the ratios of the best rounds.
 
 use crate::figures::{Row, Series};
 use crate::lab::{CEILING, KAFKA};
@@ -16,7 +16,7 @@ pub fn print(row: &Row) {
     }
 }
 
-/// Names and units of all figures of a case, in the order in which they appear.
+/// Returns the names and units of all metrics of a case, in order of appearance.
 pub fn figures(row: &Row) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = Vec::new();
     for series in row.contests.iter().flat_map(|contest| &contest.figures) {
@@ -27,7 +27,7 @@ pub fn figures(row: &Row) -> Vec<(String, String)> {
     found
 }
 
-/// `median (best X, LOW-HIGH)`.
+/// Formats a series as `median (best X, LOW-HIGH)`.
 pub fn spread(series: &Series) -> String {
     let (low, high) = series.range();
     format!("{} (best {}, {}-{})", short(series.median()), short(series.best()), short(low), short(high))
@@ -45,7 +45,7 @@ fn ratios(row: &Row, contestant: &str, figure: &str) -> String {
     text
 }
 
-/// Three significant digits, and no more than a person reads.
+/// Formats a value with about three significant digits and thousands separators.
 pub fn short(value: f64) -> String {
     let digits = match value.abs() {
         magnitude if magnitude >= 100.0 || magnitude == 0.0 => 0,
@@ -71,7 +71,7 @@ mod tests {
     use super::short;
 
     #[test]
-    fn figures_have_three_digits_and_groups() {
+    fn numbers_have_three_digits_and_thousands_separators() {
         let shown = [0.0, 0.01234, 1.0, 12.345, 123.45, 1234.5, 1_234_567.0, -1234.0].map(short);
         assert_eq!(shown, ["0", "0.012", "1.00", "12.3", "123", "1,234", "1,234,567", "-1,234"]);
     }

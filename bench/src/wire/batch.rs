@@ -1,12 +1,12 @@
-//! Record batches v2, encoded once before the clock runs, and a walk over those that come back.
+//! Record batches (v2): encoded once before timing starts, and iterated when they are fetched.
 
 use super::{int32, int64};
 use conformance::fault::{Fault, ensure};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A batch's fields up to its records.
+/// The size of a batch header.
 pub const HEADER: usize = 61;
-/// The checksum covers what follows it.
+/// The position from which the checksum is computed.
 const CRC_FROM: usize = 21;
 
 fn varint(out: &mut Vec<u8>, value: i64) {
@@ -18,14 +18,14 @@ fn varint(out: &mut Vec<u8>, value: i64) {
     out.push(zigzag as u8);
 }
 
-/// A batch of about `bytes` with values of `record` bytes that do not compress; no producer id.
+/// Builds a batch of about `bytes` bytes, with incompressible values of `record` bytes and no producer ID.
 pub fn batch(bytes: usize, record: usize) -> Vec<u8> {
-    // A record needs 10 bytes beside its value, when that has 64 bytes or more.
+    // A record needs 10 bytes in addition to its value, if the value has 64 bytes or more.
     let one = record + 10;
     records(((bytes - HEADER.min(bytes) + one / 2) / one).max(1), record)
 }
 
-/// A batch of `count` records.
+/// Builds a batch of `count` records.
 pub fn records(count: usize, record: usize) -> Vec<u8> {
     let mut out = vec![0; HEADER];
     let mut noise = 0x2545_f491_4f6c_dd1d_u64;
@@ -59,7 +59,7 @@ pub fn records(count: usize, record: usize) -> Vec<u8> {
     out
 }
 
-/// Retention deletes what is older, so batches carry today's time.
+/// Returns the current time in ms. Batches carry it because retention would delete older ones.
 #[expect(clippy::disallowed_methods, reason = "the load carries the machine's time, as a producer's does")]
 pub fn wall_clock_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
@@ -67,29 +67,29 @@ pub fn wall_clock_ms() -> i64 {
 
 /// A batch in a log.
 pub struct View<'a> {
-    /// The offset of its first record.
+    /// The offset of the first record.
     pub base: i64,
-    /// The offset after its last record.
+    /// The offset after the last record.
     pub next: i64,
-    /// Its records.
+    /// The number of records.
     pub count: i32,
-    /// All of it.
+    /// The entire batch.
     pub bytes: &'a [u8],
 }
 
 impl View<'_> {
-    /// The checksum that it carries.
+    /// Returns the stored checksum.
     pub fn crc(&self) -> u32 {
         int32(self.bytes, 17).unwrap_or(0).cast_unsigned()
     }
 
-    /// Whether its bytes are those that the checksum was made of.
+    /// Returns whether the batch's bytes match its checksum.
     pub fn is_whole(&self) -> bool {
         crc32c::crc32c(&self.bytes[CRC_FROM..]) == self.crc()
     }
 }
 
-/// The whole batch at the start of `records`, if there is one.
+/// Returns the complete batch at the start of `records`, if there is one.
 pub fn first(records: &[u8]) -> Option<View<'_>> {
     let (base, length) = (int64(records, 0)?, int32(records, 8)?);
     let bytes = records.get(..12 + usize::try_from(length).ok()?)?;
@@ -99,8 +99,9 @@ pub fn first(records: &[u8]) -> Option<View<'_>> {
     Some(View { base, next: base + i64::from(int32(bytes, 23)?) + 1, count: int32(bytes, 57)?, bytes })
 }
 
-/// Hands every whole batch of a fetched slice to `each`, and returns the offset after the last. A batch must start
-/// where the one before ended; only the first may start below `from`, for a fetch may ask for the middle of a batch.
+/// Calls `each` with every complete batch in a fetched slice, and returns the offset after the last. Each batch must
+/// start where the previous one ended. Only the first may start below `from`, because a fetch offset may be inside a
+/// batch.
 pub fn walk(records: &[u8], from: i64, mut each: impl FnMut(&View<'_>) -> Result<(), Fault>) -> Result<i64, Fault> {
     let (mut at, mut offset) = (0, from);
     while let Some(view) = first(&records[at..]) {
@@ -119,7 +120,7 @@ mod tests {
     use super::{batch, first, walk};
 
     #[test]
-    fn a_batch_holds_its_own_length_count_and_crc() {
+    fn batch_has_correct_length_count_and_crc() {
         let bytes = batch(1 << 10, 100);
         let view = first(&bytes).expect("whole");
         assert_eq!((view.base, view.next, view.count, view.bytes.len()), (0, 9, 9, bytes.len()));
@@ -127,13 +128,13 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_64_kib_fits_into_an_answer_of_64_kib() {
+    fn batch_of_64_kib_fits_in_fetch_of_64_kib() {
         let length = batch(64 << 10, 100).len();
         assert!((65_000..=64 << 10).contains(&length), "{length}");
     }
 
     #[test]
-    fn a_walk_ends_after_the_last_whole_batch() {
+    fn walk_stops_after_last_complete_batch() {
         let one = batch(1 << 10, 100);
         let mut two = one.clone();
         two[..8].copy_from_slice(&9_i64.to_be_bytes());
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_a_doubled_batch_and_a_changed_byte_are_noticed() {
+    fn gap_duplicate_batch_and_corruption_are_detected() {
         let one = batch(1 << 10, 100);
         assert!(walk(&[one.clone(), one.clone()].concat(), 0, |_| Ok(())).is_err(), "the second is at 0 again");
         let mut gap = one.clone();

@@ -1,11 +1,11 @@
-//! The requests that the loads send.
+//! The requests that the load generators send.
 
 use super::Writer;
 
-/// The client id of the load.
+/// The load generator's client ID.
 const CLIENT_ID: &str = "bench";
 
-/// An API and the version that is sent: non-flexible, and served by Kafka 4.4 and by Thalweg.
+/// An API key and the version to send: non-flexible, and supported by both Kafka 4.4 and Thalweg.
 struct Api(i16, i16);
 
 const PRODUCE: Api = Api(0, 7);
@@ -21,10 +21,10 @@ const SYNC_GROUP: Api = Api(14, 2);
 const CREATE_TOPICS: Api = Api(19, 4);
 const DELETE_TOPICS: Api = Api(20, 3);
 const CREATE_PARTITIONS: Api = Api(37, 1);
-/// It has flexible versions only.
+/// The exception: this API has only flexible versions.
 const DESCRIBE_QUORUM: Api = Api(55, 0);
 
-/// A request with correlation id 0, which its sender overwrites.
+/// Encodes a request with correlation ID 0, which the sender overwrites.
 fn request(api: &Api, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
     let mut out = Writer(vec![0; 4]);
     out.i16(api.0).i16(api.1).i32(0).text(CLIENT_ID);
@@ -32,7 +32,7 @@ fn request(api: &Api, body: impl FnOnce(&mut Writer)) -> Vec<u8> {
     out.sized()
 }
 
-/// Produce v7 of one batch to each of these partitions.
+/// Encodes a Produce v7 with one batch for each of these partitions.
 pub fn produce(topic: &str, acks: i16, partitions: impl ExactSizeIterator<Item = i32>, batch: &[u8]) -> Vec<u8> {
     request(&PRODUCE, |out| {
         out.null().i16(acks).i32(30_000).count(1).text(topic).count(partitions.len());
@@ -42,7 +42,7 @@ pub fn produce(topic: &str, acks: i16, partitions: impl ExactSizeIterator<Item =
     })
 }
 
-/// Fetch v11 of one partition without a session, which waits up to half a second for the first byte.
+/// Encodes a sessionless Fetch v11 for one partition, which waits up to 500 ms for the first byte.
 pub fn fetch(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> Vec<u8> {
     request(&FETCH, |out| {
         out.i32(-1).i32(500).i32(1).i32(max_bytes).i8(0).i32(0).i32(-1);
@@ -52,7 +52,8 @@ pub fn fetch(topic: &str, partition: i32, offset: i64, max_bytes: i32) -> Vec<u8
     })
 }
 
-/// Metadata v4 of these topics, which it does not create; of none, the smallest request that any client sends all day.
+/// Encodes a Metadata v4 for these topics, without auto-creation. With no topics, it is the smallest request that
+/// clients routinely send.
 pub fn metadata(topics: &[&str]) -> Vec<u8> {
     request(&METADATA, |out| {
         out.count(topics.len());
@@ -63,7 +64,7 @@ pub fn metadata(topics: &[&str]) -> Vec<u8> {
     })
 }
 
-/// CreateTopics v4 of one topic with one replica a partition.
+/// Encodes a CreateTopics v4 for one topic with replication factor 1.
 pub fn create_topic(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Vec<u8> {
     request(&CREATE_TOPICS, |out| {
         out.count(1).text(topic).i32(partitions).i16(1).count(0).count(configs.len());
@@ -74,28 +75,28 @@ pub fn create_topic(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> V
     })
 }
 
-/// CreatePartitions v1 of one topic: it shall have so many.
+/// Encodes a CreatePartitions v1 that grows one topic to `partitions` partitions.
 pub fn create_partitions(topic: &str, partitions: i32) -> Vec<u8> {
     request(&CREATE_PARTITIONS, |out| {
         out.count(1).text(topic).i32(partitions).i32(-1).i32(60_000).i8(0);
     })
 }
 
-/// DeleteTopics v3 of one topic.
+/// Encodes a DeleteTopics v3 for one topic.
 pub fn delete_topic(topic: &str) -> Vec<u8> {
     request(&DELETE_TOPICS, |out| {
         out.count(1).text(topic).i32(60_000);
     })
 }
 
-/// FindCoordinator v1 of a group.
+/// Encodes a FindCoordinator v1 for a group.
 pub fn find_coordinator(group: &str) -> Vec<u8> {
     request(&FIND_COORDINATOR, |out| {
         out.text(group).i8(0);
     })
 }
 
-/// JoinGroup v3 as a consumer with one protocol, whose metadata nobody but other loads reads.
+/// Encodes a JoinGroup v3 for a consumer with one protocol, whose metadata only other load generators read.
 pub fn join_group(group: &str, member: &str) -> Vec<u8> {
     request(&JOIN_GROUP, |out| {
         out.text(group).i32(30_000).i32(30_000).text(member).text("consumer");
@@ -104,7 +105,7 @@ pub fn join_group(group: &str, member: &str) -> Vec<u8> {
     })
 }
 
-/// SyncGroup v2; a leader's assignments, or none.
+/// Encodes a SyncGroup v2, with the leader's assignments or none.
 pub fn sync_group(group: &str, generation: i32, member: &str, assignments: &[(String, Vec<u8>)]) -> Vec<u8> {
     request(&SYNC_GROUP, |out| {
         out.text(group).i32(generation).text(member).count(assignments.len());
@@ -114,19 +115,19 @@ pub fn sync_group(group: &str, generation: i32, member: &str, assignments: &[(St
     })
 }
 
-/// Heartbeat v2.
+/// Encodes a Heartbeat v2.
 pub fn heartbeat(group: &str, generation: i32, member: &str) -> Vec<u8> {
     request(&HEARTBEAT, |out| {
         out.text(group).i32(generation).text(member);
     })
 }
 
-/// OffsetCommit v5 of a topic's first partition.
+/// Encodes an OffsetCommit v5 for a topic's first partition.
 pub fn offset_commit(group: &str, generation: i32, member: &str, topic: &str, offset: i64) -> Vec<u8> {
     offset_commits(group, generation, member, topic, 1, offset)
 }
 
-/// OffsetCommit v5 of the same offset in each of a topic's partitions.
+/// Encodes an OffsetCommit v5 with the same offset for each of a topic's partitions.
 pub fn offset_commits(
     group: &str,
     generation: i32,
@@ -143,14 +144,14 @@ pub fn offset_commits(
     })
 }
 
-/// OffsetFetch v5 of one partition.
+/// Encodes an OffsetFetch v5 for one partition.
 pub fn offset_fetch(group: &str, topic: &str, partition: i32) -> Vec<u8> {
     request(&OFFSET_FETCH, |out| {
         out.text(group).count(1).text(topic).count(1).i32(partition);
     })
 }
 
-/// DescribeQuorum v0 of the metadata's only partition.
+/// Encodes a DescribeQuorum v0 for the metadata partition.
 pub fn describe_quorum() -> Vec<u8> {
     const LOG: &str = "__cluster_metadata";
     // Compact lengths are one more than the length.
@@ -161,7 +162,7 @@ pub fn describe_quorum() -> Vec<u8> {
     })
 }
 
-/// LeaveGroup v1.
+/// Encodes a LeaveGroup v1.
 pub fn leave_group(group: &str, member: &str) -> Vec<u8> {
     request(&LEAVE_GROUP, |out| {
         out.text(group).text(member);

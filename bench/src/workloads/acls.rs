@@ -1,5 +1,5 @@
-//! The cost of a look at the rights, among ten ACLs and among ten thousand. It is measured within this process: a
-//! whole request takes ten times as long, and its moods would hide the difference.
+//! The cost of an authorization check with ten ACLs and with ten thousand. It is measured in-process, because a full
+//! request takes ten times as long and its variance would hide the difference.
 
 use super::Entry;
 use crate::figures::{Contest, DECISION, DECISION_OF_MANY, Measure, Row};
@@ -22,7 +22,8 @@ pub(super) fn entries() -> Vec<Entry> {
     vec![Entry::new("acls", format!("acls-{MANY}"), case)]
 }
 
-/// Rules of a hundred users: half for single topics, half for all topics of a team, whose names begin alike.
+/// Builds an authorizer with `count` ACLs for about a hundred users: half for single topics, and half for a team's
+/// topic prefix.
 fn authorizer(count: usize) -> Authorizer {
     let acl = |at: usize| {
         let (name, pattern) = match at % 2 {
@@ -42,7 +43,7 @@ fn authorizer(count: usize) -> Authorizer {
     Authorizer::new(Arc::new(SuperUsers::default()), false, &(0..count).map(acl).collect::<Vec<_>>())
 }
 
-/// Nanoseconds of a decision.
+/// Returns the time per authorization decision, in nanoseconds.
 fn decisions(authorizer: &Authorizer) -> Result<f64, Fault> {
     let topics: Vec<String> = (0..FEW).map(|at| format!("team-{}.topic-{at}", at % 97)).collect();
     let host = IpAddr::from([10, 0, 0, 1]);

@@ -1,4 +1,4 @@
-//! Measures how long other clients wait while ten thousand partitions are made, and while they are deleted.
+//! Measures the latency that other clients see while ten thousand partitions are created and deleted.
 
 use super::Entry;
 use crate::admin;
@@ -26,10 +26,10 @@ const CROWD: &str = "bystander-crowd";
 const GROUP: &str = "bystanders";
 /// The group of the member that sends heartbeats.
 const MEMBERS: &str = "bystanders-member";
-/// In the order of [`asks`].
+/// The metrics for the requests of [`asks`], in the same order.
 const SLOWEST: [Figure; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
-/// Adds 5 ms to every sync of a program. With `-D` the program keeps its process id, and with `--seccomp-bpf` its
-/// other system calls run at full speed.
+/// A command prefix that adds 5 ms to every sync of a process. With `-D` the process keeps its ID, and with
+/// `--seccomp-bpf` its other system calls run at full speed.
 const SLOW_DISK: &str = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync,syncfs \
     -e inject=fsync,fdatasync,syncfs:delay_exit=5ms";
 
@@ -44,7 +44,7 @@ fn asks(heartbeat: Vec<u8>) -> Vec<Ask> {
     let commit = requests::offset_commit(GROUP, -1, "", TOPIC, 1);
     vec![
         one_record(TOPIC),
-        // It has a throttle time before them.
+        // This response has a throttle time before those fields.
         Ask { name: "OffsetCommit", request: commit, error_at: 4 + in_topic },
         // Correlation id and tags.
         Ask { name: "DescribeQuorum", request: requests::describe_quorum(), error_at: 5 },
@@ -53,7 +53,7 @@ fn asks(heartbeat: Vec<u8>) -> Vec<Ask> {
     ]
 }
 
-/// Only our node takes part. A round takes Kafka two minutes even on a fast disk.
+/// Runs the case on a slow disk, for Thalweg only. A round takes Kafka two minutes even on a fast disk.
 fn on_a_slow_disk(lab: &Lab<'_>) -> Result<Row, Fault> {
     peers::debian("strace", "--version")?;
     let wrapper: Vec<String> = SLOW_DISK.split_whitespace().map(str::to_owned).collect();
@@ -61,7 +61,7 @@ fn on_a_slow_disk(lab: &Lab<'_>) -> Result<Row, Fault> {
     case(lab, "bystander-slow-disk", ". strace adds 5 ms to every sync", &[Rc::new(node)])
 }
 
-/// `disk` ends the description of the load.
+/// Runs the case. `disk` is appended to the load description.
 fn case(lab: &Lab<'_>, name: &str, disk: &str, contestants: &[Rc<Contestant>]) -> Result<Row, Fault> {
     for on in contestants {
         admin::create(&on.address, TOPIC, 1, on.flushed)?;
@@ -84,7 +84,8 @@ fn case(lab: &Lab<'_>, name: &str, disk: &str, contestants: &[Rc<Contestant>]) -
 }
 
 fn round(lab: &Lab<'_>, on: &Contestant, asks: &[Ask]) -> Result<Measure, Fault> {
-    // The disk is to be quiet: the kernel must not write back the files of an earlier round or build meanwhile.
+    // Start with an idle disk: the kernel must not write back files from an earlier round or build during the
+    // measurement.
     lab.sync_disk()?;
     let ((), mut quiet) = beside(&on.address, asks, || pause(lab.options.time))?;
     let ((), mut alone) = beside(&on.address, &[one_record(TOPIC)], || pause(lab.options.time))?;
@@ -107,7 +108,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, asks: &[Ask]) -> Result<Measure, Fault>
     Ok(measure.with(STOLEN, (usage::stolen_seconds()? - stolen) * 1e5 / (making + removing)))
 }
 
-/// Milliseconds of `work`, and what the bystanders saw.
+/// Returns the duration of `work` in milliseconds, and the bystanders' latencies.
 fn timed_beside(
     on: &Contestant,
     asks: &[Ask],

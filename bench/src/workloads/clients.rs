@@ -1,4 +1,4 @@
-//! A real client: librdkafka, against a broker that only counts, ours, and Kafka.
+//! A real client, librdkafka, against a null broker that only counts, Thalweg and Kafka.
 
 use super::{Entry, PAGE_CACHE};
 use crate::admin;
@@ -11,9 +11,9 @@ use crate::rounds::{Case, Round, interleave};
 use crate::usage;
 use conformance::fault::Fault;
 
-/// Bytes of a record.
+/// The record size in bytes.
 const RECORD: usize = 100;
-/// The client itself is what is measured, not the disk.
+/// A ceiling that discards batches, so that the client itself is measured rather than the disk.
 const NULL_BROKER: Work = Work { shell: Shell::Threads, disk: Disk::Nothing };
 
 pub(super) fn entries() -> Vec<Entry> {

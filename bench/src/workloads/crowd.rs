@@ -1,6 +1,6 @@
-//! Many partitions: what a batch costs among them, and starting, stopping and being killed with and without them.
+//! Many partitions: the cost of a batch among them, and startup, shutdown and crash recovery with and without them.
 //!
-//! The nodes are its own: ten thousand partitions would weigh on whatever is measured beside them.
+//! These cases use dedicated nodes, because ten thousand partitions would affect any other measurement.
 
 use super::{Entry, timed};
 use crate::admin;
@@ -18,22 +18,22 @@ use conformance::process::now;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// Partitions of the one topic.
+/// The partition count of the topic.
 const PARTITIONS: i32 = 10_000;
-/// Among how many of them batches go round.
+/// The numbers of partitions over which batches are sent round-robin.
 const SPREADS: [i32; 5] = [1, 100, 1_000, 5_000, PARTITIONS];
 const TOPIC: &str = "crowd";
-/// Starts of a JVM with ten thousand partitions, which take it a quarter of a minute each.
+/// The number of Kafka startups with ten thousand partitions, which take about 15 seconds each.
 const KAFKA_CROWDED_STARTS: usize = 1;
 
-/// A node with the topic, and how to start it again.
+/// A node with the topic, and the plan to restart it.
 struct Resident {
     name: &'static str,
     plan: node::Plan,
     running: Option<Rc<Contestant>>,
 }
 
-/// Made by the first case that needs it, and used by all.
+/// The nodes, created by the first case that needs them and shared by all.
 type Crowd = Rc<RefCell<Vec<Resident>>>;
 
 pub(super) fn entries() -> Vec<Entry> {
@@ -54,7 +54,7 @@ pub(super) fn entries() -> Vec<Entry> {
     entries
 }
 
-/// After a failure the next case gets new nodes: one that misbehaved, or is half restarted, must not be measured again.
+/// Discards the nodes after a failure, because one that misbehaved or is partly restarted must not be measured again.
 fn or_disperse(crowd: &Crowd, ran: Result<Row, Fault>) -> Result<Row, Fault> {
     if ran.is_err() {
         crowd.borrow_mut().clear();
@@ -78,7 +78,7 @@ fn populate(lab: &Lab<'_>, crowd: &Crowd) -> Result<(), Fault> {
 fn round_robin(lab: &Lab<'_>, crowd: &Crowd, spread: i32) -> Result<Row, Fault> {
     populate(lab, crowd)?;
     let ceiling = lab.ceiling(ceiling::APPEND)?;
-    // It has no partitions that it is not asked about: what is around them is a broker's own affair.
+    // The ceiling gets only the partitions that are written. The overhead of the others is specific to each broker.
     admin::create(&ceiling.address, TOPIC, spread, &[])?;
     let mut contestants = vec![Rc::new(ceiling)];
     contestants.extend(running(&crowd.borrow()));
@@ -102,7 +102,7 @@ fn running(residents: &[Resident]) -> Vec<Rc<Contestant>> {
     residents.iter().filter_map(|resident| resident.running.clone()).collect()
 }
 
-/// A node on an empty, formatted data folder, again and again.
+/// Measures repeated startups of a node on an empty, formatted data directory.
 fn start_empty(lab: &Lab<'_>, crowd: &Crowd) -> Result<Row, Fault> {
     let names = lab.names(Ours::Default);
     let mut contests: Vec<Contest> = names.iter().map(|name| Contest::new(name)).collect();
@@ -111,7 +111,7 @@ fn start_empty(lab: &Lab<'_>, crowd: &Crowd) -> Result<Row, Fault> {
         for ((&name, plan), contest) in names.iter().zip(&plans).zip(&mut contests) {
             let (on, measure) = lab.alone(&running(&crowd.borrow()), || start(lab, name, plan))?;
             let measure = stop(on, measure)?;
-            // The first start formats the folder.
+            // The first startup formats the directory.
             if round > 0 {
                 contest.add(measure);
             }
@@ -121,7 +121,7 @@ fn start_empty(lab: &Lab<'_>, crowd: &Crowd) -> Result<Row, Fault> {
         .row(contests))
 }
 
-/// The node with ten thousand partitions, stopped or killed, and started again.
+/// Measures restarts of the node with ten thousand partitions, after a clean stop or a kill.
 fn restart(lab: &Lab<'_>, crowd: &Crowd, name: &str, kill: bool) -> Result<Row, Fault> {
     populate(lab, crowd)?;
     let mut residents = crowd.borrow_mut();
@@ -151,7 +151,7 @@ fn restart(lab: &Lab<'_>, crowd: &Crowd, name: &str, kill: bool) -> Result<Row, 
         format!("start after {how} to the first answer, {PARTITIONS} partitions with records in each, and memory then");
     let row = case(name, &load).row(contests);
     if kill {
-        // The last case that needs them.
+        // This is the last case that needs the nodes.
         for resident in residents.drain(..) {
             resident.running.and_then(Rc::into_inner).map_or(Ok(()), Contestant::stop)?;
         }

@@ -1,4 +1,4 @@
-//! Measures a deleted topic: how soon its disk space is free, and how often its consumers go on fetching.
+//! Measures topic deletion: how soon the disk space is freed, and how often the topic's consumers keep fetching.
 
 use super::Entry;
 use crate::admin;
@@ -20,11 +20,11 @@ use std::time::Duration;
 
 /// The topic that stays while another one is deleted.
 const OTHER: &str = "beside-deletion";
-/// The paused consumer asks for more than its socket holds, so the node stays in the middle of the answer.
+/// The paused consumer's fetch size. It exceeds the socket buffer, so the node is stuck in the middle of the response.
 const PAUSED_FETCH_BYTES: i32 = 32 << 20;
 /// A consumer's fetches are counted for this long after the deletion.
 const WATCHED: Duration = Duration::from_secs(3);
-/// The families of clients, with their figures.
+/// The client families, each with its metric.
 const CONSUMERS: [(&str, Figure); 2] = [("java", FETCHES_JAVA), ("go", FETCHES_GO)];
 
 pub(super) fn entries() -> Vec<Entry> {
@@ -54,7 +54,7 @@ fn give_back(lab: &Lab<'_>, on: &Contestant, topic: &str) -> Result<Measure, Fau
     let batch = batch::batch(64 << 10, 100);
     let plan = Plan { topic, acks: 1, depth: 5, partitions: 0..1, batch: &batch };
     let written = pipeline(&on.address, &plan, &Until::new(CLIENT_DEADLINE, lab.options.bytes_max()))?.bytes;
-    // Bytes that are only in the page cache have no blocks to give back.
+    // Data that is only in the page cache has no disk blocks to free.
     lab.sync_disk()?;
     let mut paused = Connection::open(&on.address)?;
     paused.send(&mut requests::fetch(topic, 0, 0, PAUSED_FETCH_BYTES))?;
@@ -79,7 +79,7 @@ fn free_bytes(lab: &Lab<'_>) -> Result<u64, Fault> {
     Ok(stat.f_bavail * stat.f_frsize)
 }
 
-/// A node whose clients all pass a proxy that counts their fetches.
+/// A node whose clients all go through a proxy that counts their fetches.
 struct Watched {
     node: Contestant,
     proxy: Proxy,
@@ -91,7 +91,7 @@ impl Named for Watched {
     }
 }
 
-/// `other` is a topic that the consumers also read, or empty.
+/// Measures fetches after a deletion. `other` is another topic that the consumers read, or empty.
 fn fetches(lab: &Lab<'_>, case: &str, other: &str) -> Result<Row, Fault> {
     let start = |name| {
         let port = lab.scene.port();
@@ -119,7 +119,7 @@ fn fetches(lab: &Lab<'_>, case: &str, other: &str) -> Result<Row, Fault> {
     take_turns(about, &nodes, |_| lab.options.rounds, round)
 }
 
-/// Counts the fetches of a consumer of `family` after `topic` was deleted. It also reads `other`.
+/// Counts the fetches of a `family` consumer after `topic` is deleted. The consumer also reads `other`.
 fn poll_on(lab: &Lab<'_>, on: &Watched, family: &'static str, [topic, other]: [&str; 2]) -> Result<u64, Fault> {
     admin::create(&on.node.address, topic, 1, &[])?;
     let mut consumer = TablePeer::start(family, &on.proxy.address, &[], &lab.scene.folder)?;

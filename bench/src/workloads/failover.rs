@@ -1,5 +1,5 @@
-//! Three nodes, of which one is killed, restarted or cut off: how long partitions confirm nothing, and how long no
-//! topic can be made.
+//! Three nodes, one of which is killed, restarted or partitioned. Measures how long partitions acknowledge nothing, and
+//! how long no topic can be created.
 
 use super::Entry;
 use super::replication::{TWO_IN_SYNC, await_topic};
@@ -17,12 +17,12 @@ use conformance::process::{CLIENT_DEADLINE, now, until};
 use std::collections::BTreeMap;
 
 const PARTITIONS: i32 = 6;
-/// Our nodes are killed so many times for each round that was asked for. A round takes Kafka half a minute.
+/// The number of Thalweg kills per requested round. A round takes Kafka half a minute.
 const KILLS_A_ROUND: usize = 6;
-/// A request that is under way to a silent host fails after this time; librdkafka's default is a minute.
+/// The timeout for a request in flight to an unresponsive host. librdkafka's default is a minute.
 const IMPATIENT: &str = "socket.timeout.ms=1000";
 
-/// The fate of a node.
+/// The fault injected into a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Strike {
     Kill,
@@ -129,12 +129,12 @@ fn without_controller(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Meas
     let (address, topic) = (on.address(others[0]), format!("beside-controller-{number}"));
     replicas::create_on(&address, &topic, &others, TWO_IN_SYNC)?;
     await_topic(&address, &topic)?;
-    // Correlation id and throttle time stand before the error.
+    // The correlation ID and throttle time precede the error code.
     let fetch = Ask { name: "Fetch", request: requests::fetch(&topic, 0, 0, 1 << 10), error_at: 8 };
     let (took, mut counts) = beside(&address, &[one_record(&topic), fetch], || {
         let (begun, mut attempt) = (now(), 0);
         on.kill(active)?;
-        // A request that failed may have made its topic all the same, so each attempt has a name of its own.
+        // A failed request may still have created its topic, so each attempt uses a new name.
         let made = || {
             attempt += 1;
             Ok(replicas::create_wide(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())

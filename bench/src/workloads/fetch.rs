@@ -1,5 +1,5 @@
-//! Fetch: readers of a log that is in memory, and a reader of one that is not beside a producer and consumer that must
-//! not notice.
+//! Fetch workloads: consumers of a log in the page cache, and a consumer of a cold log alongside a producer and
+//! consumer that must not be affected.
 
 use super::{Entry, timed};
 use crate::admin;
@@ -19,18 +19,18 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Size of the log that readers read again and again.
+/// The size of the log that consumers read repeatedly.
 const LOG_BYTES: u64 = 256 << 20;
-/// Bytes that one log grows by before the next has its turn.
+/// The number of bytes appended to one log before switching to the next.
 const TURN_BYTES: u64 = 4 << 20;
 const BATCH_BYTES: usize = 64 << 10;
 const TOPIC: &str = "tail";
 const COLD: &str = "cold";
-/// As `tail-fetch-1m-1`, over TLS 1.3.
+/// The TLS 1.3 variant of `tail-fetch-1m-1`.
 const TLS_FETCH: &str = "tls-fetch-1m-1";
-/// A log in memory makes no promise.
+/// The guarantee text for reads, which involve no durability.
 const READ: &str = "reads of records that are committed on every side";
-/// How the hot pair is paced.
+/// The interval between records of the hot producer and consumer.
 const GAP: Duration = Duration::from_millis(1);
 
 pub(super) fn entries() -> Vec<Entry> {
@@ -76,10 +76,10 @@ fn tail(
     Ok(row)
 }
 
-/// Gives each a log of known bytes, which the second reader looks at before anybody is measured on it.
+/// Fills a log on each contestant with known data, and verifies it before any measurement.
 ///
-/// The logs grow in turns. The kernel hands out its most scattered memory first, and a log in it is sent about 5 %
-/// slower in every round: filled one after the other, a build lost against a copy of itself.
+/// The logs are filled in alternation. The kernel hands out its most fragmented memory first, and a log stored there is
+/// sent about 5% slower in every round. When they were filled sequentially, a build lost against a copy of itself.
 fn fill(contestants: &[Rc<Contestant>], topic: &str) -> Result<(), Fault> {
     contestants.iter().try_for_each(|on| admin::create(&on.address, topic, 1, &[]))?;
     let batch = batch::batch(BATCH_BYTES, 100);
@@ -95,7 +95,7 @@ fn fill(contestants: &[Rc<Contestant>], topic: &str) -> Result<(), Fault> {
     })
 }
 
-/// One record a millisecond through one topic while another's log is read from the disk.
+/// Measures one record per millisecond through one topic while another topic's log is read from disk.
 fn cold_beside_hot(lab: &Lab<'_>) -> Result<Row, Fault> {
     let contestants = lab.contestants(ceiling::APPEND, Ours::PageCache)?;
     fill(&contestants, COLD)?;
@@ -122,7 +122,7 @@ fn hot_round(lab: &Lab<'_>, on: &Contestant, round: Round) -> Result<Measure, Fa
     let mut cold = Counts::default();
     let done = timed(on, || {
         std::thread::scope(|scope| {
-            // It reads the log once, and then what is in memory by then is evicted again.
+            // Read the log once, evict it from the page cache, and repeat.
             let reader = scope.spawn(|| {
                 let mut all = Counts::default();
                 while !over.load(Ordering::Relaxed) {
@@ -149,7 +149,7 @@ fn hot_round(lab: &Lab<'_>, on: &Contestant, round: Round) -> Result<Measure, Fa
         .with(CPU_REQUEST, done.cpu_seconds / (hot.requests + cold.requests) as f64 * 1e6))
 }
 
-/// Writes a partition's log files back and drops them from memory.
+/// Writes back a partition's log files and evicts them from the page cache.
 fn evict(folder: &Path) -> Result<(), Fault> {
     for entry in std::fs::read_dir(folder).during(folder.display())? {
         let path = entry.during(folder.display())?.path();

@@ -18,7 +18,7 @@ pub(super) fn entries() -> Vec<Entry> {
     vec![Entry::new("groups", "groups", groups)]
 }
 
-/// Nodes of its own: what makes Kafka write commits to disk is a setting of the broker.
+/// Runs the case on dedicated nodes, because making Kafka fsync offset commits requires a broker setting.
 fn groups(lab: &Lab<'_>) -> Result<Row, Fault> {
     let ours = lab.names(Ours::Default).into_iter().filter(|name| *name != KAFKA);
     let mut contestants =

@@ -1,4 +1,4 @@
-//! Produce: streams of large and of small batches, and what being on disk costs.
+//! Produce workloads: streams of large and small batches, and the cost of fsync.
 
 use super::{Entry, ON_DISK, PAGE_CACHE, timed};
 use crate::admin;
@@ -16,17 +16,17 @@ use conformance::process::now;
 use std::path::Path;
 use std::time::Duration;
 
-/// Beside each round of the ceiling.
+/// How long fdatasync is measured alongside each round of the ceiling.
 const FDATASYNC_TIME: Duration = Duration::from_millis(200);
-/// Partitions that the second reader looks at, from the first on.
+/// The maximum number of partitions verified, starting with the first.
 const CHECKED_MAX: i32 = 16;
 
 /// How batches reach the partitions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Spread {
-    /// A connection a partition.
+    /// One connection per partition.
     Own,
-    /// One request with a batch for each.
+    /// One request with a batch for each partition.
     All,
 }
 
@@ -42,12 +42,12 @@ struct Ingest {
     acks: i16,
     ceiling: Work,
     ours: Ours,
-    /// Rounds beyond those that were asked for.
+    /// The number of rounds in addition to those requested.
     more_rounds: usize,
 }
 
-/// A round touches a gigabyte of memory, and is faster when the host gives it at once. Five rounds may have none that
-/// is fast for that reason, so there are more.
+/// Extra rounds for streams. A round touches a gigabyte of memory and is faster when the host supplies it immediately,
+/// which may not happen in any of five rounds.
 const MORE_STREAM_ROUNDS: usize = 3;
 
 const STREAM: Ingest = Ingest {
@@ -157,7 +157,7 @@ impl Ingest {
         Ok(row)
     }
 
-    /// On a new topic, so that every round of everybody writes fresh files.
+    /// Runs one round on a new topic, so that every round of every contestant writes fresh files.
     fn round(&self, lab: &Lab<'_>, on: &Contestant, round: Round) -> Result<Measure, Fault> {
         let topic = format!("{}-{}", self.name, round.number);
         let configs = if self.acks == 1 { &[] } else { on.flushed };
@@ -177,10 +177,11 @@ impl Ingest {
         Ok(done.transfer())
     }
 
-    /// Reads back what was confirmed, no more and no less.
+    /// Verifies that the log contains exactly what was acknowledged.
     fn second_reader(&self, on: &Contestant, plan: &Plan<'_>, counts: &Counts) -> Result<(), Fault> {
         (0..self.partitions.min(CHECKED_MAX)).try_for_each(|partition| {
-            // A connection a partition has its share; one request for all, and the only connection, went to each.
+            // With one connection per partition, each has its own count. Otherwise every request went to every
+            // partition.
             let share = usize::try_from(partition).ok().and_then(|at| counts.shares.get(at));
             let expected = Expected::copies(plan.batch, share.copied().unwrap_or(counts.requests));
             check(&on.address, plan.topic, partition, &expected)
@@ -188,7 +189,7 @@ impl Ingest {
     }
 }
 
-/// The median of appends of 1 KiB, each with its fdatasync, in microseconds.
+/// Returns the median latency of a 1 KiB append with fdatasync, in microseconds.
 pub(super) fn fdatasync(path: &Path) -> Result<f64, Fault> {
     use std::os::unix::fs::FileExt;
     let file = std::fs::File::options().create(true).truncate(true).write(true).open(path).during(path.display())?;

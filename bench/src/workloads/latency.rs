@@ -1,4 +1,4 @@
-//! End to end: how long a record takes from the producer to a consumer that waits for it.
+//! End-to-end latency from a producer to a waiting consumer.
 
 use super::{Entry, timed};
 use crate::admin;
@@ -11,13 +11,13 @@ use conformance::fault::Fault;
 use std::time::Duration;
 
 const GAP: Duration = Duration::from_millis(1);
-/// Bytes of a record.
+/// The record size in bytes.
 const RECORD: usize = 200;
 
-/// Visible when it is in the page cache, on every side.
+/// The guarantee text when records are visible once in the page cache, on every contestant.
 pub(super) const PAGE_CACHE: &str =
     "acks=all, which all answer from the page cache (ours with log.durability=pagecache)";
-/// Visible when it is on disk, on ours; Kafka flushes before it answers.
+/// The guarantee text when Thalweg shows records once they are on disk, and Kafka flushes before it responds.
 const ON_DISK: &str = "acks=all, on disk before the answer and before a reader sees it (Kafka: flush.messages=1)";
 
 pub(super) fn entries() -> Vec<Entry> {

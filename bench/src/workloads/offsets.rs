@@ -1,4 +1,4 @@
-//! A coordinator that starts with a million committed offsets: how long its groups wait for their own.
+//! Starts a coordinator with a million committed offsets and measures how long groups wait for theirs.
 
 use super::Entry;
 use crate::admin;
@@ -13,11 +13,11 @@ use conformance::fault::{During, Fault, ensure};
 use conformance::process::{now, until};
 use std::time::Duration;
 
-/// Each commits an offset for every partition of the topic.
+/// The number of groups. Each commits an offset for every partition of the topic.
 const GROUPS: usize = 1_000;
 const PARTITIONS: i32 = 1_000;
 const TOPIC: &str = "committed";
-/// COORDINATOR_LOAD_IN_PROGRESS: Kafka says so while it makes the topic, too.
+/// COORDINATOR_LOAD_IN_PROGRESS, which Kafka also returns while it creates the offsets topic.
 const LOADING: i16 = 14;
 const LOADING_DEADLINE: Duration = Duration::from_secs(120);
 
@@ -25,7 +25,7 @@ pub(super) fn entries() -> Vec<Entry> {
     vec![Entry::new("offsets", "offsets", offsets)]
 }
 
-/// Nodes of its own: all groups shall have the same coordinator.
+/// Runs the case on dedicated nodes, so that all groups can share one coordinator partition.
 fn offsets(lab: &Lab<'_>) -> Result<Row, Fault> {
     let names: &[&'static str] = if lab.options.kafka { &[THALWEG, KAFKA] } else { &[THALWEG] };
     let mut nodes = Vec::new();
@@ -88,7 +88,7 @@ fn commit(address: &str) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The time at which the last group was told its offset.
+/// Returns the time at which the last group could fetch its offset.
 fn loaded(on: &Contestant) -> Result<std::time::Instant, Fault> {
     let mut connection = Connection::open(&on.address)?;
     let last = GROUPS - 1;

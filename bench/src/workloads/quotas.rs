@@ -1,4 +1,5 @@
-//! Quotas of bytes over a minute, as the two clients that most others are made of notice them.
+//! Byte-rate quotas over one minute, as observed by librdkafka and the Java client, on which most other clients are
+//! based.
 
 use super::Entry;
 use crate::admin;
@@ -17,18 +18,18 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// Bytes a second that each client may read or write.
+/// Each client's quota, in bytes per second.
 const QUOTA: u64 = 1_000_000;
-/// A minute's worth of them.
+/// One minute's worth of bytes at the quota.
 const WANTED: u64 = 60 * QUOTA;
-/// Bytes of a record's value.
+/// The size of a record's value in bytes.
 const RECORD: usize = 1_000;
-/// Twice as long as it should take, and the start of a JVM.
+/// The timeout: twice the expected time, plus JVM startup.
 const DEADLINE: Duration = Duration::from_secs(150);
 const READ: &str = "limited-read";
 const WRITTEN: &str = "limited-write";
 
-/// A client's name, the quota that holds for it, and the figure that it gives.
+/// Each client's ID, the quota that applies to it, and the metric that it yields.
 const CLIENTS: [(&str, &str, Figure); 4] = [
     ("rdkafka-reads", "consumer_byte_rate", OFF_RDKAFKA_READS),
     ("rdkafka-writes", "producer_byte_rate", OFF_RDKAFKA_WRITES),
@@ -47,7 +48,7 @@ pub(super) fn entries() -> Vec<Entry> {
             ),
             promise: "none: what counts is how far a minute is off its quota",
         };
-        // It takes a minute anyway, and a warm-up would take another one.
+        // A round takes a minute, and a warm-up would take another.
         let options = Options { rounds: 1, ..lab.options.clone() };
         interleave(&options, case, &lab.nodes(Ours::Default)?, |on, at| match at.number {
             0 => prepare(on).map(|()| Measure::default()),
@@ -56,7 +57,7 @@ pub(super) fn entries() -> Vec<Entry> {
     })]
 }
 
-/// The records that are read, and the quotas.
+/// Writes the records to be consumed and sets the quotas.
 fn prepare(on: &Contestant) -> Result<(), Fault> {
     for topic in [READ, WRITTEN] {
         admin::create(&on.address, topic, 1, &[])?;
@@ -92,7 +93,7 @@ fn measure(on: &Contestant) -> Result<Measure, Fault> {
     }))
 }
 
-/// Bytes a second.
+/// Runs a librdkafka client and returns its rate in bytes per second.
 fn rdkafka(on: &Contestant, python: &Path, client: &str) -> Result<f64, Fault> {
     let (way, topic) = if client.ends_with("reads") { ("read", READ) } else { ("write", WRITTEN) };
     let mut command = Command::new(python);
@@ -103,7 +104,8 @@ fn rdkafka(on: &Contestant, python: &Path, client: &str) -> Result<f64, Fault> {
     Ok(said["bytes"].as_f64().unwrap_or(0.0) / said["seconds"].as_f64().unwrap_or(f64::NAN))
 }
 
-/// Kafka's own measuring tool; its last line has the rate of fetching as the last but one column, in MiB a second.
+/// Runs Kafka's consumer performance tool. The second-to-last column of its last line is the fetch rate in MiB per
+/// second.
 fn java_reads(on: &Contestant, jars: &Path, client: &str) -> Result<f64, Fault> {
     let mut command = java(jars, None, QUICK_FLAGS);
     command.args(["org.apache.kafka.tools.ConsumerPerformance", "--bootstrap-server", &on.address, "--topic", READ]);
@@ -115,8 +117,8 @@ fn java_reads(on: &Contestant, jars: &Path, client: &str) -> Result<f64, Fault> 
     rate.map(|mib| mib * 1_048_576.0).ok_or_else(|| Fault::Failed(format!("no rate in {said}")))
 }
 
-/// As above. The first ten seconds' worth is sent at once and waited for afterwards, so both belong to the minute: the
-/// tool's figure without its warm-up has the wait alone.
+/// Runs Kafka's producer performance tool. The first ten seconds' worth is sent in a burst and throttled afterward, so
+/// both must be in the measurement: excluding a warm-up would count only the throttling.
 fn java_writes(on: &Contestant, jars: &Path, client: &str) -> Result<f64, Fault> {
     let records = (WANTED + 10 * QUOTA) / RECORD as u64;
     let mut command = java(jars, None, QUICK_FLAGS);

@@ -1,5 +1,4 @@
-//! Three nodes that copy each other's records: streams of batches, a follower that catches up, and ten thousand
-//! partitions.
+//! Three-node replication workloads: streams of batches, a follower catching up, and ten thousand partitions.
 
 use super::ingest::fdatasync;
 use super::{Done, Entry};
@@ -28,11 +27,11 @@ pub(super) const TWO_IN_SYNC: &[(&str, &str)] = &[("min.insync.replicas", "2")];
 const PROMISE: &str = "three replicas, min.insync.replicas=2, acks=all. `thalweg` answers when all three have the batch on disk; \
     `thalweg pagecache` and Kafka when all three have it in memory. CPU and memory are those of the three together";
 const PARTITIONS: i32 = 10_000;
-/// The part of one node's ingest rate that a follower is to catch up at.
+/// The target catch-up rate of a follower, as a fraction of one node's ingest rate.
 const CATCH_UP_SHARE: f64 = 0.6;
-/// A cluster gets this long to finish its work before it counts as idle, and is then watched as long.
+/// The time a cluster gets to finish its work before it counts as idle. It is then measured for the same time.
 const REST: Duration = Duration::from_secs(5);
-/// A JVM gets this much load of a case before it is measured. Three of them share two cores with their compilers.
+/// The warm-up time of a JVM for each case. Three JVMs share two cores with their JIT compilers.
 const WARM_UP: Duration = Duration::from_secs(45);
 const WARM_UP_BYTES_MAX: u64 = 2 << 30;
 
@@ -59,7 +58,7 @@ pub(super) fn entries() -> Vec<Entry> {
     streams.into_iter().chain(others).collect()
 }
 
-/// Waits until a topic of one partition has taken a record from its leader at `address`.
+/// Waits until a single-partition topic has accepted a record on its leader at `address`.
 pub(super) fn await_topic(address: &str, topic: &str) -> Result<(), Fault> {
     admin::probe(address, topic, &[0], -1)
 }
@@ -109,7 +108,7 @@ impl Stream {
         Ok(Done { counts, seconds, cpu_seconds, memory_mib }.transfer())
     }
 
-    /// The rate of three replicas without a broker, in MB/s.
+    /// Returns the throughput of three replicas without a broker, in MB/s.
     fn of_bare_replicas(self, lab: &Lab<'_>) -> Result<f64, Fault> {
         let paths = NODES.map(|id| lab.scene.path(&format!("replica-{id}")));
         let until = Until::new(lab.options.time, lab.options.bytes_max() / 3);
@@ -117,7 +116,7 @@ impl Stream {
         Ok(counts.bytes as f64 * 1e3 / counts.latencies.iter().sum::<u64>() as f64)
     }
 
-    /// The rate at which the disk takes three synced copies.
+    /// Measures the rate at which the disk accepts three synced copies.
     fn on_the_disk(self, lab: &Lab<'_>) -> Result<Measure, Fault> {
         let paths = NODES.map(|id| lab.scene.path(&format!("copy-{id}")));
         let block = vec![1; self.batch_bytes * self.depth];
@@ -142,7 +141,7 @@ impl Stream {
     }
 }
 
-/// Deletes a topic, and waits until its files are gone: their removal must not be measured with the next round.
+/// Deletes a topic and waits until its files are gone, so that their removal is not measured in the next round.
 fn delete(on: &Cluster, topic: &str) -> Result<(), Fault> {
     admin::delete(&on.address(1), topic)?;
     on.log_dirs().iter().try_for_each(|dir| await_folders(dir, &format!("{topic}-"), |count| count == 0))
@@ -181,8 +180,8 @@ fn follower_away(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, 
     fill(&missed, -1)?;
     let asks = [one_record(&other)];
     let ((), mut quiet) = beside(&address, &asks, || pause(lab.options.time))?;
-    // A virtual machine writes to memory that was just freed several times as fast as to other. The rate of one node
-    // follows the deletions of the round before, so the catching up follows a deletion too.
+    // A virtual machine writes to recently freed memory several times faster than to other memory. The single-node rate
+    // is measured after the previous round's deletions, so the catch-up must follow a deletion too.
     delete(on, &alone)?;
     let (took, mut meanwhile) = beside(&address, &asks, || {
         let started = now();
@@ -236,7 +235,7 @@ fn crowd(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, Fault> {
     Ok(times.with(P99_BESIDE, slow).with(SLOWEST_PRODUCE, slowest).with(IDLE, idle * 100.0).with(MEMORY, memory))
 }
 
-/// Makes the large topic, and writes a record to each partition through its leader.
+/// Creates the large topic and writes a record to each partition through its leader.
 fn make_crowd(on: &Cluster, topic: &str) -> Result<(), Fault> {
     replicas::create_wide(&on.address(1), topic, PARTITIONS, TWO_IN_SYNC)?;
     let made = replicas::await_all(&on.address(1), topic, PARTITIONS, |partition| partition.leader >= 0)?;

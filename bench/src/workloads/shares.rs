@@ -1,4 +1,4 @@
-//! Share groups: what records cost that are given out one by one, and how soon a released one comes back.
+//! Share groups: the cost of delivering records individually, and how soon a released record is redelivered.
 
 use super::Entry;
 use crate::admin;
@@ -11,7 +11,7 @@ use conformance::fault::Fault;
 use conformance::process::now;
 
 const PARTITIONS: i32 = 10;
-/// For a second of a round: more than its members can read.
+/// The backlog per second of a round, which is more than the members can consume.
 const RECORDS_A_SECOND: f64 = 2e6;
 
 pub(super) fn entries() -> Vec<Entry> {

@@ -1,4 +1,4 @@
-//! Small requests on few and on thousands of connections.
+//! Small requests over a few connections and over thousands.
 
 use super::{Entry, timed};
 use crate::ceiling::{Disk, Shell, Work};

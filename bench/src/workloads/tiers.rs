@@ -1,8 +1,8 @@
-//! Tiered storage: reading records that are only in the store, beside a client whose records are in memory, and a new
-//! replica of a topic that has much there.
+//! Tiered storage: reading remote-only records alongside a client whose records are in memory, and adding a replica to
+//! a topic with much remote data.
 //!
-//! The store is a folder whose files are evicted from memory before each reading, so that both this process and the
-//! node read the disk. A round moves `--seconds` GiB.
+//! The store is a directory whose files are evicted from the page cache before each read, so that both this process and
+//! the node read from disk. A round transfers `--seconds` GiB.
 
 use super::Entry;
 use crate::admin;
@@ -34,23 +34,24 @@ use std::time::Duration;
 const COLD: &str = "tiers-cold";
 const HOT: &str = "tiers-hot";
 const TAILED: &str = "tiers-tailed";
-/// A tailing consumer gets a record in each such time. It connects anew after so many, and so meets every event loop.
+/// The interval between a tailing consumer's records, and the number of records after which it reconnects so that it
+/// visits every event loop.
 const TAILING: (Duration, u32) = (Duration::from_millis(1), 100);
-/// Of a segment, and of what the node fetches of the store at a time.
+/// The segment size. The next constant is the size of one read from the store.
 const SEGMENT_BYTES: u64 = 128 << 20;
 const CHUNK_BYTES: usize = 4 << 20;
-/// Bytes that the reader asks for, as a client does that reads much.
+/// The consumer's fetch size, typical of a high-throughput client.
 const FETCH_BYTES: i32 = 4 << 20;
-/// The store may take so long until it has everything.
+/// The timeout for uploading everything to the store.
 const DEADLINE: Duration = Duration::from_secs(600);
-/// How much is in the store when a replica is added, in parts of 20.
+/// The amounts of remote data at which a replica is added, as multiples of the local data.
 const SHARES: [u64; 3] = [1, 5, 20];
 
 pub(super) fn entries() -> Vec<Entry> {
     vec![Entry::new("tiers", "tiers-read", read), Entry::new("tiers-replica", "tiers-replica", replica)]
 }
 
-/// A node that copies at once.
+/// Configures a node to upload segments promptly.
 fn tiered(plan: node::Plan, store: &Path) -> node::Plan {
     [
         ("remote.log.storage.system.enable", "true"),
@@ -71,7 +72,7 @@ fn fill(address: &str, bytes: u64) -> Result<(), Fault> {
     pipeline(address, &plan, &Until::new(DEADLINE, bytes)).map(drop)
 }
 
-/// Waits until a partition has no more than so many bytes on the disk.
+/// Waits until a partition has at most `left_bytes` on disk.
 fn await_copies(folder: &Path, left_bytes: u64) -> Result<(), Fault> {
     let there = || {
         let files = std::fs::read_dir(folder).during(folder.display())?.flatten();
@@ -82,7 +83,7 @@ fn await_copies(folder: &Path, left_bytes: u64) -> Result<(), Fault> {
     until(DEADLINE, || format!("{} keeps more than {left_bytes} bytes", folder.display()), there)
 }
 
-/// The segments in the store, in their order.
+/// Returns the segments in the store, in order.
 fn objects(store: &Path) -> Result<Vec<PathBuf>, Fault> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(store).during(store.display())? {
@@ -111,7 +112,8 @@ fn read_store(objects: &[PathBuf]) -> Result<u64, Fault> {
     copy_store(objects, &mut std::io::sink())
 }
 
-/// The least that serving the store takes: its bytes are read and sent to a receiver that drops them.
+/// Reads the store's bytes and sends them to a receiver that discards them, which is the minimum work to serve the
+/// store.
 fn relay_store(objects: &[PathBuf]) -> Result<u64, Fault> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut sender = TcpStream::connect(listener.local_addr()?)?;
@@ -141,7 +143,7 @@ fn copy_store(objects: &[PathBuf], to: &mut impl Write) -> Result<u64, Fault> {
     Ok(bytes)
 }
 
-/// Reads the topic's records once, from the first up to `end`.
+/// Reads the topic from the start until `bytes_wanted` bytes have been read.
 fn read_topic(address: &str, bytes_wanted: u64) -> Result<u64, Fault> {
     let mut connection = Connection::open(address)?;
     let (mut offset, mut bytes) = (0, 0);
@@ -149,7 +151,7 @@ fn read_topic(address: &str, bytes_wanted: u64) -> Result<u64, Fault> {
         let reply = connection.ask(&mut requests::fetch(COLD, 0, offset, FETCH_BYTES))?;
         let found = fetched(reply, COLD).during(format!("at offset {offset}"))?;
         ensure(offset < found.high_watermark, || format!("{COLD} ends at {offset}, after {bytes} bytes"))?;
-        // None at all when the store takes longer than a fetch may.
+        // There are no batches if the store takes longer than the fetch may wait.
         offset = batch::walk(found.records, offset, |view| {
             bytes += view.bytes.len() as u64;
             Ok(())
@@ -158,7 +160,8 @@ fn read_topic(address: &str, bytes_wanted: u64) -> Result<u64, Fault> {
     Ok(bytes)
 }
 
-/// Does `work` while a consumer tails a topic that has `written` records. Returns the p99 from producer to consumer.
+/// Runs `work` while a consumer tails a topic that has `written` records. Returns the p99 latency from producer to
+/// consumer.
 fn tailing_beside(
     address: &str,
     written: &mut i64,
@@ -187,14 +190,14 @@ fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
     fill(&on.address, lab.options.bytes_max() + SEGMENT_BYTES)?;
     await_copies(&on.folder(COLD, 0), SEGMENT_BYTES)?;
     let objects = objects(&store)?;
-    // Correlation id and throttle time stand before the error.
+    // The correlation ID and throttle time precede the error code.
     let hot = [Ask { name: "Fetch", request: requests::fetch(HOT, 0, 0, 1 << 20), error_at: 8 }];
     let (mut itself, mut through) = (Contest::new(CEILING), Contest::new(THALWEG));
     let mut written = 0;
     for _ in 0..lab.options.rounds {
         evict(&objects)?;
         let begun = now();
-        // The same client goes on beside both, so that both have the same machine.
+        // The same bystander runs alongside both reads, so that the machine is equally loaded.
         let (bytes, mut quiet) = beside(&on.address, &hot, || read_store(&objects))?;
         let [usual] = quiet[0].quantiles([0.99]);
         itself.add(Measure::default().with(RATE, bytes as f64 / 1e6 / (now() - begun).as_secs_f64()));
@@ -233,7 +236,7 @@ fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
     Ok(case.row(vec![itself, through]))
 }
 
-/// Two nodes; the second one gets a replica, and gives it back.
+/// Runs two nodes, and adds and removes a replica on the second.
 fn replica(lab: &Lab<'_>) -> Result<Row, Fault> {
     let store = lab.scene.path("tiers-replica");
     let plans = [(); 2].map(|()| lab.plan(THALWEG).map(|plan| tiered(plan, &store)));
@@ -246,7 +249,7 @@ fn replica(lab: &Lab<'_>) -> Result<Row, Fault> {
         plan.await_ready(node)?;
     }
     let address = plans[0].address();
-    // A twentieth stays on the disk.
+    // One twentieth stays on the local disk.
     let unit = (lab.options.bytes_max() / 20).max(SEGMENT_BYTES / 8);
     let (segment, local) = ((unit / 8).max(1 << 20).to_string(), unit.to_string());
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", &*local), ("segment.bytes", &*segment)];

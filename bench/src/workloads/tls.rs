@@ -1,4 +1,4 @@
-//! Many connections with TLS: what one that waits costs, and what others notice of a thousand handshakes a second.
+//! Many TLS connections: the cost of an idle one, and the effect of a thousand handshakes per second on other clients.
 
 use super::{Entry, ON_DISK};
 use crate::admin;
@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const IDLE: usize = 10_000;
-/// Handshakes a second.
+/// Handshakes per second.
 const STORM: u32 = 1_000;
-/// Threads that make them: one alone waits for the broker between two.
+/// The number of handshaking threads. A single one would sit idle while waiting for the broker.
 const CLIENTS: u32 = 2;
 const TOPIC: &str = "beside-handshakes";
 
@@ -39,7 +39,7 @@ fn idle(lab: &Lab<'_>) -> Result<Row, Fault> {
         ),
         promise: "none: nothing is written",
     };
-    // Before any of them: an allocator may keep what the connections of a round had.
+    // Measure before any round, because an allocator may retain the memory of a round's connections.
     let before = contestants.iter().map(|on| Ok((on.name, usage::memory_mib(on.pid())?)));
     let before: BTreeMap<&str, f64> = before.collect::<Result<_, Fault>>()?;
     let options = Options { rounds: 1, ..lab.options.clone() };
@@ -79,11 +79,11 @@ fn handshakes(lab: &Lab<'_>) -> Result<Row, Fault> {
     })
 }
 
-/// Opens connections on a schedule, and says how many a second there were.
+/// Opens connections on a schedule and returns the achieved rate per second.
 fn storm(on: &Contestant, time: Duration) -> Result<f64, Fault> {
     let (started, gap) = (now(), Duration::from_secs(1) * CLIENTS / STORM);
     let each = |_| {
-        // Real clients compute their half of a handshake on other machines. Here they give way to everybody else.
+        // Real clients compute their half of the handshake on other machines, so run these at the lowest priority.
         rustix::process::setpriority_process(None, 19).during("the priority of a client's thread")?;
         let mut made = 0_u32;
         while now() - started < time {

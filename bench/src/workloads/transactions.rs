@@ -1,6 +1,6 @@
-//! Transactions of one and of many producers, and what it costs to compact a topic.
+//! Transactions with one and with many producers, and the cost of compacting a topic.
 //!
-//! Nodes of their own: Kafka writes the log of its coordinator to disk only by a setting of the broker.
+//! These cases use dedicated nodes, because making Kafka fsync its coordinator's log requires a broker setting.
 
 use super::{Entry, timed};
 use crate::admin;
@@ -22,9 +22,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Partitions that each transaction writes to.
+/// The number of partitions that each transaction writes to.
 const PARTITIONS: i32 = 10;
-/// The compacted topic: 1 GB of records.
+/// The number of records in the compacted topic, 1 GB in total.
 const RECORDS: u64 = 8_500_000;
 const KEYS: u64 = 1_000_000;
 /// How long single batches are written for comparison.
@@ -39,7 +39,7 @@ pub(super) fn entries() -> Vec<Entry> {
     vec![of(1), of(100), Entry::new("compaction", "compaction", compaction)]
 }
 
-/// Both nodes with these settings; Kafka's also with `kafka`'s.
+/// Starts both nodes with the `both` settings, and Kafka also with the `kafka` settings.
 fn nodes(lab: &Lab<'_>, both: &[(&str, &str)], kafka: &[(&str, &str)]) -> Result<Vec<Rc<Contestant>>, Fault> {
     let mut found = Vec::new();
     for name in [THALWEG, KAFKA] {
@@ -110,7 +110,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, at: Round, name: &str, producers: usize
 }
 
 fn compaction(lab: &Lab<'_>) -> Result<Row, Fault> {
-    // Old segments go later, as they do by default.
+    // Delay the deletion of old segments, as the default settings do.
     let settings = [("log.cleaner.backoff.ms", "200"), ("log.segment.delete.delay.ms", "60000")];
     let nodes = nodes(lab, &settings, &[])?;
     let case = Case {
@@ -142,7 +142,7 @@ fn clean(lab: &Lab<'_>, on: &Contestant, at: Round) -> Result<Measure, Fault> {
     let cpu_per_request = (on.cpu_seconds()? - cpu) / quiet[0].requests as f64;
     let folder = on.folder(&topic, 0);
     let full = size_of(&folder)?;
-    // Little more than a record a key is left, and the segment that is still written.
+    // After compaction, little more than one record per key remains, plus the active segment.
     let is_clean = || Ok((size_of(&folder)? < full / 3).then_some(()));
     let (cpu, started) = (on.cpu_seconds()?, now());
     let ((), mut busy) = beside(&on.address, &ask, || {
@@ -164,7 +164,7 @@ fn clean(lab: &Lab<'_>, on: &Contestant, at: Round) -> Result<Measure, Fault> {
         .with(MEMORY, memory))
 }
 
-/// Bytes of a partition's segments; files that wait for their removal are left out.
+/// Returns the total size of a partition's segments, excluding files awaiting deletion.
 fn size_of(folder: &Path) -> Result<u64, Fault> {
     let entries = std::fs::read_dir(folder).during(folder.display())?;
     let sizes =

@@ -1,18 +1,18 @@
-//! A made-up city: drivers who wander, and passengers who crowd around a place that moves.
+//! A simulated city with wandering drivers and passengers who cluster around a moving hotspot.
 
 use crate::{Driver, Ride};
 use types::SeededRng;
 
 const CENTRE: (f64, f64) = (52.52, 13.40);
-/// Degrees between the centre and the outskirts.
+/// The distance from the center to the outskirts, in degrees.
 const RADIUS: f64 = 0.04;
-/// Events after which the crowd is somewhere else.
+/// The number of events after which the hotspot moves.
 const CROWD_LASTS: u64 = 20_000;
 const CROWD_RADIUS: f64 = 0.015;
-/// Of a hundred events so many are ride requests; the others are drivers' locations.
+/// The percentage of events that are ride requests. The rest are driver locations.
 const RIDES_IN_100: u64 = 15;
 
-/// The events of a city, the same for the same seed.
+/// A generator of city events. The same seed gives the same events.
 pub struct City {
     random: SeededRng,
     drivers: Vec<Driver>,
@@ -20,17 +20,17 @@ pub struct City {
     events: u64,
 }
 
-/// Something that happens, with the key of its record.
+/// An event and its record key.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// A passenger asks for a ride.
+    /// A passenger requests a ride.
     Ride(String, Ride),
-    /// A driver is somewhere.
+    /// A driver reports a location.
     Driver(String, Driver),
 }
 
 impl City {
-    /// A city with so many drivers.
+    /// Creates a city with `drivers` drivers.
     #[must_use]
     pub fn new(seed: u64, drivers: usize) -> City {
         let mut random = SeededRng::new(seed);
@@ -41,7 +41,7 @@ impl City {
         City { drivers: drivers.collect(), crowd: CENTRE, events: 0, random }
     }
 
-    /// The next event.
+    /// Returns the next event.
     pub fn next_event(&mut self) -> Event {
         if self.events.is_multiple_of(CROWD_LASTS) {
             self.crowd = around(&mut self.random, CENTRE, RADIUS);
@@ -60,7 +60,7 @@ impl City {
     }
 }
 
-/// A place within a square.
+/// Returns a random location in a square around the given point.
 fn around(random: &mut SeededRng, (lat, lon): (f64, f64), radius: f64) -> (f64, f64) {
     let mut offset = || (random.below(2_001) as f64 / 1_000.0 - 1.0) * radius;
     (lat + offset(), lon + offset())

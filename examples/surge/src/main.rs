@@ -1,5 +1,5 @@
 //! Runs the application against a cluster that has the topics `ride-requests`, `driver-locations` and `prices`:
-//! `cargo run --release -p surge -- localhost:9092`. `thalweg demo --surge` brings its own.
+//! `cargo run --release -p surge -- localhost:9092`. `thalweg demo --surge` starts its own cluster.
 
 use streams::{App, Error, Options};
 

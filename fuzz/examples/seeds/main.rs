@@ -1,6 +1,8 @@
-//! Writes `fuzz/seeds`: one file a target, one input a line in hex, from what Kafka itself wrote (the vectors and
-//! golden files of the crates). `cargo run --manifest-path fuzz/Cargo.toml --example seeds`; inputs that were found by
-//! fuzzing stand below the line `# found` and are kept.
+//! Generates `fuzz/seeds` from data that Kafka itself wrote (the crates' test vectors and golden files). There is one
+//! file per target, with one hex-encoded input per line.
+//!
+//! Run `cargo run --manifest-path fuzz/Cargo.toml --example seeds`. Inputs found by fuzzing are listed below the `#
+//! found` line and are preserved.
 
 mod node;
 mod schemas;
@@ -16,14 +18,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use types::{LeaderEpoch, Offset, Timestamp};
 
-/// Longer inputs are left out: a fuzzer mutates short ones better.
+/// The maximum seed size. Fuzzers mutate short inputs more effectively.
 const SEED_BYTES_MAX: usize = 2_500;
-/// Below it stands what is kept.
+/// The marker line. Inputs below it are preserved.
 const FOUND: &str = "# found\n";
 
 type Seeds = BTreeMap<&'static str, Vec<Vec<u8>>>;
 
-/// A message that Kafka wrote: name, kind, lowest and highest version of these bytes.
+/// A message encoded by Kafka: its name, its kind, and the range of versions that produce these bytes.
 struct Vector {
     message: String,
     kind: String,
@@ -131,7 +133,7 @@ fn wire(seeds: &mut Seeds, vectors: &[Vector]) {
     }
 }
 
-/// Base64 without padding.
+/// Decodes unpadded Base64.
 fn unbase64(text: &str) -> Vec<u8> {
     let (mut out, mut bits, mut held) = (Vec::new(), 0_u32, 0);
     for digit in text.bytes() {
@@ -175,7 +177,7 @@ fn metadata(seeds: &mut Seeds, vectors: &[Vector]) {
     let mut frames = Vec::new();
     for vector in vectors {
         let Some(name) = vector.message.strip_suffix("Record") else { continue };
-        // The record's key is not in the vectors: the one whose frame says the same name.
+        // The vectors omit the record's API key, so find the key that decodes to the same record name.
         let framed = (0..=127_u8).map(|key| [&[1, key, vector.versions.1 as u8][..], &vector.bytes].concat());
         let found = framed.into_iter().find(|frame| {
             MetadataRecord::decode_frame(frame)
@@ -249,18 +251,18 @@ fn golden(seeds: &mut Seeds) {
     }
 }
 
-/// Metrics that a consumer of Apache Kafka 4.4.0 has pushed: a gauge, a sum, and one with a partition's labels.
+/// Metrics pushed by an Apache Kafka 4.4.0 consumer: a gauge, a sum, and one with partition labels.
 const PUSHED: [&str; 2] = [
     "0a7e0a3e0a0f0a0867726f75705f696412030a01670a2b0a0f67726f75705f6d656d6265725f696412180a16776f31447a363875546a53464b693756716d34716141123c123a0a226f72672e6170616368652e6b61666b612e636f6e73756d65722e696f2e726174696f2a140a121900956804c298f31821f1e440da5dfd863f0a8f010a3e0a0f0a0867726f75705f696412030a01670a2b0a0f67726f75705f6d656d6265725f696412180a16776f31447a363875546a53464b693756716d34716141124d124b0a266f72672e6170616368652e6b61666b612e636f6e73756d65722e73656c6563742e746f74616c3a210a1b11806c65ff8198f3181900956804c298f318210000000080c3e14010021801",
     "0a95010a3e0a0f0a0867726f75705f696412030a01670a2b0a0f67726f75705f6d656d6265725f696412180a16776f31447a363875546a53464b693756716d34716141125312510a396f72672e6170616368652e6b61666b612e636f6e73756d65722e636f6f7264696e61746f722e61737369676e65642e706172746974696f6e732a140a121900956804c298f31821000000000000f03f",
 ];
 
-/// Edits of the log dir that the target makes for itself.
+/// Adds seeds that edit the log directory that the target creates.
 fn write_ahead(seeds: &mut Seeds) {
     let seeds = seeds.entry("write_ahead").or_default();
     for what in 0..8 {
         for which in 0..6 {
-            // Segments that lost their ends, and then one edit.
+            // Truncate two segments, then apply one more edit.
             let lost = [0, which, 0, 100, 1, which + 1, 0, 0];
             seeds.push([&lost[..], &[what, which, 0, 20, 4, 1, 2, 3, 4]].concat());
             seeds.push(vec![what, which, 0, 28, 2, 0, 0, 7, which, 0, 0]);

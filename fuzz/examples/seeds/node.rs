@@ -1,4 +1,4 @@
-//! Inputs for the node: a topic and groups that are there, so that requests about them come far.
+//! Seeds for the node target. They create a topic and groups first, so that later requests reach deeper code.
 
 use protocol::ApiKey;
 use protocol::frame::encode_request;
@@ -21,7 +21,7 @@ use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, 
 use protocol::wire::{Encode, Records};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 
-/// A frame without its size, as the target takes it: time, length, bytes.
+/// Encodes a request in the target's input format: time, length, and the frame without its size prefix.
 fn framed(key: ApiKey, version: i16, body: &impl Encode) -> Vec<u8> {
     let frame = encode_request(key, version, 7, Some("c"), body).expect("a sound request");
     timed(&frame[4..])
@@ -152,7 +152,8 @@ fn committed(group: &'static str) -> Vec<u8> {
     framed(ApiKey::OffsetFetch, 8, &OffsetFetchRequest { groups: vec![group], ..Default::default() })
 }
 
-/// Sequences of frames; `frames` are requests of their own, about things that are not there.
+/// Returns sequences of requests. `frames` are added as standalone requests, which refer to resources that do not
+/// exist.
 pub(crate) fn inputs(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let producer =
         framed(ApiKey::InitProducerId, 4, &InitProducerIdRequest { transaction_timeout_ms: 1, ..Default::default() });

@@ -1,4 +1,4 @@
-//! Seeds for logins, HTTP and SQL: what ordinary clients send.
+//! Seeds for authentication, HTTP and SQL, based on what ordinary clients send.
 
 use super::{Seeds, read};
 
@@ -22,7 +22,7 @@ const HTTP_REQUESTS: &[&str] = &[
     "PUT /config HTTP/1.1\r\nHost: 127.0.0.1\r\nCookie: a=1; session=2\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\nGET / HTTP/1.0\r\n\r\n",
 ];
 
-/// Concatenates `parts`, each after its length.
+/// Concatenates `parts`, each prefixed with its length.
 fn sized(parts: &[&[u8]]) -> Vec<u8> {
     parts.iter().flat_map(|part| [&(part.len() as u16).to_be_bytes()[..], part].concat()).collect()
 }

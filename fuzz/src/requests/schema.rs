@@ -84,7 +84,7 @@ fn parse_fields(lines: &mut std::iter::Peekable<impl Iterator<Item = &'static st
     fields
 }
 
-/// Gives the fields whose type is one of the `shared` structures their own fields.
+/// Resolves references to `shared` structures by copying in their fields.
 fn link(fields: &mut [Field], shared: &[Field]) {
     for field in fields {
         if let Some(structure) = shared.iter().find(|structure| structure.kind == field.kind) {

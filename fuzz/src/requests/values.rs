@@ -48,7 +48,7 @@ pub(super) struct Known {
     sequences: BTreeMap<(i64, i64, String, i64), i32>,
     /// The epoch of the next request in the share session.
     share_session_epoch: i64,
-    /// How many requests of the setup were sent.
+    /// The position in the sequence of setup choices.
     setup_step: usize,
 }
 
@@ -85,14 +85,14 @@ impl Known {
 /// The source of the values of one request.
 pub(super) struct Values<'a> {
     pub(super) rng: SeededRng,
-    /// One value in so many is extreme; `None` during the setup.
+    /// On average, one value in this many is extreme. `None` during setup.
     pub(super) rarity: Option<u64>,
     pub(super) api: &'static str,
     pub(super) known: &'a mut Known,
     pub(super) image: &'a MetadataImage,
     pub(super) quorum_epoch: i64,
     pub(super) now: Timestamp,
-    /// Earlier values of this request that later ones have to fit.
+    /// Earlier values of this request, which later ones must be consistent with.
     pub(super) chosen: Chosen,
 }
 
@@ -169,7 +169,7 @@ impl Values<'_> {
         }
     }
 
-    /// Returns one of Thalweg's own tagged fields, now and then.
+    /// Occasionally returns one of Thalweg's own tagged fields.
     pub(super) fn extension(&mut self) -> Option<(u32, Vec<u8>)> {
         let length = self.pick(&[0, 0, 0, 1, 17, 40]);
         let tag = protocol::extension::GROUP_JOURNAL + self.rng.below(3) as u32;

@@ -112,8 +112,8 @@ impl Format {
         }
     }
 
-    /// Reads a structure, and appends its values to `read`. Stops at record batches, whose bytes are
-    /// in files; returns false then.
+    /// Reads a structure and appends its values to `read`. Stops and returns `false` at record batches, whose bytes are
+    /// in files.
     pub(super) fn read(self, take: &mut Take<'_>, fields: &[Field], read: &mut Vec<(&'static str, Value)>) -> bool {
         let present = |field: &&Field| field.versions.contains(&self.version) && field.tag_in(self.version).is_none();
         for field in fields.iter().filter(present) {

@@ -1,14 +1,14 @@
-//! Record batches as bytes, read by hand on purpose: the rig must not share a codec with what it tests.
+//! A hand-written record batch parser. The test harness must not share a codec with the code under test.
 //!
-//! A batch begins with its base offset (8), the length of the rest (4), leader epoch (4), magic (1), and the CRC-32C
-//! (4) of the bytes after it. Then come attributes (2), last offset delta (4), first and max timestamp (8 + 8),
-//! producer id (8) and epoch (2), base sequence (4), count (4), records.
+//! A batch starts with its base offset (8 bytes), the length of the rest (4), leader epoch (4), magic (1), and the
+//! CRC-32C (4) of the bytes after it. These are followed by attributes (2), last offset delta (4), first and max
+//! timestamp (8 + 8), producer ID (8) and epoch (2), base sequence (4), record count (4), and the records.
 
 use crate::made_batch::sized;
 
-/// Base offset and length.
+/// The size of the base offset and length fields.
 const PREFIX: usize = 12;
-/// Up to and including the count of records.
+/// The size of the batch header, including the record count.
 const HEADER: usize = 61;
 const MAGIC: usize = 16;
 const CRC: usize = 17;
@@ -19,11 +19,11 @@ const MAX_TIMESTAMP: usize = 35;
 const PRODUCER_ID: usize = 43;
 const COUNT: usize = 57;
 
-/// One batch.
+/// The bytes of one record batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch(pub Vec<u8>);
 
-/// The whole and sound batches at the start of `bytes`, and what follows them.
+/// Splits `bytes` into the complete, valid batches at its start and the remainder.
 pub fn split(bytes: &[u8]) -> (Vec<Batch>, &[u8]) {
     let (mut batches, mut rest) = (Vec::new(), bytes);
     while let Some(len) = sound(rest) {
@@ -34,7 +34,7 @@ pub fn split(bytes: &[u8]) -> (Vec<Batch>, &[u8]) {
     (batches, rest)
 }
 
-/// The length of the batch that begins here; none when there is no whole batch with a matching checksum.
+/// Returns the length of the batch at the start of `bytes`, or `None` if it is incomplete or its CRC does not match.
 fn sound(bytes: &[u8]) -> Option<usize> {
     if bytes.len() < HEADER || bytes[MAGIC] != 2 {
         return None;
@@ -50,30 +50,30 @@ fn number(bytes: &[u8], at: usize) -> i32 {
 }
 
 impl Batch {
-    /// 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
+    /// Returns the compression codec: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
     pub fn codec(&self) -> usize {
         usize::from(self.0[ATTRIBUTES + 1] & 7)
     }
 
-    /// How many offsets it takes.
+    /// Returns the number of offsets that the batch spans.
     pub fn offsets(&self) -> i64 {
         i64::from(number(&self.0, LAST_OFFSET_DELTA)) + 1
     }
 
-    /// The offset of its first record.
+    /// Returns the offset of the first record.
     pub fn base_offset(&self) -> i64 {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&self.0[..8]);
         i64::from_be_bytes(bytes)
     }
 
-    /// The same batch at another offset, which no checksum covers.
+    /// Sets the base offset, which the CRC does not cover.
     pub fn at(mut self, base_offset: i64) -> Batch {
         self.0[..8].copy_from_slice(&base_offset.to_be_bytes());
         self
     }
 
-    /// The same batch with a checksum that does not match.
+    /// Corrupts the CRC.
     pub fn with_wrong_crc(mut self) -> Batch {
         self.0[CRC] ^= 1;
         self
@@ -81,23 +81,23 @@ impl Batch {
 }
 
 impl Batch {
-    /// Whether an idempotent producer sent it.
+    /// Returns whether an idempotent producer sent the batch.
     pub fn has_producer(&self) -> bool {
         number(&self.0, PRODUCER_ID) >= 0
     }
 
-    /// The checksum that it carries.
+    /// Returns the stored CRC.
     pub fn checksum(&self) -> u32 {
         number(&self.0, CRC) as u32
     }
 
-    /// The same records without a producer's id, epoch and sequence.
+    /// Clears the producer ID, epoch and base sequence.
     pub fn without_producer(mut self) -> Batch {
         self.0[PRODUCER_ID..COUNT].fill(0xFF);
         self.checked()
     }
 
-    /// The same records a millisecond later.
+    /// Moves the timestamps forward by one millisecond.
     pub fn later(mut self) -> Batch {
         for at in [FIRST_TIMESTAMP, MAX_TIMESTAMP] {
             let mut time = [0; 8];
@@ -107,7 +107,7 @@ impl Batch {
         self.checked()
     }
 
-    /// The same records without their headers; a compressed batch as it is.
+    /// Removes all record headers. A compressed batch is returned unchanged.
     pub fn without_headers(mut self) -> Batch {
         if self.codec() != 0 {
             return self;
@@ -124,7 +124,7 @@ impl Batch {
         self.checked()
     }
 
-    /// With the checksum that its bytes ask for.
+    /// Recomputes the CRC.
     fn checked(mut self) -> Batch {
         let crc = crc32c(&self.0[ATTRIBUTES..]);
         self.0[CRC..CRC + 4].copy_from_slice(&crc.to_be_bytes());
@@ -132,9 +132,9 @@ impl Batch {
     }
 }
 
-/// A record's body up to its headers, and a zero for their count.
+/// Returns a record's body with its headers replaced by a count of zero.
 fn without_headers(body: &[u8]) -> Vec<u8> {
-    // Attributes, then the deltas of time and offset.
+    // Skip the attributes, timestamp delta and offset delta.
     let mut at = 1;
     for _ in 0..2 {
         at += varint(&body[at..]).map_or(0, |(_, len)| len);
@@ -146,14 +146,14 @@ fn without_headers(body: &[u8]) -> Vec<u8> {
     [&body[..at], &[0]].concat()
 }
 
-/// A zigzag varint, and how many bytes it takes.
+/// Decodes a zigzag varint. Returns its value and its length in bytes.
 fn varint(bytes: &[u8]) -> Option<(i64, usize)> {
     let len = bytes.iter().position(|byte| byte & 0x80 == 0)? + 1;
     let raw = bytes[..len].iter().rev().fold(0_u64, |number, byte| (number << 7) | u64::from(byte & 0x7F));
     Some(((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed(), len))
 }
 
-/// CRC-32C, bit by bit: what is read here is small.
+/// Computes CRC-32C bit by bit, which is fast enough for the small inputs here.
 pub fn crc32c(bytes: &[u8]) -> u32 {
     let mut crc = u32::MAX;
     for byte in bytes {
@@ -165,7 +165,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     !crc
 }
 
-/// A batch with one plain record, for tests of the rig.
+/// Builds a batch with one uncompressed record, for tests of the harness.
 #[cfg(test)]
 pub(crate) fn example(base_offset: i64, value: &[u8]) -> Batch {
     let mut body = vec![0, 0];
@@ -190,12 +190,12 @@ mod tests {
     use crate::made_batch::{MadeBatch, sized};
 
     #[test]
-    fn the_checksum_is_castagnolis() {
+    fn crc32c_matches_check_value() {
         assert_eq!(crc32c(b"123456789"), 0xE306_9283);
     }
 
     #[test]
-    fn a_batch_is_changed_where_it_says_and_stays_sound() {
+    fn batch_edits_change_only_their_fields_and_keep_crc_valid() {
         let header = [&[2_u8, b'h', 2, b'v'][..]].concat();
         let record = |headers: &[u8]| sized(&[&[0, 0, 0, 2, b'k', 1][..], headers].concat());
         let made = |headers: &[u8]| {
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_split_where_they_are_sound() {
+    fn split_returns_valid_batches_and_remainder() {
         let (one, two) = (example(5, b"one"), example(6, b"two"));
         let bytes = [&one.0[..], &two.0, b"rest"].concat();
         let (found, rest) = split(&bytes);

@@ -1,5 +1,5 @@
-//! The clients as one kind of thing: each sends a file's lines to partition 0 with a codec, and prints partition 0 line
-//! by line.
+//! A common interface over the clients. Each can produce a file's lines to partition 0 with a given codec, and print
+//! partition 0 line by line.
 
 use conformance::fault::{During, Fault, ensure};
 use conformance::peers;
@@ -8,10 +8,10 @@ use conformance::rig::Scene;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Kafka's names of its codecs.
+/// Kafka's compression codec names.
 pub(crate) const CODECS: &[&str] = &["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// A client that is there.
+/// An installed client.
 pub(crate) enum Client {
     /// librdkafka in Debian's kcat.
     Kcat(PathBuf),
@@ -23,7 +23,7 @@ pub(crate) enum Client {
     Node(PathBuf),
 }
 
-/// Every client that can be had here; the others are noted as skipped.
+/// Returns all available clients, and records the others as skipped.
 pub(crate) fn all(scene: &Scene<'_>) -> Result<Vec<(&'static str, Client)>, Fault> {
     let mut clients = Vec::new();
     clients.extend(scene.peer("kcat", peers::kcat())?.map(|path| ("kcat", Client::Kcat(path))));
@@ -71,14 +71,15 @@ impl Client {
         run(command.arg(file), CLIENT_DEADLINE).map(|_| ())
     }
 
-    /// Whether it can read what `producer` compresses. The Node client takes snappy only as one raw block, as
-    /// librdkafka and it write it, and not in the frames that Java (and kafka-python) put around blocks; Kafka's own
-    /// answers it cannot read either.
+    /// Returns whether this client can read what `producer` compresses with `codec`. The Node client only reads raw
+    /// Snappy blocks, as written by itself and librdkafka. It cannot read the framed format of Java and kafka-python,
+    /// even from Apache Kafka.
     pub(crate) fn can_read(&self, codec: &str, producer: &str) -> bool {
         !(matches!(self, Client::Node(_)) && codec == "snappy" && matches!(producer, "java-console" | "kafka-python"))
     }
 
-    /// Partition 0 of each topic from its start to its end, a line a record; in one process where starting one is dear.
+    /// Consumes partition 0 of each topic from start to end, one line per record. Uses a single process for clients
+    /// that are slow to start.
     pub(crate) fn consume(
         &self,
         scene: &Scene<'_>,
@@ -117,7 +118,7 @@ impl Client {
     }
 }
 
-/// The first records of a topic's partition 0, a line each, by Kafka's console consumer.
+/// Consumes the first `count` records of a topic's partition 0 with Kafka's console consumer, one per line.
 pub(crate) fn java_console(scene: &Scene<'_>, address: &str, topic: &str, count: usize) -> Result<Vec<u8>, Fault> {
     let count = count.to_string();
     let args = ["--bootstrap-server", address, "--topic", topic, "--partition", "0", "--offset", "earliest"];

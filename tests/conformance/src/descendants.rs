@@ -1,8 +1,8 @@
-//! The processes that this one has started, at whatever remove, and its threads: so that a scenario ends everything
-//! that it began.
+//! Tracks this process's descendant processes and threads, so that each scenario can clean up everything that it
+//! started.
 //!
-//! A process whose parent is killed would go on as a child of init. Here it becomes a child of this process
-//! (`PR_SET_CHILD_SUBREAPER`), and is found.
+//! An orphaned process would normally be reparented to init. With `PR_SET_CHILD_SUBREAPER` it becomes a child of this
+//! process instead, and can be found.
 
 use crate::fault::{During, Fault};
 use crate::process::{CLIENT_DEADLINE, now, until};
@@ -10,15 +10,15 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, set_child_subreape
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Bytes of a command line in a message.
+/// The maximum number of command line bytes shown in a message.
 const SHOWN_BYTES_MAX: usize = 200;
 const TASKS: &str = "/proc/self/task";
 
-/// A process as /proc tells of it.
+/// A process as listed in `/proc`.
 struct Process {
     pid: u32,
     parent: u32,
-    /// It has ended, and its parent has not asked how.
+    /// Whether the process has exited but has not been reaped.
     is_zombie: bool,
 }
 
@@ -27,8 +27,8 @@ pub fn adopt_orphans() -> Result<(), Fault> {
     set_child_subreaper(Some(rustix::process::getpid())).during("adopting orphans")
 }
 
-/// Ends all processes that come from this one but `spared`, and names those that did not end within `grace`. No other
-/// thread may wait for them.
+/// Terminates all descendant processes except `spared`, and returns those that did not exit on their own within
+/// `grace`. No other thread may wait for them.
 pub fn end_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>, Fault> {
     let (began, mut killed) = (now(), BTreeMap::new());
     let look = || {
@@ -37,11 +37,11 @@ pub fn end_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>, Faul
         for (process, pid) in left.iter().filter_map(|process| Some((process, pid(process.pid)?))) {
             if !process.is_zombie && now() - began >= grace {
                 killed.entry(process.pid).or_insert_with(|| shown(process.pid));
-                // Gone by itself meanwhile is fine: that is what is wanted.
+                // The process may have exited in the meantime, which is the goal.
                 let _ = kill_process(pid, Signal::KILL);
             }
             if process.parent == std::process::id() {
-                // Still running is fine: it is looked at again.
+                // If the process is still running, the next iteration checks it again.
                 let _ = waitpid(Some(pid), WaitOptions::NOHANG);
             }
         }
@@ -55,26 +55,26 @@ fn pid(number: u32) -> Option<Pid> {
     i32::try_from(number).ok().and_then(Pid::from_raw)
 }
 
-/// All processes of the machine.
+/// Lists all processes on the machine.
 fn processes() -> Result<Vec<Process>, Fault> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir("/proc").during("/proc")? {
         let path = entry.during("/proc")?.path();
         let pid = path.file_name().and_then(|name| name.to_string_lossy().parse().ok());
-        // One that ends while the list is read has no file any more.
+        // A process that exits during the scan no longer has a `stat` file.
         found.extend(pid.and_then(|pid| parsed(pid, &std::fs::read_to_string(path.join("stat")).ok()?)));
     }
     Ok(found)
 }
 
-/// `PID (NAME) STATE PARENT ..`, where a name may hold spaces and brackets.
+/// Parses `PID (NAME) STATE PARENT ..`, where the name may contain spaces and parentheses.
 fn parsed(pid: u32, stat: &str) -> Option<Process> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let (state, parent) = (fields.next()?, fields.next()?.parse().ok()?);
     Some(Process { pid, parent, is_zombie: state == "Z" })
 }
 
-/// Those that come from `root`, without `spared` and what comes from it.
+/// Returns the descendants of `root`, excluding `spared` and its descendants.
 fn descendants(root: u32, all: &[Process], spared: Option<u32>) -> Vec<&Process> {
     let (mut found, mut parents) = (Vec::new(), BTreeSet::from([root]));
     while !parents.is_empty() {
@@ -86,20 +86,20 @@ fn descendants(root: u32, all: &[Process], spared: Option<u32>) -> Vec<&Process>
     found
 }
 
-/// The command line of a process.
+/// Formats a process's ID and command line.
 fn shown(pid: u32) -> String {
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let line = String::from_utf8_lossy(&line[..line.len().min(SHOWN_BYTES_MAX)]).replace('\0', " ");
     format!("process {pid} `{}`", line.trim_end())
 }
 
-/// This process's threads: their names, as far as the kernel keeps them (15 bytes), by their ids.
+/// Returns the names of this process's threads by thread ID. The kernel truncates names to 15 bytes.
 pub fn threads() -> Result<BTreeMap<u32, String>, Fault> {
     let mut found = BTreeMap::new();
     for task in std::fs::read_dir(TASKS).during(TASKS)? {
         let path = task.during(TASKS)?.path();
         let id = path.file_name().and_then(|name| name.to_string_lossy().parse().ok());
-        // One that ends while the list is read has no name any more.
+        // A thread that exits during the scan no longer has a name.
         let name = std::fs::read_to_string(path.join("comm")).ok();
         found.extend(id.zip(name.map(|name| name.trim_end().to_owned())));
     }
@@ -111,14 +111,14 @@ mod tests {
     use super::{Process, descendants, parsed};
 
     #[test]
-    fn a_name_may_hold_brackets() {
+    fn process_name_may_contain_parentheses() {
         let process = parsed(7, "7 (a (b) c) Z 3 7 7 0").expect("well-formed");
         assert_eq!((process.pid, process.parent, process.is_zombie), (7, 3, true));
         assert!(parsed(7, "7 (a").is_none());
     }
 
     #[test]
-    fn descendants_are_found_at_any_remove_and_some_are_spared() {
+    fn descendants_are_found_transitively_except_spared() {
         let all = [(2, 1), (3, 2), (4, 3), (5, 2), (6, 5), (7, 1)];
         let all = all.map(|(pid, parent)| Process { pid, parent, is_zombie: false });
         let of = |spared| descendants(2, &all, spared).iter().map(|process| process.pid).collect::<Vec<_>>();

@@ -1,5 +1,5 @@
-//! `--diff PAGE`: our node and Apache Kafka 4.4.0, asked the same by raw requests and by every client of the table, and
-//! a page about it.
+//! `--diff PAGE`: sends the same raw requests and client operations to Thalweg and Apache Kafka 4.4.0, and writes a
+//! page that lists the differences.
 
 use crate::scenarios::{differential, table};
 use crate::table::{Row, Site};
@@ -15,7 +15,7 @@ const HEADER: &str = "# Thalweg and Apache Kafka 4.4.0, side by side\n\n\
     Written by `cargo xtask diff`, which starts both, asks both the same, and compares what they answer after ids, times and places are taken\n\
     out. It fails when something differs that is not explained.\n\n";
 
-/// The parts of the page, in their order.
+/// The sections of the page, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     Clients,
@@ -23,7 +23,7 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    /// Both, or the one that `--only` names.
+    /// Returns the section that `--only` names, or both by default.
     pub(crate) fn chosen(words: &[String]) -> Result<Vec<Part>, Fault> {
         match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             [] => Ok(vec![Part::Clients, Part::Requests]),
@@ -34,7 +34,7 @@ impl Part {
     }
 }
 
-/// Compares, and writes these parts of the page. Returns whether everything that differs is explained.
+/// Runs the comparison and rewrites the given sections of the page. Returns whether all differences are explained.
 pub(crate) fn run(page: &Path, parts: &[Part]) -> Result<bool, Fault> {
     let written = std::fs::read_to_string(page).during(page.display())?;
     let (mut clients, mut requests) = split(&written)?;
@@ -57,7 +57,7 @@ pub(crate) fn run(page: &Path, parts: &[Part]) -> Result<bool, Fault> {
     Ok(explained)
 }
 
-/// The two parts of a page.
+/// Splits the page into its two sections.
 fn split(page: &str) -> Result<(String, String), Fault> {
     let parts = page.split_once("\n## Clients\n").and_then(|(_, parts)| parts.split_once("\n\n## "));
     let (clients, requests) = parts.ok_or_else(|| Fault::Failed("the page has not both of its parts".to_owned()))?;
@@ -83,8 +83,8 @@ fn both_by_clients(scene: &Scene<'_>) -> Result<(String, bool), Fault> {
 /// The checked-in page.
 const PAGE: &str = "docs/book/differences.md";
 
-/// Fails when the page that is checked in does not say of its clients what they have just done. The rows' expectations
-/// are what Kafka answers, so only a row that does not hold for Kafka any more escapes, which `cargo xtask diff` finds.
+/// Fails if the checked-in page does not match the client results just observed. The rows' expectations are Kafka's
+/// responses, so this only misses a row that no longer holds for Kafka, which `cargo xtask diff` detects.
 pub(crate) fn check_page(rows: &[Row], ours: &Outcomes) -> Result<(), Fault> {
     let page = std::fs::read_to_string(workspace().join(PAGE)).during(PAGE)?;
     let fresh = is_fresh(&page, rows, ours);
@@ -119,7 +119,7 @@ fn different(outcomes: &Outcomes) -> impl Iterator<Item = (&str, &str, &str)> {
     })
 }
 
-/// A line a row, a column a family; and whether no cell tells of a difference.
+/// Renders the clients section, with one column per client family. Also returns whether it shows no differences.
 fn clients(rows: &[Row], kafka: &Outcomes, ours: &Outcomes) -> (String, bool) {
     let of = |outcomes: &'_ Outcomes| -> BTreeMap<(String, &'static str), &'static str> {
         let sign = |outcome: &Outcome| match outcome {
@@ -180,7 +180,7 @@ mod tests {
     use crate::table::parse;
 
     #[test]
-    fn a_difference_on_either_side_shows() {
+    fn difference_on_either_broker_is_reported() {
         let rows = parse("## one\n> x\nx\n\n## two\n> x\nx\n").expect("a table");
         let outcomes =
             |second: Outcome| vec![("one".to_owned(), "java", Outcome::Same), ("two".to_owned(), "java", second)];
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_is_not_written_again_stays_as_it_is() {
+    fn section_that_is_not_regenerated_is_preserved() {
         let page = std::fs::read_to_string(super::workspace().join(super::PAGE)).expect("the page is there");
         let (clients, requests) = split(&page).expect("both parts");
         assert!(page == format!("{HEADER}{clients}\n{requests}"));

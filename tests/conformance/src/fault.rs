@@ -1,18 +1,18 @@
-//! Why a scenario ended: it failed, or a peer that it needs is not to be had here.
+//! Scenario errors: a failure, or a skip because a required peer is unavailable.
 
 use std::fmt;
 
-/// The end of a scenario other than success.
+/// The reason why a scenario did not succeed.
 #[derive(Debug)]
 pub enum Fault {
-    /// The node or a peer did something else than expected.
+    /// The node or a peer behaved unexpectedly.
     Failed(String),
-    /// Something is missing on this machine; under `CI=true` the caller turns it into a failure.
+    /// A dependency is missing on this machine. With `CI=true`, the caller treats this as a failure.
     Skipped(String),
 }
 
 impl Fault {
-    /// Puts what was being done before why it failed.
+    /// Prefixes a failure message with the operation that failed.
     pub fn during(self, what: impl fmt::Display) -> Fault {
         match self {
             Fault::Failed(why) => Fault::Failed(format!("{what}: {why}")),
@@ -33,19 +33,19 @@ impl From<rustix::io::Errno> for Fault {
     }
 }
 
-/// A failure with this text.
+/// Returns a failure with the given message.
 pub fn fail<T>(why: impl Into<String>) -> Result<T, Fault> {
     Err(Fault::Failed(why.into()))
 }
 
-/// Fails with `otherwise` unless it holds.
+/// Fails with the message from `otherwise` unless `holds` is true.
 pub fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Fault> {
     if holds { Ok(()) } else { Err(Fault::Failed(otherwise())) }
 }
 
-/// `what` as context for an error.
+/// Adds context to errors.
 pub trait During<T> {
-    /// Names what was being done.
+    /// Prefixes the error with `what`, the operation that failed.
     fn during(self, what: impl fmt::Display) -> Result<T, Fault>;
 }
 

@@ -1,4 +1,4 @@
-//! The fenced blocks of the guide, so that tests run what a reader copies.
+//! Extracts the guide's fenced code blocks, so that tests run exactly what a reader would copy.
 
 use crate::fault::{During, Fault};
 use crate::rig::workspace;
@@ -6,15 +6,15 @@ use crate::rig::workspace;
 /// A fenced block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The page's name, such as `start.md`, and the line after the fence.
+    /// The page name, such as `start.md`, and the number of the line after the fence.
     pub place: String,
-    /// The words after the fence: a language, and for `sh` where the commands belong.
+    /// The info string: a language and, for `sh`, the environment in which the commands run.
     pub kind: String,
-    /// The lines.
+    /// The block's content.
     pub text: String,
 }
 
-/// The blocks of a page of `docs/book`, in order.
+/// Returns the blocks of a page in `docs/book`, in order.
 pub fn blocks(page: &str) -> Result<Vec<Block>, Fault> {
     let path = workspace().join("docs/book").join(page);
     Ok(parse(page, &std::fs::read_to_string(&path).during(path.display())?))
@@ -42,7 +42,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn blocks_are_found_with_their_kind_and_place() {
+    fn blocks_are_parsed_with_kind_and_location() {
         let blocks = parse("a.md", "x\n```sh debian\none\ntwo\n```\ny\n```\nplain\n```\n");
         let seen: Vec<_> = blocks.iter().map(|block| (&*block.place, &*block.kind, &*block.text)).collect();
         assert_eq!(seen, [("a.md:3", "sh debian", "one\ntwo\n"), ("a.md:8", "", "plain\n")]);

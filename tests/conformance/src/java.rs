@@ -1,8 +1,8 @@
-//! Kafka's own Java clients and tools, in one JVM that lives as long as the run (see `java/Peer.java`).
+//! Runs Kafka's Java clients and tools in one JVM that lives for the whole run (see `java/Peer.java`).
 //!
-//! Commands and answers are numbered, and stdout carries answers only. Anything else that stands there ends the JVM at
-//! once: from then on each command could get the answer of the one before it, and tests would fail that have nothing to
-//! do with it.
+//! Commands and responses are numbered, and stdout carries only responses. Any other output on stdout kills the JVM
+//! immediately. Otherwise each later command could receive the previous command's response, and unrelated tests would
+//! fail.
 
 use crate::fault::{During, Fault, ensure, fail};
 use crate::peers;
@@ -14,20 +14,20 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-/// No tool prints more; a larger answer is a broken peer.
+/// The maximum response size in bytes. No tool prints more, so a larger size indicates a broken peer.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
-/// Lines of a stack in a message.
+/// The number of stack trace lines shown in a message.
 const FRAMES_SHOWN: usize = 20;
 
 /// The output of a tool, and the status it would have exited with.
 #[derive(Debug)]
 pub struct Answer {
     number: u64,
-    /// 0 for success.
+    /// The exit code; 0 for success.
     pub code: i32,
-    /// Printed to stdout.
+    /// The output printed to stdout.
     pub stdout: String,
-    /// Printed or logged to stderr.
+    /// The output printed or logged to stderr.
     pub stderr: String,
 }
 
@@ -36,12 +36,12 @@ pub struct Java {
     child: Child,
     commands: ChildStdin,
     answers: Receiver<std::io::Result<Answer>>,
-    /// The number of the last command.
+    /// The sequence number of the last command.
     asked: u64,
     log: PathBuf,
 }
 
-/// Flags that make a JVM start fast; no scenario runs long enough for the second compiler to pay.
+/// Flags for fast JVM startup. No scenario runs long enough to benefit from the C2 compiler.
 pub const QUICK_FLAGS: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"];
 /// The flags that kafka-server-start.sh and kafka-run-class.sh of 4.4 give a broker.
 pub const KAFKA_FLAGS: &[&str] = &[
@@ -55,8 +55,8 @@ pub const KAFKA_FLAGS: &[&str] = &[
     "-XX:MaxInlineLevel=15",
     "-Djava.awt.headless=true",
 ];
-/// The same on every machine: tools print numbers and dates as the tests read them, and the JVM itself says nothing on
-/// stdout, where answers stand.
+/// Flags for consistent output on every machine: tools format numbers and dates as the tests expect, and the JVM itself
+/// writes nothing to stdout, which carries the responses.
 const EVERYWHERE: [&str; 6] = [
     "-Duser.language=en",
     "-Duser.country=US",
@@ -66,7 +66,7 @@ const EVERYWHERE: [&str; 6] = [
     "-Xlog:all=warning:stderr",
 ];
 
-/// `java` with logging to stderr and `classes` before Kafka's jars.
+/// Builds a `java` command that logs to stderr, with `classes` ahead of Kafka's jars on the class path.
 pub fn java(jars: &Path, classes: Option<&Path>, flags: &[&str]) -> Command {
     let mut path = classes.map(|folder| format!("{}:", folder.display())).unwrap_or_default();
     path.push_str(&jars.join("*").display().to_string());
@@ -77,12 +77,12 @@ pub fn java(jars: &Path, classes: Option<&Path>, flags: &[&str]) -> Command {
 }
 
 impl Java {
-    /// Starts it; what it logs goes to `log`.
+    /// Starts the JVM, with its log output appended to `log`.
     pub fn start(log: &Path) -> Result<Java, Fault> {
         let jars = peers::kafka_jars()?;
         let classes = peers::java_peer(&jars)?;
         let stderr = File::options().create(true).append(true).open(log).during(log.display())?;
-        // The main class comes last, so the flags of `java` stand before it.
+        // The main class comes last, after the JVM flags.
         let mut command = java(&jars, Some(&classes), &[QUICK_FLAGS, &["-Xmx512m"]].concat());
         command.arg("Peer").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = command.spawn().during("starting java")?;
@@ -105,7 +105,8 @@ impl Java {
         Ok(Java { child, commands, answers, asked: 0, log: log.to_owned() })
     }
 
-    /// One command, its answer whatever its code.
+    /// Runs a command and returns its response, regardless of exit code. Kills the JVM and fails if no matching
+    /// response arrives within `deadline`.
     pub fn ask(&mut self, words: &[&str], deadline: Duration) -> Result<Answer, Fault> {
         let line = words.iter().map(|word| encode(word)).collect::<Vec<_>>().join("\t");
         let what = || format!("java `{}`", words.join(" "));
@@ -120,24 +121,24 @@ impl Java {
             }
             Ok(Err(RecvTimeoutError::Disconnected)) => "the JVM has ended".to_owned(),
         };
-        // It cannot be asked again: what comes late would be taken for the next command's answer.
+        // The JVM cannot be reused: a late response would be mistaken for that of the next command.
         self.end();
         let logged = std::fs::read_to_string(&self.log).unwrap_or_default();
         fail(format!("{}: {why}; it logged: {}", what(), tail(&logged)))
     }
 
-    /// Earlier commands that have threads which do not end within `grace`, a line for each.
+    /// Lists earlier commands whose threads do not exit within `grace`, one per line.
     pub fn left_behind(&mut self, grace: Duration) -> Result<Vec<String>, Fault> {
         let left = self.peer(&["left", &grace.as_millis().to_string()])?;
         Ok(left.lines().map(|line| format!("java {line}")).collect())
     }
 
-    /// Its process id.
+    /// Returns the JVM's process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Where the thread of this name is. All threads go to a file beside the log.
+    /// Returns the stack trace of the named thread, and writes a full thread dump next to the log.
     fn stack(&self, name: &str) -> String {
         let said = run(Command::new("jstack").arg(self.pid().to_string()), CLIENT_DEADLINE);
         let threads = match said {
@@ -152,25 +153,25 @@ impl Java {
         format!("{frames}\n    all threads: {kept}")
     }
 
-    /// It is gone when this returns.
+    /// Kills the JVM and waits for it to exit.
     fn end(&mut self) {
-        // One that outlives this is found at the end of the scenario.
+        // A JVM that survives this is detected at the end of the scenario.
         drop(kill(&mut self.child));
     }
 
-    /// Whether it can still be asked.
+    /// Returns whether the JVM is still running.
     pub fn is_alive(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// A command of `Peer.java` that must succeed; its stdout.
+    /// Runs a `Peer.java` command that must succeed, and returns its stdout.
     pub fn peer(&mut self, words: &[&str]) -> Result<String, Fault> {
         let answer = self.ask(words, CLIENT_DEADLINE)?;
         ensure(answer.code == 0, || format!("java `{}`: {}", words.join(" "), tail(&answer.stderr)))?;
         Ok(answer.stdout)
     }
 
-    /// A tool by its class, with a file as stdin; whatever its code.
+    /// Runs a tool by class name, optionally with a file as stdin. Returns its result regardless of exit code.
     pub fn tool_any(&mut self, class: &str, stdin: Option<&Path>, args: &[&str]) -> Result<Answer, Fault> {
         let stdin = stdin.map(|path| path.display().to_string()).unwrap_or_default();
         let class = if class.contains('.') { class.to_owned() } else { format!("org.apache.kafka.tools.{class}") };
@@ -178,7 +179,7 @@ impl Java {
         self.ask(&words, CLIENT_DEADLINE)
     }
 
-    /// A tool that must succeed; its stdout.
+    /// Runs a tool that must succeed, and returns its stdout.
     pub fn tool(&mut self, class: &str, args: &[&str]) -> Result<String, Fault> {
         let answer = self.tool_any(class, None, args)?;
         let said = || {
@@ -201,7 +202,8 @@ impl Drop for Java {
     }
 }
 
-/// Reads `answer NUMBER CODE OUT ERR`, a line break, and so many bytes; none at the end of the stream.
+/// Reads the line `answer NUMBER CODE OUT ERR`, followed by `OUT` bytes of stdout and `ERR` bytes of stderr. Returns
+/// `None` at the end of the stream.
 fn read_answer(from: &mut impl BufRead) -> std::io::Result<Option<Answer>> {
     let mut line = Vec::new();
     if from.read_until(b'\n', &mut line)? == 0 {
@@ -226,7 +228,7 @@ fn read_answer(from: &mut impl BufRead) -> std::io::Result<Option<Answer>> {
     Ok(Some(Answer { number, code, stdout: text(out)?, stderr: text(err)? }))
 }
 
-/// URL encoding, so that a word may hold tabs and line breaks.
+/// URL-encodes a word, so that it can contain tabs and line breaks.
 fn encode(word: &str) -> String {
     let mut out = String::new();
     for byte in word.bytes() {
@@ -239,7 +241,7 @@ fn encode(word: &str) -> String {
     out
 }
 
-/// The folder of jars, for a broker of its own.
+/// Returns the directory of Kafka's jars, for starting a separate broker.
 pub fn jars() -> Result<PathBuf, Fault> {
     peers::kafka_jars()
 }
@@ -249,12 +251,12 @@ mod tests {
     use super::{encode, read_answer};
 
     #[test]
-    fn words_with_tabs_and_breaks_stay_one_word() {
+    fn encode_escapes_tabs_and_line_breaks() {
         assert_eq!(encode("a\tb\n%é"), "a%09b%0A%25%C3%A9");
     }
 
     #[test]
-    fn an_answer_is_cut_by_its_lengths() {
+    fn response_is_split_by_declared_lengths() {
         let mut bytes: &[u8] = b"answer 7 1 5 2\nout\n!er";
         let answer = read_answer(&mut bytes).expect("well-formed").expect("one is there");
         assert_eq!((answer.number, answer.code), (7, 1));
@@ -263,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_no_answer_is_out_of_place() {
+    fn malformed_response_header_is_an_error() {
         let out_of_place = [
             "answer 7 1 99999999999 2\n",
             "answer 7 1 5\n",

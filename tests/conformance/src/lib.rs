@@ -1,6 +1,8 @@
-//! Brokers and peers as real processes, from the outside. The conformance scenarios and the benchmarks are built on it.
+//! A black-box harness that runs brokers and peers as real processes. The conformance scenarios and the benchmarks are
+//! built on it.
 //!
-//! It shares no code with the brokers that it drives, knows no scenario, and ends every process that it has started.
+//! It shares no code with the brokers that it drives, contains no scenarios, and terminates every process that it
+//! starts.
 
 pub mod batches;
 pub mod descendants;

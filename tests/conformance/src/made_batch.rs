@@ -1,33 +1,33 @@
-//! Record batches made by hand, right and wrong ones: the rig shares no code with what it tests. [`crate::batches`]
-//! reads them.
+//! Hand-built record batches, both valid and invalid. The test harness shares no code with the code under test.
+//! [`crate::batches`] parses them.
 
 use crate::batches::crc32c;
 
-/// A batch's header fields; every one may lie.
+/// A record batch whose header fields can each be set to an invalid value.
 #[derive(Clone, Debug)]
 pub struct MadeBatch {
     /// Offset of the first record.
     pub base_offset: i64,
-    /// 2 for the only format that is served.
+    /// The format version. Only 2 is supported.
     pub magic: u8,
     /// Codec in the lowest three bits, then timestamp type, transactional, control, delete horizon.
     pub attributes: i16,
-    /// Offset of the last record less the first's.
+    /// The offset of the last record minus that of the first.
     pub last_offset_delta: i32,
-    /// Timestamp of the first record, ms.
+    /// The timestamp of the first record, in milliseconds.
     pub base_timestamp: i64,
-    /// The largest timestamp, ms.
+    /// The largest timestamp, in milliseconds.
     pub max_timestamp: i64,
     /// Producer id, epoch and sequence; -1 for none.
     pub producer: (i64, i16, i32),
-    /// How many records there are.
+    /// The record count.
     pub count: i32,
-    /// The records, compressed as the attributes say.
+    /// The records, compressed with the codec in `attributes`.
     pub payload: Vec<u8>,
 }
 
 impl MadeBatch {
-    /// A right batch of these records at `time`.
+    /// Builds a valid batch of `records` with timestamp `time`.
     pub fn of(time: i64, records: &[Vec<u8>]) -> MadeBatch {
         let count = i32::try_from(records.len()).unwrap_or(i32::MAX);
         MadeBatch {
@@ -43,7 +43,7 @@ impl MadeBatch {
         }
     }
 
-    /// Its bytes, with a right length and checksum.
+    /// Encodes the batch with a correct length and CRC.
     pub fn bytes(&self) -> Vec<u8> {
         let mut checked = self.attributes.to_be_bytes().to_vec();
         checked.extend(self.last_offset_delta.to_be_bytes());
@@ -63,7 +63,7 @@ impl MadeBatch {
     }
 }
 
-/// A record with its length before it.
+/// Encodes a length-prefixed record.
 pub fn record(offset_delta: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
     let mut body = vec![0];
     varint(&mut body, 0);
@@ -74,7 +74,7 @@ pub fn record(offset_delta: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Ve
     sized(&body)
 }
 
-/// `body` with its length before it, as a varint.
+/// Prefixes `body` with its length as a varint.
 pub fn sized(body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     varint(&mut out, i64::try_from(body.len()).unwrap_or(i64::MAX));
@@ -87,7 +87,7 @@ fn field(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     out.extend(bytes.unwrap_or_default());
 }
 
-/// A signed varint, zigzag as in records.
+/// Appends a signed zigzag varint, as used in records.
 pub fn varint(out: &mut Vec<u8>, value: i64) {
     let mut left = ((value << 1) ^ (value >> 63)).cast_unsigned();
     while left >= 0x80 {

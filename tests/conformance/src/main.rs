@@ -1,12 +1,13 @@
-//! The conformance rig: real processes and real clients against a real node, from the outside only.
+//! The conformance test harness: black-box tests of a real node with real processes and clients.
 //!
 //! `cargo run -p conformance -- [--list] [--share FOLDER] [--skip NAME] [NAME..]` runs the scenarios whose names
-//! contain one of the words (none: all). They run one after the other, each with its own node and data folder, and
-//! their results are printed in the form of cargo's test runner. Processes that are given the same `--share` run each
-//! scenario once between them.
+//! contain one of the words, or all by default. They run sequentially, each with its own node and data directory, and
+//! results are printed in the format of cargo's test runner. Processes that are given the same `--share` directory
+//! divide the scenarios among themselves.
 //!
-//! The rig shares no code with the node. `--diff PAGE [--only clients|requests]` compares with Apache Kafka and writes
-//! the differences to the page (`cargo xtask diff`). Environment: see `tests/conformance/README.md`.
+//! The harness shares no code with the node. `--diff PAGE [--only clients|requests]` compares with Apache Kafka and
+//! writes the differences to the page (`cargo xtask diff`). For environment variables, see
+//! `tests/conformance/README.md`.
 
 mod clients;
 mod diff;

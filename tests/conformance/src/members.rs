@@ -1,8 +1,8 @@
-//! Members of consumer groups, of every client, as one kind of thing; and the judge of what they say they did.
+//! A common interface over the consumer group members of all clients, and a checker for their event logs.
 //!
-//! A member is a thread in the shared JVM or a process of its own. It tells in lines, in its own order, what it was
-//! assigned, read and committed (see `java/Members.java`). The judge needs no common clock: what a group may read twice
-//! follows from offsets alone.
+//! A member is a thread in the shared JVM or a separate process. It prints a line for each assignment, read and commit,
+//! in its own order (see `java/Members.java`). The checker needs no shared clock: offsets alone determine which records
+//! a group may read twice.
 
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::peers;
@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-/// How long a member is asked for its next line at a time.
+/// How long each poll waits for a member's next line.
 const LINE_WAIT_SECONDS: u64 = 5;
 
-/// Partition by partition, the offset after the last record.
+/// The end offset of each partition.
 pub(crate) type Ends = BTreeMap<u32, u64>;
 
 /// How a member is run.
@@ -31,12 +31,12 @@ enum How {
     Node(PathBuf),
 }
 
-/// A client with the settings that its members have.
+/// A client library and the configuration of its members.
 #[derive(Clone)]
 pub(crate) struct Flavour {
-    /// Names its groups.
+    /// The name used for this client's groups.
     pub(crate) name: &'static str,
-    /// Whether a commit of its is always of what the member has: the Node client repeats a refused commit in the next
+    /// Whether a member only commits partitions that it owns. The Node client retries a rejected commit in the next
     /// generation.
     pub(crate) commits_its_own: bool,
     how: How,
@@ -56,7 +56,7 @@ const CONFLUENT_CONSUMER: &[&str] = &["group.protocol=consumer"];
 const PURE: &[&str] = &["heartbeat_interval_ms=200", "session_timeout_ms=6000"];
 const NODE: &[&str] = &["heartbeatInterval=200", "sessionTimeout=6000"];
 
-/// Java's members by protocol: eager, cooperative, and KIP-848's.
+/// Returns the Java client for a rebalance protocol: eager, cooperative or KIP-848.
 pub(crate) fn java(name: &'static str) -> Flavour {
     let options = match name {
         "java-cooperative" => JAVA_COOPERATIVE,
@@ -66,7 +66,7 @@ pub(crate) fn java(name: &'static str) -> Flavour {
     Flavour { name, how: How::Java, options, commits_its_own: true }
 }
 
-/// Every client that can be had here; those of KIP-848 only where it is served.
+/// Returns all available clients. KIP-848 clients are included only if the broker supports that protocol.
 pub(crate) fn flavours(scene: &Scene<'_>, serves_consumer_protocol: bool) -> Result<Vec<Flavour>, Fault> {
     let mut all = Vec::new();
     if scene.peer("java", peers::kafka_jars())?.is_some() {
@@ -93,7 +93,7 @@ enum Body {
     Process(Running),
 }
 
-/// A member that runs, or has run.
+/// A running or finished group member.
 pub(crate) struct Member {
     name: String,
     body: RefCell<Option<Body>>,
@@ -101,7 +101,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Starts a member of this flavour; `further` are settings of its own.
+    /// Starts a member with the given client. `further` holds additional settings.
     pub(crate) fn start(
         scene: &Scene<'_>,
         flavour: &Flavour,
@@ -134,13 +134,13 @@ impl Member {
         Ok(Member { name, body: RefCell::new(Some(Body::Process(running))), lines: RefCell::default() })
     }
 
-    /// How many lines it has said by now.
+    /// Returns the number of lines that the member has printed so far.
     pub(crate) fn mark(&self, scene: &Scene<'_>) -> Result<usize, Fault> {
         self.pull(scene, 0)?;
         Ok(self.lines.borrow().len())
     }
 
-    /// Waits until `pick` finds what it wants in all lines so far.
+    /// Waits until `pick` returns a value for the lines printed so far.
     pub(crate) fn until<T>(
         &self,
         scene: &Scene<'_>,
@@ -158,7 +158,7 @@ impl Member {
         }
     }
 
-    /// Takes the lines that have come, waiting for one.
+    /// Collects new output lines, waiting up to `seconds` for the first.
     fn pull(&self, scene: &Scene<'_>, seconds: u64) -> Result<(), Fault> {
         let known = self.lines.borrow().len();
         let more: Vec<String> = match &*self.body.borrow() {
@@ -183,7 +183,7 @@ impl Member {
         Ok(())
     }
 
-    /// It says goodbye to its group.
+    /// Leaves the group gracefully.
     pub(crate) fn leave(&self, scene: &Scene<'_>) -> Result<(), Fault> {
         match self.body.borrow().as_ref() {
             Some(Body::Java) => drop(scene.java(|java| java.peer(&["member-stop", &self.name, "leave"]))?),
@@ -194,7 +194,7 @@ impl Member {
         self.end(scene)
     }
 
-    /// It is gone without a word to its group.
+    /// Stops the member without leaving the group.
     pub(crate) fn vanish(&self, scene: &Scene<'_>) -> Result<(), Fault> {
         if matches!(self.body.borrow().as_ref(), Some(Body::Java)) {
             scene.java(|java| java.peer(&["member-stop", &self.name, "vanish"]))?;
@@ -205,7 +205,7 @@ impl Member {
         self.end(scene)
     }
 
-    /// Keeps its last lines and lets its body go.
+    /// Collects the remaining output and releases the member's thread or process.
     fn end(&self, scene: &Scene<'_>) -> Result<(), Fault> {
         if let Some(Body::Process(running)) = self.body.borrow().as_ref() {
             running.await_end(CLIENT_DEADLINE)?;
@@ -215,13 +215,13 @@ impl Member {
         Ok(())
     }
 
-    /// Everything it has said.
+    /// Returns all lines collected so far.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.lines.borrow().clone()
     }
 }
 
-/// The partitions that were read in these lines.
+/// Returns the number of distinct partitions read in these lines.
 pub(crate) fn partitions_read(lines: &[String]) -> usize {
     let mut partitions: Vec<&str> =
         lines.iter().filter_map(|line| line.strip_prefix("read ")?.split(' ').next()).collect();
@@ -230,7 +230,7 @@ pub(crate) fn partitions_read(lines: &[String]) -> usize {
     partitions.len()
 }
 
-/// Whether these lines read or commit up to the ends.
+/// Returns whether these lines show a commit at or beyond each partition's end offset.
 pub(crate) fn has_reached(lines: &[String], ends: &Ends) -> bool {
     let reaches = |partition: u32, end: u64| {
         lines.iter().any(|line| match Event::parse(line) {
@@ -249,7 +249,7 @@ enum Event {
 }
 
 impl Event {
-    /// `None` for what is no event: a client's log, or a line that judges nothing.
+    /// Parses an event. Returns `None` for client log output and other lines that are irrelevant to the check.
     fn parse(line: &str) -> Option<Event> {
         let mut words = line.split(' ');
         let word = words.next()?;
@@ -265,13 +265,13 @@ impl Event {
     }
 }
 
-/// One member's time with one partition.
+/// One period in which a member owned a partition.
 #[derive(Clone, Debug)]
 struct Session {
     member: String,
     from: u64,
     to: u64,
-    /// The last offset whose commit was confirmed.
+    /// The last acknowledged commit offset.
     committed: Option<u64>,
 }
 
@@ -282,17 +282,17 @@ impl Session {
     }
 }
 
-/// The work of a group, partition by partition.
+/// The result of checking a group's event logs.
 pub(crate) struct Verdict {
-    /// The highest offset whose commit was confirmed.
+    /// The highest acknowledged commit offset of each partition.
     pub(crate) committed: Ends,
-    /// Records read more than once.
+    /// The number of records read more than once.
     pub(crate) again: u64,
 }
 
-/// Checks that every record up to `ends` was read, and that no member began before the offset that an earlier one had
-/// committed. So only records after the last commit of a member that left are read again, and committed offsets never
-/// go back.
+/// Checks that every record up to `ends` was read, and that no member started below an offset committed by an earlier
+/// one. Therefore only records after a departed member's last commit are reread, and committed offsets never go
+/// backward.
 pub(crate) fn judge(
     group: &str,
     lines: &[(String, Vec<String>)],
@@ -349,9 +349,9 @@ fn sessions_of(member: &str, lines: &[String], into: &mut BTreeMap<u32, Vec<Sess
     Ok(())
 }
 
-/// How many records were read again, and the highest confirmed commit.
+/// Checks one partition. Returns the number of reread records and the highest acknowledged commit.
 fn judge_partition(mut sessions: Vec<Session>, end: u64, commits_its_own: bool) -> Result<(u64, u64), Fault> {
-    // Of two sessions that begin at the same offset, the one that committed nothing was the earlier.
+    // Of two sessions that start at the same offset, the one that committed nothing came first.
     sessions.sort_by_key(|session| (session.from, session.committed.unwrap_or(session.from)));
     let all = || sessions.iter().map(Session::shown).collect::<Vec<_>>().join("; ");
     let (mut covered, mut committed, mut again) = (0, 0, 0);
@@ -389,20 +389,20 @@ mod tests {
     const FIRST: &str = "assigned 0; read 0 0 4; committed 0 4; read 0 4 6";
 
     #[test]
-    fn what_was_not_committed_may_be_read_again() {
+    fn uncommitted_records_may_be_reread() {
         assert_eq!(again(&[("a", FIRST), ("b", "assigned 0; read 0 4 10")]), Ok(2));
         assert_eq!(again(&[("b", "assigned 0; read 0 6 10; committed 0 10"), ("a", FIRST)]), Ok(0));
         assert_eq!(again(&[("a", "assigned 0; read 0 0 4"), ("b", "assigned 0; read 0 0 10; committed 0 10")]), Ok(4));
     }
 
     #[test]
-    fn what_was_committed_may_not_be_read_again() {
+    fn committed_records_must_not_be_reread() {
         let why = again(&[("a", FIRST), ("b", "assigned 0; read 0 3 10")]).expect_err("4 was committed");
         assert!(why.contains("began at 3"), "{why}");
     }
 
     #[test]
-    fn a_record_that_nobody_read_is_noticed() {
+    fn skipped_record_is_detected() {
         let why = again(&[("a", FIRST), ("b", "assigned 0; read 0 7 10")]).expect_err("6 is missing");
         assert!(why.contains("records 6 to 7"), "{why}");
         assert!(again(&[("a", FIRST)]).is_err_and(|why| why.contains("up to 6 of 10")));

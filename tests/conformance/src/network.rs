@@ -1,6 +1,7 @@
-//! Machines of a cluster: network namespaces on one bridge, whose links can be cut, also in one direction only.
+//! A test network for a cluster: one network namespace per machine, all on one bridge. A machine can be partitioned in
+//! one or both directions.
 //!
-//! Packets are dropped and not refused, as by a cable that is pulled out: the other side hears nothing.
+//! Packets are dropped rather than rejected, as with an unplugged cable, so the other side gets no response.
 
 use crate::fault::Fault;
 use crate::peers;
@@ -8,19 +9,19 @@ use crate::process::{CLIENT_DEADLINE, run};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// How a machine is cut off.
+/// The direction in which a machine is partitioned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// It neither hears the others nor is heard.
+    /// Drops both incoming and outgoing packets.
     Whole,
-    /// It is heard and hears nobody.
+    /// Drops incoming packets only.
     Deaf,
-    /// It hears the others and is not heard.
+    /// Drops outgoing packets only.
     Mute,
 }
 
 impl Cut {
-    /// The rules of its packet filter. A machine still reaches itself.
+    /// Returns the iptables rules for this partition. Loopback traffic is unaffected.
     fn rules(self) -> &'static [[&'static str; 3]] {
         const IN: [&str; 3] = ["INPUT", "!", "-i"];
         const OUT: [&str; 3] = ["OUTPUT", "!", "-o"];
@@ -32,22 +33,22 @@ impl Cut {
     }
 }
 
-/// The machines 1 to `len`, which the rig reaches, too.
+/// A network of machines numbered 1 to `len`, which the test harness can also reach.
 pub struct Network {
-    /// Names of what is made in the kernel begin so.
+    /// The name prefix of the bridge, links and namespaces.
     name: String,
-    /// The first three numbers of every address.
+    /// The first three octets of every address.
     prefix: String,
     len: usize,
 }
 
 impl Network {
-    /// Makes so many machines, all connected. Skipped where the rig may not do that.
+    /// Creates `len` connected machines. Skips the test if the process lacks the permissions.
     pub fn new(len: usize) -> Result<Network, Fault> {
         static MADE: AtomicU32 = AtomicU32::new(0);
         peers::network_tools()?;
         let id = std::process::id().wrapping_mul(8) + MADE.fetch_add(1, Ordering::Relaxed);
-        // Addresses of this range are for tests of devices (RFC 2544), so that no machine has them.
+        // This range is reserved for benchmarking (RFC 2544), so no real host uses it.
         let network = Network { name: format!("tw{}", id % 100_000), prefix: format!("198.18.{}", id % 256), len };
         let no_right = |fault| Fault::Skipped(format!("networks of machines cannot be made here: {fault:?}"));
         network.make().map_err(no_right)?;
@@ -75,24 +76,24 @@ impl Network {
         format!("{}-{at}", self.name)
     }
 
-    /// The address of a machine.
+    /// Returns a machine's IP address.
     pub fn host(&self, at: usize) -> String {
         format!("{}.{at}", self.prefix)
     }
 
-    /// The words that start a process on a machine.
+    /// Returns the command prefix that runs a process on a machine.
     pub fn through(&self, at: usize) -> [String; 4] {
         ["ip", "netns", "exec", &self.machine(at)].map(str::to_owned)
     }
 
-    /// Cuts a machine off.
+    /// Partitions a machine from the network.
     pub fn cut(&self, at: usize, cut: Cut) -> Result<(), Fault> {
         cut.rules()
             .iter()
             .try_for_each(|[chain, not, interface]| self.filter(at, &["-A", chain, not, interface, "lo", "-j", "DROP"]))
     }
 
-    /// Connects it again.
+    /// Heals a machine's network partition.
     pub fn heal(&self, at: usize) -> Result<(), Fault> {
         self.filter(at, &["-F"])
     }
@@ -107,7 +108,7 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for at in 1..=self.len {
-            // A machine that was not made cannot be removed. Its link goes with it.
+            // Deleting a namespace that was never created fails. Its link is deleted along with it.
             let _ = ip(&format!("netns delete {}", self.machine(at)));
         }
         let _ = ip(&format!("link delete {}", self.name));

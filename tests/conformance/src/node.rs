@@ -1,4 +1,4 @@
-//! A broker as a process: Thalweg, or Apache Kafka 4.4.0 in its place.
+//! Runs a broker process: either Thalweg or Apache Kafka 4.4.0.
 
 use crate::fault::{During, Fault, ensure};
 use crate::java::{KAFKA_FLAGS, QUICK_FLAGS, jars, java};
@@ -10,68 +10,68 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-/// Records of tests have fixed times, years ago. A broker that keeps them for a week deletes them half a minute after
-/// its start, and only a quick machine has looked at them by then.
+/// Disables time-based retention. Test records have fixed timestamps from years ago, so with the default of one week
+/// they would be deleted 30 seconds after startup, before a slow machine has read them.
 const RETENTION: (&str, &str) = ("log.retention.ms", "-1");
-/// The history of lag is in a topic that a node makes when ten minutes are over by the clock: some runs of a test would
-/// have one topic more than others.
+/// Disables lag history. Its topic is created at a ten-minute mark of the wall clock, so some runs of a test would see
+/// an extra topic.
 const HISTORY: (&str, &str) = ("thalweg.group.lag.history", "false");
 
-/// Which broker.
+/// A broker implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Ours.
+    /// Thalweg.
     Thalweg,
     /// Apache Kafka 4.4.0.
     Kafka,
 }
 
-/// How to start a broker; starting it again uses the same folder and port.
+/// The launch configuration of a broker. Restarts reuse the same directory and ports.
 pub struct Plan {
-    /// Which broker it starts.
+    /// The broker implementation to start.
     pub kind: Kind,
-    /// Its log dir; of two the one with the metadata.
+    /// The log directory that holds the metadata log.
     pub data: PathBuf,
-    /// Its other log dir, where it has two.
+    /// The second log directory, if any.
     pub second: Option<PathBuf>,
-    /// The address of its machine.
+    /// The broker's IP address.
     pub host: String,
-    /// Another build of Thalweg than the rig's.
+    /// A Thalweg binary to use instead of the default one.
     pub program: Option<PathBuf>,
-    /// The words before the program: a wrapper that traces it, or that starts it on another machine.
+    /// A command prefix: a wrapper that traces the broker or starts it on another machine.
     through: Vec<String>,
-    /// Where clients connect.
+    /// The client listener port.
     pub port: u16,
-    /// Where controllers connect.
+    /// The controller listener port.
     pub controller_port: u16,
-    /// Where clients are told to connect, when that is not `port`.
+    /// The advertised client port, if it differs from `port`.
     advertised: Option<u16>,
-    /// server.properties, for Kafka always, for Thalweg when [`Plan::configured`].
+    /// The path of `server.properties`. Kafka always uses it; Thalweg does after [`Plan::configured`].
     pub config: PathBuf,
     configured: bool,
     measured: bool,
     settings: Vec<(String, String)>,
-    /// More words for the command that starts it.
+    /// Additional command-line arguments.
     further: Vec<String>,
     log: PathBuf,
-    /// Its id and the line that says where the quorum is, where it is one of several nodes.
+    /// The node ID and the quorum config line, for a node in a cluster.
     member: Option<(usize, String)>,
 }
 
-/// A broker that runs.
+/// A running broker.
 pub struct Node {
-    /// Which broker it is.
+    /// The broker implementation.
     pub kind: Kind,
     /// `HOST:PORT` for clients.
     pub address: String,
-    /// Its process.
+    /// The broker process.
     pub running: Running,
-    /// From the start of the process to its first answer.
+    /// The time from process start to the first response.
     pub first_reply: Duration,
 }
 
 impl Plan {
-    /// An empty data folder below `folder`; the ports are for clients and for the controller.
+    /// Creates a plan with a new data directory under `folder`, and the given client and controller ports.
     pub fn new(kind: Kind, folder: &Path, number: u32, [port, controller_port]: [u16; 2]) -> Plan {
         let settings = if kind == Kind::Thalweg { &[RETENTION, HISTORY][..] } else { &[RETENTION] };
         Plan {
@@ -94,7 +94,7 @@ impl Plan {
         }
     }
 
-    /// Nodes 1, 2 and so on of one cluster.
+    /// Makes the plans nodes 1, 2 and so on of one cluster with a static quorum.
     #[must_use]
     pub fn together(plans: Vec<Plan>) -> Vec<Plan> {
         let voter = |(id, plan): (usize, &Plan)| format!("{id}@{}:{}", plan.host, plan.controller_port);
@@ -102,7 +102,7 @@ impl Plan {
         Self::members(plans, &format!("controller.quorum.voters={voters}"))
     }
 
-    /// Formats and starts the nodes of [`Plan::together`], and waits until all of them serve.
+    /// Formats and starts the nodes of [`Plan::together`], and waits until all are ready.
     pub fn start_together(plans: Vec<Plan>, scene: &Scene<'_>) -> Result<(Vec<Plan>, Vec<Running>), Fault> {
         let plans = Plan::together(plans);
         plans.iter().try_for_each(|plan| plan.format(scene, &[]))?;
@@ -111,7 +111,8 @@ impl Plan {
         Ok((plans, running))
     }
 
-    /// Nodes of a cluster with a quorum that nodes join and leave. Each says when it is formatted how it begins.
+    /// Makes the plans nodes of one cluster with a dynamic quorum. Each node's initial membership is set when it is
+    /// formatted.
     #[must_use]
     pub fn joining(plans: Vec<Plan>) -> Vec<Plan> {
         let server = |plan: &Plan| format!("{}:{}", plan.host, plan.controller_port);
@@ -125,77 +126,77 @@ impl Plan {
         (1..).zip(plans).map(member).collect()
     }
 
-    /// On another machine, whose processes are started with these words before them.
+    /// Runs the broker on another machine, using `through` as the command prefix.
     #[must_use]
     pub fn on_machine(mut self, host: &str, through: &[String]) -> Plan {
         host.clone_into(&mut self.host);
         self.started_through(through).with("thalweg.insecure.listeners", "true")
     }
 
-    /// Started by a wrapper: these words come before the program. The wrapper must become the node's process.
+    /// Starts the broker through a wrapper command. The wrapper must become the node's process.
     #[must_use]
     pub fn started_through(mut self, wrapper: &[String]) -> Plan {
         self.through = wrapper.to_vec();
         self
     }
 
-    /// `HOST:PORT` for clients.
+    /// Returns the client address as `HOST:PORT`.
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// With one more broker config.
+    /// Adds a broker config.
     pub fn with(mut self, key: &str, value: &str) -> Plan {
         self.settings.push((key.to_owned(), value.to_owned()));
         self
     }
 
-    /// With more words for the command that starts it.
+    /// Adds command-line arguments.
     pub fn started_with(mut self, words: &[&str]) -> Plan {
         self.further.extend(words.iter().map(|word| (*word).to_owned()));
         self
     }
 
-    /// With Kafka's own retention, for those who look at the defaults: a week, which no record with a fixed time
-    /// outlives.
+    /// Uses Kafka's default retention of one week, for tests of the defaults. Records with fixed timestamps are then
+    /// deleted.
     pub fn with_default_retention(mut self) -> Plan {
         self.settings.retain(|(key, _)| key != RETENTION.0);
         self
     }
 
-    /// With two log dirs, which only a configuration file can name.
+    /// Uses two log directories, which requires a configuration file.
     pub fn with_two_log_dirs(mut self) -> Plan {
         self.second = Some(self.data.with_extension("second"));
         self.configured()
     }
 
-    /// Started from a server.properties file, as Kafka is.
+    /// Starts the broker from a `server.properties` file, like Kafka.
     pub fn configured(mut self) -> Plan {
         self.configured = true;
         self
     }
 
-    /// Tells its clients to connect to another port, where something has to listen for it.
+    /// Advertises a different port to clients. A proxy must listen on it.
     pub fn behind_a_proxy(mut self, port: u16) -> Plan {
         self.advertised = Some(port);
         self.configured()
     }
 
-    /// As Kafka's own scripts start it: for figures, and not for a quick start.
+    /// Uses the settings of Kafka's own start scripts, which suit measurements rather than fast startup.
     pub fn measured(mut self) -> Plan {
         self.measured = true;
         self.settings.retain(|(key, _)| key != HISTORY.0);
         self.with_default_retention()
     }
 
-    /// Starts Kafka with the flags for a quick start, and not with those for figures.
+    /// Starts Kafka with the JVM flags for fast startup instead of those for measurements.
     #[must_use]
     pub fn quick(mut self) -> Plan {
         self.measured = false;
         self
     }
 
-    /// The same folder, ports and config for the other kind of broker.
+    /// Returns a plan with the same directories, ports and config for another broker implementation.
     pub fn taken_over_by(&self, kind: Kind) -> Plan {
         Plan {
             program: self.program.clone(),
@@ -217,7 +218,7 @@ impl Plan {
         }
     }
 
-    /// Writes the server.properties that both kinds of broker read.
+    /// Writes the `server.properties` file that both broker implementations read.
     pub fn write_config(&self) -> Result<(), Fault> {
         let (host, port, controller) = (&self.host, self.port, self.controller_port);
         let dirs: Vec<String> =
@@ -245,7 +246,7 @@ impl Plan {
         std::fs::write(&self.config, lines.join("\n") + "\n").during(self.config.display())
     }
 
-    /// The id in meta.properties, or 1 for a folder that is not formatted yet.
+    /// Returns the node's ID in its cluster, or else the ID in `meta.properties`, or 1 for an unformatted directory.
     fn node_id(&self) -> String {
         if let Some((id, _)) = &self.member {
             return id.to_string();
@@ -254,7 +255,7 @@ impl Plan {
         meta.lines().find_map(|line| line.strip_prefix("node.id=")).unwrap_or("1").to_owned()
     }
 
-    /// Formats the data folder with the broker's own tool and these further arguments.
+    /// Formats the data directory with the broker's own tool and the `further` arguments.
     pub fn format(&self, scene: &Scene<'_>, further: &[&str]) -> Result<(), Fault> {
         self.write_config()?;
         let config = self.config.display().to_string();
@@ -269,7 +270,7 @@ impl Plan {
         }
     }
 
-    /// Starts its process.
+    /// Starts the broker process.
     pub fn launch(&self, scene: &Scene<'_>) -> Result<Running, Fault> {
         let command = match self.kind {
             Kind::Kafka => {
@@ -287,7 +288,7 @@ impl Plan {
         Running::start(&mut self.through(command), &self.log)
     }
 
-    /// The same command on the node's machine.
+    /// Wraps a command in the plan's command prefix.
     fn through(&self, command: Command) -> Command {
         let Some((first, rest)) = self.through.split_first() else { return command };
         let mut outer = Command::new(first);
@@ -295,7 +296,7 @@ impl Plan {
         outer
     }
 
-    /// Waits until it says that it serves; returns `HOST:PORT` for clients.
+    /// Waits until the broker reports that it is ready. Returns the client address as `HOST:PORT`.
     pub fn await_ready(&self, running: &Running) -> Result<String, Fault> {
         match self.kind {
             Kind::Kafka => {
@@ -306,7 +307,7 @@ impl Plan {
         }
     }
 
-    /// Starts it and waits until it has answered a request.
+    /// Starts the broker and waits until it has responded to a request.
     pub fn start(&self, scene: &Scene<'_>) -> Result<Node, Fault> {
         let started = now();
         let running = self.launch(scene)?;
@@ -341,7 +342,7 @@ impl Plan {
 }
 
 impl Node {
-    /// SIGTERM; it must end by itself, in time and with status 0 (a JVM ends with 143).
+    /// Sends SIGTERM. Fails unless the broker exits in time with status 0, or 143 for a JVM.
     pub fn stop(self) -> Result<(), Fault> {
         let kind = self.kind;
         let status: ExitStatus = self.running.terminate(CLIENT_DEADLINE)?;
@@ -349,7 +350,7 @@ impl Node {
         ensure(clean, || format!("SIGTERM ended it with {status}"))
     }
 
-    /// SIGKILL.
+    /// Kills the broker with SIGKILL.
     pub fn kill(self) -> Result<(), Fault> {
         self.running.kill()
     }

@@ -1,8 +1,8 @@
-//! The clients and tools that stand opposite: fetched once through their package managers, kept, and reused.
+//! Third-party clients and tools (peers), downloaded once through their package managers and cached.
 //!
-//! They live in `$THALWEG_PEERS` or `target/peers`. Each has a manifest in `tests/conformance/peers`; a copy of it
-//! beside the installed files tells whether they are the ones asked for. A peer that cannot be had is a reason to skip,
-//! said in words.
+//! They are stored in `$THALWEG_PEERS` or `target/peers`. Each has a manifest in `tests/conformance/peers`, and a copy
+//! next to the installed files shows whether they are up to date. If a peer is unavailable, the test is skipped with an
+//! explanation.
 
 use crate::fault::{During, Fault, fail};
 use crate::process::{run, tail};
@@ -10,46 +10,46 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A download through a slow mirror.
+/// The download timeout, long enough for a slow mirror.
 const FETCH_DEADLINE: Duration = Duration::from_secs(900);
-/// A JVM that runs for seconds ends before its optimising compiler has paid for itself.
+/// Disables the optimizing JIT compiler, which does not pay off in a JVM that runs for seconds.
 const FIRST_TIER: &str = "-XX:TieredStopAtLevel=1";
-/// Go builds without debug information and inlining, which take much of the time. A build with other flags would
-/// compile Go's standard library and the clients again.
+/// Go build flags that disable debug information and inlining, which take much of the build time. Building with other
+/// flags would recompile Go's standard library and the clients.
 pub const GO_FLAGS: [&str; 2] = ["-gcflags=all=-dwarf=false -l", "-ldflags=-s -w"];
 
-/// Where the manifests and scripts are.
+/// Returns the directory of the manifests and scripts.
 pub fn manifests() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("peers")
 }
 
-/// Where peers are kept.
+/// Returns the peer cache directory.
 fn home() -> PathBuf {
     std::env::var_os("THALWEG_PEERS").map_or_else(|| crate::rig::workspace().join("target/peers"), PathBuf::from)
 }
 
-/// Debian's kcat.
+/// Returns Debian's kcat.
 pub fn kcat() -> Result<PathBuf, Fault> {
     debian("kcat", "-V")
 }
 
-/// A program of the Debian package of the same name; as root it is installed when missing.
+/// Returns the binary from the Debian package of the same name. Installs it if it is missing and the user is root.
 pub fn debian(name: &str, version: &str) -> Result<PathBuf, Fault> {
     program_of(name, name, version)
 }
 
-/// Postgres' own client.
+/// Returns `psql`, the Postgres command-line client.
 pub fn psql() -> Result<PathBuf, Fault> {
     program_of("postgresql-client", "psql", "--version")
 }
 
-/// `ip` and `iptables`, which make network namespaces and cut their links.
+/// Ensures that `ip` and `iptables` are installed, for creating and partitioning network namespaces.
 pub fn network_tools() -> Result<(), Fault> {
     program_of("iproute2", "ip", "-Version")?;
     debian("iptables", "--version").map(drop)
 }
 
-/// A program of a Debian package.
+/// Returns a binary from a Debian package, installing the package if needed.
 fn program_of(name: &str, program: &str, version: &str) -> Result<PathBuf, Fault> {
     let path = PathBuf::from(program);
     if runs(Command::new(&path).arg(version)) {
@@ -67,8 +67,8 @@ fn program_of(name: &str, program: &str, version: &str) -> Result<PathBuf, Fault
     Ok(path)
 }
 
-/// The folder with Debian's `prometheus` and `promtool`. They are unpacked, not installed: the package starts a
-/// service.
+/// Returns the directory with Debian's `prometheus` and `promtool`. The package is unpacked rather than installed,
+/// because installing it starts a service.
 pub fn prometheus() -> Result<PathBuf, Fault> {
     let folder = kept("prometheus", &[], |folder| {
         needs("dpkg-deb", &["--version"])?;
@@ -81,14 +81,14 @@ pub fn prometheus() -> Result<PathBuf, Fault> {
     Ok(folder.join("usr/bin"))
 }
 
-/// The folder with the jars of Apache Kafka 4.4.0, broker and tools.
+/// Returns the directory with the broker and tool jars of Apache Kafka 4.4.0.
 pub fn kafka_jars() -> Result<PathBuf, Fault> {
     needs("java", &["-version"])?;
     let manifest = manifests().join("kafka.pom.xml");
     kept("kafka", std::slice::from_ref(&manifest), |folder| maven(&manifest, folder, "Apache Kafka's jars"))
 }
 
-/// The folder with the compiled `Peer.java` and what belongs to it.
+/// Returns the directory with the compiled `Peer.java` and its helper classes.
 pub fn java_peer(jars: &Path) -> Result<PathBuf, Fault> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
     let classes = ["Peer", "Bystanders", "Command", "Members", "GroupScript", "TablePeer", "SharePeer"];
@@ -101,25 +101,25 @@ pub fn java_peer(jars: &Path) -> Result<PathBuf, Fault> {
     })
 }
 
-/// The system's Python, for what needs no packages.
+/// Returns the system Python, for scripts that need no packages.
 pub fn plain_python() -> Result<PathBuf, Fault> {
     needs("python3", &["--version"])?;
     Ok(PathBuf::from("python3"))
 }
 
-/// The Python interpreter of an environment that has the Python clients.
+/// Returns the interpreter of a virtual environment with the Python clients.
 pub fn python() -> Result<PathBuf, Fault> {
     environment("python", "requirements.txt", "the Python clients")
 }
 
-/// The Python interpreter of an environment with the packages of a manifest.
+/// Returns the interpreter of a virtual environment with the packages in `manifest`.
 fn environment(name: &str, manifest: &str, what: &str) -> Result<PathBuf, Fault> {
     let manifest = manifests().join(manifest);
     let folder = kept(name, std::slice::from_ref(&manifest), |folder| {
         needs("python3", &["--version"])?;
         or_skip(run(Command::new("python3").args(["-m", "venv"]).arg(folder), FETCH_DEADLINE), "a Python environment")?;
         let mut command = Command::new(folder.join("bin/python"));
-        // Few of the modules are ever imported.
+        // Skip byte-compiling, because few of the modules are ever imported.
         command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
         command.arg("--requirement").arg(&manifest);
         or_skip(run(&mut command, FETCH_DEADLINE), what)
@@ -127,7 +127,7 @@ fn environment(name: &str, manifest: &str, what: &str) -> Result<PathBuf, Fault>
     Ok(folder.join("bin/python"))
 }
 
-/// The folder with pg8000, a client of Postgres in Python alone.
+/// Returns the directory with pg8000, a pure-Python Postgres client.
 pub fn pg8000() -> Result<PathBuf, Fault> {
     let manifest = manifests().join("postgres.txt");
     kept("pg8000", std::slice::from_ref(&manifest), |folder| {
@@ -137,12 +137,12 @@ pub fn pg8000() -> Result<PathBuf, Fault> {
     })
 }
 
-/// The Python interpreter that has moto, a stand-in for S3.
+/// Returns a Python interpreter with moto, an S3 emulator.
 pub fn moto() -> Result<PathBuf, Fault> {
     environment("moto", "stores/requirements.txt", "moto")
 }
 
-/// The script that starts azurite's store of blobs, a stand-in for Azure's.
+/// Returns the script that starts Azurite, an Azure Blob Storage emulator.
 pub fn azurite() -> Result<PathBuf, Fault> {
     needs("node", &["--version"])?;
     let manifest = manifests().join("stores/package.json");
@@ -158,7 +158,7 @@ pub fn azurite() -> Result<PathBuf, Fault> {
     Ok(folder.join("node_modules/azurite/dist/src/blob/main.js"))
 }
 
-/// Confluent's client of schema registries for Node, which has a hundred packages of its own.
+/// Returns the script for Confluent's Node Schema Registry client, which has a hundred dependencies of its own.
 pub fn node_schemas() -> Result<PathBuf, Fault> {
     needs("node", &["--version"])?;
     let source = manifests().join("schemas");
@@ -177,7 +177,7 @@ pub fn node_schemas() -> Result<PathBuf, Fault> {
     Ok(folder.join("schemas.mjs"))
 }
 
-/// The script that drives Chromium, beside its packages.
+/// Returns the script that drives Chromium, installed next to its packages.
 pub fn browser_script(name: &str) -> Result<PathBuf, Fault> {
     needs("node", &["--version"])?;
     let source = manifests().join("console");
@@ -195,7 +195,7 @@ pub fn browser_script(name: &str) -> Result<PathBuf, Fault> {
     Ok(folder.join(name))
 }
 
-/// Apache Flink's serializer with Confluent's Java client in it: the program and what stands before its arguments.
+/// Returns the command prefix that runs Apache Flink's serializer, which bundles Confluent's Java client.
 pub fn java_schemas() -> Result<Vec<PathBuf>, Fault> {
     needs("java", &["-version"])?;
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Schemas.java");
@@ -210,7 +210,7 @@ pub fn java_schemas() -> Result<Vec<PathBuf>, Fault> {
     Ok(["java", FIRST_TIER, "-cp", &path, "Schemas"].map(PathBuf::from).into())
 }
 
-/// `schema_registry_converter` for Rust, compiled in a workspace of its own.
+/// Returns the binary that uses Rust's `schema_registry_converter`, built in a separate workspace.
 pub fn rust_schemas() -> Result<PathBuf, Fault> {
     let source = manifests().join("schemas/rust");
     let files = ["Cargo.toml", "Cargo.lock", "src/main.rs"].map(|name| source.join(name));
@@ -223,7 +223,7 @@ pub fn rust_schemas() -> Result<PathBuf, Fault> {
     Ok(folder.join("debug/schemas-peer"))
 }
 
-/// A script of the Node clients by its name, beside the installed packages.
+/// Returns the named Node client script, copied next to the installed packages.
 pub fn node_script(name: &str) -> Result<PathBuf, Fault> {
     needs("node", &["--version"])?;
     let manifest = manifests().join("node/package.json");
@@ -237,7 +237,7 @@ pub fn node_script(name: &str) -> Result<PathBuf, Fault> {
         or_skip(run(&mut command, FETCH_DEADLINE), "the Node clients")
     })?;
     for name in ["words.mjs", name] {
-        // Another process may be reading it.
+        // Replace the file atomically, because another process may be reading it.
         let beside = folder.join(format!("{}-{name}", std::process::id()));
         std::fs::copy(manifests().join("node").join(name), &beside).during(name)?;
         std::fs::rename(&beside, folder.join(name)).during(name)?;
@@ -245,7 +245,8 @@ pub fn node_script(name: &str) -> Result<PathBuf, Fault> {
     Ok(folder.join(name))
 }
 
-/// A compiled Go peer by the name of its folder: its modules are pinned by go.sum and come through the module proxy.
+/// Returns a compiled Go peer by its directory name. Its modules are pinned by `go.sum` and downloaded through the
+/// module proxy.
 pub fn go(name: &str) -> Result<PathBuf, Fault> {
     needs("go", &["version"])?;
     let source = manifests().join("go");
@@ -272,11 +273,11 @@ pub fn go(name: &str) -> Result<PathBuf, Fault> {
     Ok(folder.join(name))
 }
 
-/// The folder `name`, filled by `fill` unless it already holds what its `manifests` ask for.
+/// Returns the cache directory `name`. Calls `fill` to populate it unless it already matches `manifests`.
 fn kept(name: &str, manifests: &[PathBuf], fill: impl FnOnce(&Path) -> Result<(), Fault>) -> Result<PathBuf, Fault> {
     let folder = home().join(name);
     let stamp = folder.join("manifest.kept");
-    // One process fetches it, and others that want it too wait. The lock ends with the file.
+    // One process downloads while the others wait. The lock is released when the file is closed.
     std::fs::create_dir_all(home()).during(home().display())?;
     let lock = std::fs::File::create(home().join(format!("{name}.lock"))).during(name)?;
     lock.lock().during(name)?;
@@ -320,7 +321,7 @@ fn skip<T>(why: impl Into<String>) -> Result<T, Fault> {
     Err(Fault::Skipped(why.into()))
 }
 
-/// A fetch that fails means a peer that is not to be had here.
+/// Turns a failed download into a skip, because the peer is unavailable on this machine.
 fn or_skip<T>(done: Result<T, Fault>, what: &str) -> Result<(), Fault> {
     match done {
         Ok(_) => Ok(()),
@@ -329,7 +330,7 @@ fn or_skip<T>(done: Result<T, Fault>, what: &str) -> Result<(), Fault> {
     }
 }
 
-/// The program under test as a path, or how to build it.
+/// Returns the path of the binary under test, or an error that explains how to build it.
 pub fn thalweg() -> Result<PathBuf, Fault> {
     if let Some(path) = std::env::var_os("THALWEG_CONFORMANCE_BINARY") {
         return Ok(PathBuf::from(path));

@@ -1,7 +1,7 @@
-//! Child processes with deadlines. Nothing here sleeps: it waits for an exit or for a line, and gives up at the
-//! deadline.
+//! Child processes with deadlines. Nothing here sleeps for a fixed time: it waits for an exit or an output line, and
+//! fails at the deadline.
 //!
-//! A process that outlives its owner is killed, by its id and never by name.
+//! A process that outlives its owner is killed, by PID and never by name.
 
 use crate::fault::{During, Fault, fail};
 pub use rustix::process::Signal;
@@ -14,26 +14,26 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a client or a node may take for a step that takes seconds at most on a quiet machine. One that misses it
-/// hangs: a machine that compiles with all its cores beside the tests is no reason to fail.
+/// The timeout for a client or node operation that takes seconds on an idle machine. It is generous so that only hangs
+/// fail, not a machine that is busy compiling.
 pub const CLIENT_DEADLINE: Duration = Duration::from_secs(300);
-/// How long the output of a killed process is waited for. A process that it has started may still hold the pipes.
+/// How long to wait for the output of a killed process. One of its children may still hold the pipes open.
 const LAST_WORDS: Duration = Duration::from_secs(10);
-/// Lines of output kept for error messages and waiting. A busy member of a group says 75 a second.
+/// The number of output lines kept for error messages and waiting. A busy group member prints 75 per second.
 const LINES_KEPT: usize = 200_000;
-/// Stands for all later lines, so that a scenario that misses one of them tells why.
+/// A placeholder for all dropped lines, so that a scenario that misses one shows why.
 const LINES_DROPPED: &str = "failed to keep more lines of this process: see its log file";
 
-/// The machine's clock: this program measures and waits for real processes.
+/// Returns the real time. The harness measures and waits for real processes.
 #[expect(clippy::disallowed_methods, reason = "deadlines and figures of real processes")]
 pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Between two looks at something that gives no notice.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// Looks again and again until there is something to find; at the deadline it fails with `otherwise`.
+/// Polls `look` until it returns a value. Fails with the message from `otherwise` at the deadline.
 pub fn until<T>(
     deadline: Duration,
     otherwise: impl FnOnce() -> String,
@@ -47,13 +47,12 @@ pub fn until<T>(
         if now() >= until {
             return fail(format!("{} after {deadline:?}", otherwise()));
         }
-        // Not a moment for something to happen in, but a pause in which it can: a loop without one takes the core that
-        // it needs.
+        // This pause is not for timing. It yields the core, which the awaited process may need.
         std::thread::park_timeout(LOOK);
     }
 }
 
-/// A thread with a name; its closure ends when the process that it watches does.
+/// Spawns a named thread. `work` must return when the process that it watches exits.
 fn watch(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Fault> {
     std::thread::Builder::new().name(name.to_owned()).spawn(work).map(|_| ()).during("starting a thread")
 }
@@ -61,22 +60,22 @@ fn watch(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Fault> 
 /// The output of a finished process.
 #[derive(Debug)]
 pub struct Said {
-    /// How it ended.
+    /// The exit status.
     pub status: ExitStatus,
-    /// Its bytes, which need not be text.
+    /// The standard output, which need not be text.
     pub stdout: Vec<u8>,
-    /// Its text, for people.
+    /// The standard error, as text.
     pub stderr: String,
 }
 
 impl Said {
-    /// Its stdout as text.
+    /// Returns stdout as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 }
 
-/// Runs to the end; a status other than 0 and a missed deadline are failures.
+/// Runs a command to completion. Fails on a nonzero exit status or at the deadline.
 pub fn run(command: &mut Command, deadline: Duration) -> Result<Said, Fault> {
     let shown = shown(command);
     let said = run_any(command, deadline)?;
@@ -86,7 +85,7 @@ pub fn run(command: &mut Command, deadline: Duration) -> Result<Said, Fault> {
     fail(format!("{shown}: {}; stderr: {}; stdout: {}", said.status, tail(&said.stderr), tail(&said.text())))
 }
 
-/// As [`run`], whatever the status.
+/// Like [`run`], but accepts any exit status.
 pub fn run_any(command: &mut Command, deadline: Duration) -> Result<Said, Fault> {
     let shown = shown(command);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().during(&shown)?;
@@ -97,7 +96,7 @@ pub fn run_any(command: &mut Command, deadline: Duration) -> Result<Said, Fault>
         let errors = std::thread::Builder::new().spawn(move || read_all(stderr));
         let stdout = read_all(stdout);
         let stderr = errors.map(|thread| thread.join().unwrap_or_default()).unwrap_or_default();
-        // The receiver may have given up: then nobody wants the answer.
+        // The receiver may have timed out, in which case the result is not needed.
         drop(send.send((child.wait(), stdout, stderr)));
     })?;
     match receive.recv_timeout(deadline) {
@@ -117,13 +116,13 @@ pub fn run_any(command: &mut Command, deadline: Duration) -> Result<Said, Fault>
 fn read_all(from: Option<impl Read>) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(mut from) = from {
-        // A pipe that breaks ends the output; the exit status tells why.
+        // A broken pipe ends the output; the exit status shows why.
         drop(from.read_to_end(&mut bytes));
     }
     bytes
 }
 
-/// The command as one would type it.
+/// Formats a command as it would be typed.
 fn shown(command: &Command) -> String {
     let mut words = vec![command.get_program().to_string_lossy().into_owned()];
     words.extend(command.get_args().map(|arg| arg.to_string_lossy().into_owned()));
@@ -131,7 +130,7 @@ fn shown(command: &Command) -> String {
     if text.len() > 400 { format!("{}...", text.chars().take(400).collect::<String>()) } else { text }
 }
 
-/// The last few lines, for error messages.
+/// Returns the last few lines, for error messages.
 pub fn tail(text: &str) -> String {
     let lines: Vec<&str> = text.trim_end().lines().collect();
     lines[lines.len().saturating_sub(15)..].join("\n    ")
@@ -144,13 +143,13 @@ pub fn signal(pid: u32, signal: Signal) -> Result<(), Fault> {
     kill_process(pid, signal).map_err(|error| Fault::Failed(format!("signalling {pid:?}: {error}")))
 }
 
-/// Waits for the end of a process that has been killed, or has closed its outputs.
+/// Waits for the exit of a process that has been killed or has closed its outputs.
 pub fn reap(child: &mut Child) -> Result<ExitStatus, Fault> {
     let pid = child.id();
     until(CLIENT_DEADLINE, || format!("process {pid} has not ended"), || child.try_wait().during("waiting for the end"))
 }
 
-/// SIGKILL, and gone when this returns.
+/// Sends SIGKILL and waits for the process to exit.
 pub fn kill(child: &mut Child) -> Result<ExitStatus, Fault> {
     child.kill().during("SIGKILL")?;
     reap(child)
@@ -158,7 +157,7 @@ pub fn kill(child: &mut Child) -> Result<ExitStatus, Fault> {
 
 struct Output {
     lines: Vec<String>,
-    /// Pipes that have not ended: what a dying process says on stderr may come after the end of its stdout.
+    /// The number of pipes still open. An exiting process may write to stderr after its stdout has closed.
     open: u32,
 }
 
@@ -168,7 +167,7 @@ impl Output {
     }
 }
 
-/// A process that runs beside the scenario, with its output to wait on.
+/// A background process whose output a scenario can wait for.
 pub struct Running {
     child: Child,
     name: String,
@@ -177,7 +176,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts it; both outputs also go to the file `log`.
+    /// Starts the process. Both output streams are also appended to `log`.
     pub fn start(command: &mut Command, log: &Path) -> Result<Running, Fault> {
         let name = shown(command);
         let mut child =
@@ -195,12 +194,12 @@ impl Running {
         Ok(Running { child, name, output })
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// The first line, past or to come, for which `pick` answers.
+    /// Waits for the first output line, past or future, for which `pick` returns a value.
     pub fn await_line<T>(&self, deadline: Duration, pick: impl Fn(&str) -> Option<T>) -> Result<T, Fault> {
         let until = now() + deadline;
         let (mutex, changed) = &*self.output;
@@ -221,7 +220,8 @@ impl Running {
         }
     }
 
-    /// The lines from number `from` on, as soon as there is one; none when it has ended or nothing came in time.
+    /// Returns the lines from index `from` on, waiting for at least one. Returns none if the process has exited or the
+    /// deadline passes.
     pub fn lines_from(&self, from: usize, deadline: Duration) -> Vec<String> {
         let until = now() + deadline;
         let (mutex, changed) = &*self.output;
@@ -235,42 +235,42 @@ impl Running {
         }
     }
 
-    /// Everything it has said so far.
+    /// Returns all output so far.
     pub fn said(&self) -> String {
         self.output.0.lock().unwrap_or_else(PoisonError::into_inner).lines.join("\n")
     }
 
-    /// Whether both outputs have ended, as they do when it exits.
+    /// Returns whether both output streams have closed, as they do on exit.
     pub fn has_ended(&self) -> bool {
         self.output.0.lock().unwrap_or_else(PoisonError::into_inner).ended()
     }
 
-    /// SIGTERM, and no wait.
+    /// Sends SIGTERM without waiting.
     pub fn ask_to_end(&self) -> Result<(), Fault> {
         signal(self.child.id(), Signal::TERM)
     }
 
-    /// Another signal, and no wait.
+    /// Sends a signal without waiting.
     pub fn send(&self, which: Signal) -> Result<(), Fault> {
         signal(self.child.id(), which)
     }
 
-    /// SIGKILL, and no wait: its last lines can still be read.
+    /// Sends SIGKILL without waiting. The remaining output can still be read.
     pub fn strike(&self) -> Result<(), Fault> {
         signal(self.child.id(), Signal::KILL)
     }
 
-    /// SIGSTOP: it stays where it is until it is killed or told to go on.
+    /// Suspends the process with SIGSTOP until it is resumed or killed.
     pub fn pause(&self) -> Result<(), Fault> {
         signal(self.child.id(), Signal::STOP)
     }
 
-    /// SIGCONT, after [`Running::pause`].
+    /// Resumes the process with SIGCONT after [`Running::pause`].
     pub fn go_on(&self) -> Result<(), Fault> {
         signal(self.child.id(), Signal::CONT)
     }
 
-    /// Waits until it has ended and everything that it said is here.
+    /// Waits until the process has exited and all its output has been collected.
     pub fn await_end(&self, deadline: Duration) -> Result<(), Fault> {
         let until = now() + deadline;
         let (mutex, changed) = &*self.output;
@@ -286,24 +286,24 @@ impl Running {
         Ok(())
     }
 
-    /// Whether it has not exited.
+    /// Returns whether the process is still running.
     pub fn is_alive(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// SIGTERM, then its exit status; one that does not end in time is killed and a failure.
+    /// Sends SIGTERM and returns the exit status. Kills the process and fails if it does not exit in time.
     pub fn terminate(self, deadline: Duration) -> Result<ExitStatus, Fault> {
         self.end_by(Signal::TERM, deadline)
     }
 
-    /// As [`Running::terminate`], by another signal.
+    /// Like [`Running::terminate`], with another signal.
     pub fn end_by(mut self, which: Signal, deadline: Duration) -> Result<ExitStatus, Fault> {
         signal(self.child.id(), which)?;
         self.await_end(deadline)?;
         reap(&mut self.child)
     }
 
-    /// SIGKILL, and gone when this returns.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(mut self) -> Result<(), Fault> {
         kill(&mut self.child).map(|_| ())
     }
@@ -311,7 +311,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // One that outlives this is found at the end of the scenario.
+        // A process that survives this is detected at the end of the scenario.
         drop(kill(&mut self.child));
     }
 }
@@ -322,7 +322,7 @@ fn collect(from: impl Read, output: &(Mutex<Output>, Condvar), log: &Mutex<File>
         let Ok(line) = line else { break };
         let text = String::from_utf8_lossy(&line).into_owned();
         let mut file = log.lock().unwrap_or_else(PoisonError::into_inner);
-        // The log file only helps the reader of a failure; the lines in memory decide.
+        // The log file is only for debugging; tests use the lines in memory.
         drop(writeln!(file, "{text}"));
         let mut kept = output.0.lock().unwrap_or_else(PoisonError::into_inner);
         match kept.lines.len() {
@@ -346,13 +346,13 @@ pub fn anonymous_kib(pid: u32) -> Result<u64, Fault> {
     figure.ok_or_else(|| Fault::Failed(format!("{path} has no RssAnon")))
 }
 
-/// User and system time that a process has used, to a hundredth of a second.
+/// Returns a process's user plus system CPU time in seconds, with a resolution of 10 ms.
 pub fn cpu_seconds(pid: u32) -> Result<f64, Fault> {
-    /// Linux counts so many ticks a second for programs, whatever its own clock does.
+    /// The ticks per second that Linux reports to user space, regardless of the kernel's tick rate.
     const TICKS: f64 = 100.0;
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).during(&path)?;
-    // The name stands in parentheses, and may hold anything.
+    // The name is in parentheses and may contain any character.
     let fields = text.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace().skip(11).take(2);
     let ticks: Option<f64> = fields.map(|field| field.parse::<f64>().ok()).sum();
     ticks.map(|ticks| ticks / TICKS).ok_or_else(|| Fault::Failed(format!("{path} has no times")))
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_command_is_a_failure_with_its_words() {
+    fn failing_command_reports_its_output() {
         let Err(Fault::Failed(why)) = run(&mut shell("echo said; echo why >&2; exit 3"), Duration::from_secs(20))
         else {
             panic!("a status of 3 is no success")
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missed_deadline_kills_and_fails() {
+    fn missed_deadline_kills_process_and_fails() {
         let Err(Fault::Failed(why)) = run(&mut shell("exec cat /dev/zero >/dev/null"), Duration::from_millis(50))
         else {
             panic!("it never ends by itself")
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_not_dropped_in_silence() {
+    fn dropped_output_lines_are_marked() {
         let log = std::env::temp_dir().join(format!("conformance-lines-{}.log", std::process::id()));
         let running = Running::start(&mut shell(&format!("seq {}", LINES_KEPT + 5)), &log).expect("it starts");
         running.await_end(Duration::from_secs(120)).expect("it ends");
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_waited_for_and_an_end_is_noticed() {
+    fn await_line_finds_line_and_fails_after_exit() {
         let log = std::env::temp_dir().join(format!("conformance-{}.log", std::process::id()));
         let running = Running::start(&mut shell("echo one; echo ready x:1; exec cat"), &log).expect("it starts");
         let found = running.await_line(Duration::from_secs(20), |line| line.strip_prefix("ready ").map(str::to_owned));

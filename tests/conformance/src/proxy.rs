@@ -1,9 +1,9 @@
-//! A proxy between clients and a broker that changes what they say to each other: how the rig is shown a broker that is
-//! broken, without a line of broken code in the product.
+//! A fault-injecting proxy between clients and a broker. It lets the harness test against a faulty broker without any
+//! faulty code in the product.
 //!
-//! The broker must advertise the proxy's port, so that clients stay on it. It cuts frames, remembers which API an
-//! answer belongs to, and finds record batches by their checksums: no codec is needed, and what cannot be found is
-//! passed on as it is.
+//! The broker must advertise the proxy's port, so that clients keep using the proxy. The proxy splits frames, tracks
+//! which API each response belongs to, and locates record batches by their CRCs. It needs no protocol codec, and
+//! forwards anything it does not recognize unchanged.
 
 use crate::batches::{Batch, split};
 use crate::fault::{During, Fault};
@@ -13,9 +13,9 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// No frame of a scenario is larger.
+/// The maximum frame size in bytes. No scenario sends a larger one.
 const FRAME_BYTES_MAX: usize = 64 << 20;
-/// Marks the second one of a doubled request; clients count up from 0 or 1.
+/// The correlation ID bit that marks a duplicated request. Clients count up from 0 or 1.
 const DOUBLED: i32 = 0x4000_0000;
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
@@ -23,40 +23,40 @@ const OFFSET_COMMIT: i16 = 8;
 const JOIN_GROUP: i16 = 11;
 const API_VERSIONS: i16 = 18;
 
-/// The fault that the proxy adds.
+/// The fault that the proxy injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// Nothing: the control.
+    /// No fault: the control case.
     Honest,
-    /// Fetched batches have checksums that do not match.
+    /// Fetched batches have invalid CRCs.
     WrongCrc,
-    /// Of three or more fetched batches, the second one is missing.
+    /// The second batch is dropped from fetches of three or more batches.
     LostBatch,
     /// Every produced batch is appended twice.
     DoubledBatch,
-    /// Fetched records stand one offset later than they are.
+    /// The offsets of fetched records are one too high.
     OffByOne,
-    /// Fetched records are a millisecond later than they were sent.
+    /// The timestamps of fetched records are one millisecond too late.
     ChangedTimestamps,
     /// Fetched records have no headers.
     DroppedHeaders,
-    /// Whatever is fetched, the records are those that were fetched first.
+    /// Every fetch returns the records of the first fetch.
     ForeignRecords,
-    /// All commits of a group after its first one are confirmed and forgotten.
+    /// All of a group's commits after the first are acknowledged but discarded.
     LostCommit,
-    /// Nothing, but the answer to every batch is lost with its connection, until the batch comes again: a control for
-    /// idempotence.
+    /// The first Produce response for each batch is dropped along with its connection, forcing a retry. This is the
+    /// control case for idempotence.
     LostAnswers,
-    /// Answers are lost as well, and producers are not known again.
+    /// Produce responses are dropped, and producer IDs are stripped, so that retries are not deduplicated.
     ForgottenProducers,
-    /// Commits of an older generation are taken for the current one's. Knows JoinGroup and OffsetCommit up to their
-    /// versions 5 and 7.
+    /// Commits from an older generation are rewritten to the current one. Supports JoinGroup up to version 5 and
+    /// OffsetCommit up to version 7.
     StaleGeneration,
 }
 
 /// A proxy that runs until it is dropped.
 pub struct Proxy {
-    /// Where clients connect.
+    /// The address that clients connect to.
     pub address: String,
     stopping: Arc<AtomicBool>,
     of_all: Arc<OfAll>,
@@ -65,50 +65,50 @@ pub struct Proxy {
 /// State that the two directions of a connection share.
 struct Shared {
     mutant: Mutant,
-    /// The requests whose answers are to come.
+    /// The in-flight requests, by correlation ID.
     asked: Mutex<BTreeMap<i32, Asked>>,
     of_all: Arc<OfAll>,
 }
 
-/// A request.
+/// An in-flight request.
 struct Asked {
     key: i16,
     version: i16,
     then: Then,
 }
 
-/// Says how the proxy treats its answer.
+/// How the proxy handles a request's response.
 enum Then {
-    /// The mutant changes it.
+    /// Apply the injected fault to the response.
     Changed,
-    /// It is lost, and the connection with it.
+    /// Drop the response and close the connection.
     Lost,
-    /// This one is given instead.
+    /// Send this response instead.
     Replaced(Vec<u8>),
-    /// It is kept for later commits of this group.
+    /// Save the response for later commits of this group.
     Kept(Vec<u8>),
 }
 
-/// A group's name and a version.
+/// A group ID and a request version.
 type OfGroup = (Vec<u8>, i16);
 
 /// State that all connections share.
 #[derive(Default)]
 struct OfAll {
-    /// The generation that the last answered JoinGroup began.
+    /// The generation from the latest successful JoinGroup response.
     generation: AtomicI32,
     /// The first batches that were fetched.
     first: Mutex<Option<Vec<Batch>>>,
-    /// By group, and the version of the request: the answer to its first commit.
+    /// The response to the first commit, by group and request version.
     commits: Mutex<BTreeMap<OfGroup, Vec<u8>>>,
-    /// Checksums of the batches whose answers were lost.
+    /// The CRCs of the batches whose responses were dropped.
     lost: Mutex<BTreeSet<u32>>,
     /// The number of Fetch requests so far.
     fetches: AtomicU64,
 }
 
 impl Proxy {
-    /// Listens on `port` of 127.0.0.1 for connections to `broker`.
+    /// Listens on `port` of 127.0.0.1 and forwards connections to `broker`.
     pub fn start(port: u16, broker: &str, mutant: Mutant) -> Result<Proxy, Fault> {
         let listener = TcpListener::bind(("127.0.0.1", port)).during("the proxy listens")?;
         let address = listener.local_addr().during("the proxy's address")?.to_string();
@@ -122,14 +122,14 @@ impl Proxy {
                     return;
                 }
                 let shared = Shared { mutant, asked: Mutex::default(), of_all: Arc::clone(&of_all) };
-                // A broker that is gone shows as a connection that closes: so it is for clients without a proxy, too.
+                // If the broker is down, the client sees a closed connection, as it would without a proxy.
                 drop(connect(client, &broker, shared));
             }
         })?;
         Ok(proxy)
     }
 
-    /// The number of Fetch requests that clients have sent so far.
+    /// Returns the number of Fetch requests that clients have sent so far.
     pub fn fetches(&self) -> u64 {
         self.of_all.fetches.load(Ordering::Relaxed)
     }
@@ -138,7 +138,7 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.stopping.store(true, Ordering::Relaxed);
-        // Only to wake the accepting thread; if it is gone, that is what is wanted.
+        // This only wakes the accept thread. Failure means that it has already exited.
         drop(TcpStream::connect(&self.address));
     }
 }
@@ -147,7 +147,7 @@ fn thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Fault>
     std::thread::Builder::new().name(name.to_owned()).spawn(work).map(|_| ()).during("starting a thread")
 }
 
-/// One connection of a client: a thread for each direction, both end with either socket.
+/// Proxies one client connection with a thread per direction. Both exit when either socket closes.
 fn connect(client: TcpStream, broker: &str, shared: Shared) -> Result<(), Fault> {
     let broker = TcpStream::connect(broker).during("the proxy connects")?;
     client.set_nodelay(true)?;
@@ -160,7 +160,7 @@ fn connect(client: TcpStream, broker: &str, shared: Shared) -> Result<(), Fault>
     thread("proxy answers", move || pump(from_broker, to_client, |frame| shared.answer(frame)))
 }
 
-/// Passes frames on, each as the frames that `change` makes of it, until it says to close.
+/// Forwards the frames that `change` produces for each input frame, until it returns `None`.
 fn pump(mut from: TcpStream, mut to: TcpStream, change: impl Fn(Vec<u8>) -> Option<Vec<Vec<u8>>>) {
     while let Some(frames) = read(&mut from).and_then(&change) {
         for frame in frames {
@@ -170,7 +170,7 @@ fn pump(mut from: TcpStream, mut to: TcpStream, change: impl Fn(Vec<u8>) -> Opti
             }
         }
     }
-    // One direction's end is the connection's: the other thread's read ends with it.
+    // Closing both sockets also ends the other thread's read.
     drop(from.shutdown(Shutdown::Both));
     drop(to.shutdown(Shutdown::Both));
 }
@@ -193,7 +193,8 @@ fn int(frame: &[u8], at: usize) -> i32 {
 }
 
 impl Shared {
-    /// The frames that go to the broker for a request: key (2), version (2), correlation id (4), client id, body.
+    /// Returns the frames to send to the broker for a request. The request layout is key (2), version (2), correlation
+    /// ID (4), client ID, body.
     fn request(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
         let (key, version, id) = (short(&frame, 0), short(&frame, 2), int(&frame, 4));
         self.of_all.fetches.fetch_add(u64::from(key == FETCH), Ordering::Relaxed);
@@ -233,7 +234,7 @@ impl Shared {
         Some(frames)
     }
 
-    /// Whether the request brings a batch that has not come before.
+    /// Returns whether the request contains a batch that has not been seen before.
     fn is_new(&self, frame: &[u8], version: i16) -> bool {
         let mut lost = self.of_all.lost.lock().unwrap_or_else(PoisonError::into_inner);
         let mut is_new = false;
@@ -253,8 +254,8 @@ impl Shared {
         frame
     }
 
-    /// The frames that go to the client for an answer: correlation id (4), body. None when the connection closes
-    /// instead.
+    /// Returns the frames to send to the client for a response, or `None` to close the connection. The response layout
+    /// is correlation ID (4), body.
     fn answer(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
         let id = int(&frame, 0);
         let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
@@ -277,7 +278,7 @@ impl Shared {
             (Mutant::ForeignRecords, FETCH) => with_batches(&frame, version >= 12, |batches| self.foreign(batches)),
             (_, FETCH) => with_batches(&frame, version >= 12, |batches| broken(self.mutant, batches)),
             (Mutant::StaleGeneration, JOIN_GROUP) if version <= 5 => {
-                // Throttle time from version 2 on, error code, generation.
+                // The layout is throttle time (from version 2), error code, generation.
                 let at = if version >= 2 { 8 } else { 4 };
                 if short(&frame, at) == 0 {
                     self.of_all.generation.store(int(&frame, at + 2), Ordering::Relaxed);
@@ -288,7 +289,7 @@ impl Shared {
         }
     }
 
-    /// The batches that were fetched first, at these ones' place.
+    /// Returns the first fetched batches, moved to the offsets of `batches`.
     fn foreign(&self, batches: Vec<Batch>) -> Vec<Batch> {
         let mut first = self.of_all.first.lock().unwrap_or_else(PoisonError::into_inner);
         let place = batches.first().map_or(0, Batch::base_offset);
@@ -298,11 +299,11 @@ impl Shared {
     }
 }
 
-/// The group of an OffsetCommit, which stands first in its body.
+/// Returns the group ID of an OffsetCommit, which is the first field of its body.
 fn group(frame: &[u8], version: i16) -> Vec<u8> {
     let body = 8 + 2 + usize::try_from(short(frame, 8)).unwrap_or(0);
-    // From version 8 on, tags end the header, and a string's length is an unsigned varint of it and one: groups' names
-    // are short.
+    // From version 8, the header ends with tagged fields, and a string's length plus one is an unsigned varint. Group
+    // IDs are short, so it takes one byte.
     let (at, len) = match version {
         8.. => (body + 2, frame.get(body + 1).map_or(0, |len| usize::from(len.saturating_sub(1)))),
         _ => (body + 2, usize::try_from(short(frame, body)).unwrap_or(0)),
@@ -310,7 +311,7 @@ fn group(frame: &[u8], version: i16) -> Vec<u8> {
     frame.get(at..at + len).unwrap_or_default().to_vec()
 }
 
-/// A request that changes nothing: ApiVersions 0, without a client id.
+/// Builds a request without side effects: ApiVersions v0 with no client ID.
 fn harmless(id: i32) -> Vec<u8> {
     [&API_VERSIONS.to_be_bytes()[..], &[0, 0], &id.to_be_bytes(), &[0xFF, 0xFF]].concat()
 }
@@ -342,8 +343,8 @@ fn broken(mutant: Mutant, mut batches: Vec<Batch>) -> Vec<Batch> {
     }
 }
 
-/// The frame with each run of whole record batches changed, and the length before it with them: an int32, or in
-/// flexible versions an unsigned varint of the length and one.
+/// Applies `change` to each run of complete record batches in a frame, and updates the preceding length: an int32, or
+/// in flexible versions an unsigned varint of the length plus one.
 fn with_batches(frame: &[u8], flexible: bool, mut change: impl FnMut(Vec<Batch>) -> Vec<Batch>) -> Vec<u8> {
     let (mut out, mut copied, mut at) = (Vec::with_capacity(frame.len()), 0, 0);
     while at < frame.len() {
@@ -368,9 +369,9 @@ fn with_batches(frame: &[u8], flexible: bool, mut change: impl FnMut(Vec<Batch>)
     out
 }
 
-/// How many bytes before `at` tell the length of a run of whole batches that begins there, and that length.
+/// If a run of complete batches starts at `at`, returns the size of its length prefix and its length.
 fn run_at(frame: &[u8], at: usize, flexible: bool) -> Option<(usize, usize)> {
-    // Cheap, and false almost everywhere: the magic byte.
+    // The magic byte is a cheap check that rules out almost every position.
     if frame.get(at + 16) != Some(&2) {
         return None;
     }
@@ -383,15 +384,14 @@ fn run_at(frame: &[u8], at: usize, flexible: bool) -> Option<(usize, usize)> {
         let len = usize::try_from(int(frame, at.checked_sub(4)?)).ok()?;
         return whole(len).map(|len| (4, len));
     }
-    // The bytes before may belong to a field of their own and still look like a longer varint: the longest that holds
-    // is it.
+    // Preceding bytes of another field may look like part of a longer varint. Use the longest one that is valid.
     (1..=5.min(at)).rev().find_map(|prefix| {
         let len = usize::try_from(varint(&frame[at - prefix..at])?).ok()?.checked_sub(1)?;
         whole(len).map(|len| (prefix, len))
     })
 }
 
-/// The number that exactly these bytes are.
+/// Decodes a varint that spans exactly `bytes`.
 fn varint(bytes: &[u8]) -> Option<u64> {
     let (last, before) = bytes.split_last()?;
     let ends = last & 0x80 == 0 && before.iter().all(|byte| byte & 0x80 != 0);
@@ -413,7 +413,8 @@ mod tests {
     use super::{Mutant, broken, group, uvarint, varint, with_batches};
     use crate::batches::{Batch, example, split};
 
-    /// Three batches between other fields, of which the one before the length looks like the start of a varint.
+    /// Builds a frame with `batches` between other fields. The field before the length looks like the start of a
+    /// varint.
     fn frame(flexible: bool, batches: &[Batch]) -> Vec<u8> {
         let run: Vec<u8> = batches.iter().flat_map(|batch| batch.0.clone()).collect();
         let len = u32::try_from(run.len()).expect("small");
@@ -426,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn varints_are_read_as_they_are_written() {
+    fn varints_round_trip() {
         for number in [0, 1, 127, 128, 300, 1 << 20] {
             assert_eq!(varint(&uvarint(number)), Some(u64::from(number)));
         }
@@ -434,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_of_batches_are_found_and_nothing_else_is_touched() {
+    fn batches_are_found_and_other_bytes_are_unchanged() {
         for flexible in [false, true] {
             for batches in [three(), vec![example(0, b"x")]] {
                 let frame = frame(flexible, &batches);
@@ -445,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_of_a_commit_is_found_in_old_and_new_versions() {
+    fn group_id_is_parsed_from_old_and_flexible_offset_commit() {
         let header = [0, 8, 0, 7, 0, 0, 0, 1, 0, 2, b'i', b'd'];
         assert_eq!(group(&[&header[..], &[0, 3, b'a', b'b', b'c', 9]].concat(), 7), b"abc");
         assert_eq!(group(&[&header[..], &[0, 4, b'a', b'b', b'c', 9]].concat(), 8), b"abc");
@@ -453,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mutant_breaks_what_it_says() {
+    fn each_mutant_injects_its_fault() {
         for flexible in [false, true] {
             let changed =
                 |mutant| with_batches(&frame(flexible, &three()), flexible, |batches| broken(mutant, batches));

@@ -1,8 +1,8 @@
-//! One run: which broker is under test, where files go, the shared JVM; and a scene, the folder and node of one
-//! scenario.
+//! The context of a test run (the broker under test, the output directory and the shared JVM) and of one scenario (its
+//! directory and nodes).
 //!
-//! A scenario ends everything that it has started. [`Rig::end`] finds what it has not: a later scenario would fail for
-//! it.
+//! A scenario must stop everything that it starts. [`Rig::end`] detects leaks, which would otherwise fail a later
+//! scenario.
 
 use crate::descendants;
 use crate::fault::{During, Fault, fail};
@@ -16,20 +16,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use test_util::ReservedPort;
 
-/// Time that clients, processes and threads have to end when told to, before they count as left behind.
+/// How long clients, processes and threads have to exit before they count as leaked.
 const GRACE: Duration = Duration::from_secs(30);
-/// Folders of failed runs that may stand side by side.
+/// The maximum number of directories kept from failed runs.
 const RUNS_KEPT_MAX: u32 = 1_000;
-/// The thread that reads what the shared JVM answers.
+/// The name of the thread that reads the shared JVM's responses.
 const READER: &str = "java";
 
-/// The repository's root.
+/// Returns the repository root.
 pub fn workspace() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     here.ancestors().nth(2).unwrap_or(here).to_owned()
 }
 
-/// Makes a folder in `parent` that no earlier run has left and no other run has.
+/// Creates a directory in `parent` that no earlier or concurrent run uses.
 fn fresh(parent: &Path) -> Result<PathBuf, Fault> {
     std::fs::create_dir_all(parent).during(parent.display())?;
     for number in 0..RUNS_KEPT_MAX {
@@ -45,17 +45,17 @@ fn fresh(parent: &Path) -> Result<PathBuf, Fault> {
 
 /// State that all scenarios of a run share.
 pub struct Rig {
-    /// The broker under test; `THALWEG_CONFORMANCE_TARGET=kafka` puts Apache Kafka in its place, to test the scenarios
+    /// The broker under test. `THALWEG_CONFORMANCE_TARGET=kafka` selects Apache Kafka, to validate the scenarios
     /// themselves.
     pub target: Kind,
     home: PathBuf,
     java: RefCell<Option<Java>>,
-    /// Threads of this process that are no scenario's.
+    /// The threads of this process that belong to no scenario.
     threads: BTreeSet<u32>,
 }
 
 impl Rig {
-    /// A run with its files below `target/conformance`.
+    /// Creates a run with its files under `target/conformance`.
     pub fn new() -> Result<Rig, Fault> {
         let target = match std::env::var("THALWEG_CONFORMANCE_TARGET").as_deref() {
             Err(_) | Ok("thalweg") => Kind::Thalweg,
@@ -70,7 +70,7 @@ impl Rig {
         Ok(Rig { target, home, java: RefCell::new(None), threads })
     }
 
-    /// A fresh folder for a scenario.
+    /// Creates the context and directory for a scenario.
     pub fn scene(&self, name: &'static str) -> Result<Scene<'_>, Fault> {
         let folder = self.home.join(name);
         std::fs::create_dir_all(&folder).during(folder.display())?;
@@ -84,10 +84,10 @@ impl Rig {
         })
     }
 
-    /// The end of a scenario, given how it went: whatever it has left ends with it, and one that passed but left
-    /// something has failed.
+    /// Cleans up after a scenario, given its result. Stops anything that it leaked, and turns a pass with leaks into a
+    /// failure.
     pub fn end(&self, went: Result<(), Fault>) -> Result<(), Fault> {
-        // A failure ends in the middle of things: what it leaves is no news, and need not be waited for.
+        // A failed scenario stops midway, so leaks are expected and need no grace period.
         let is_failure = matches!(went, Err(Fault::Failed(_)));
         let left = self.end_all(if is_failure { Duration::ZERO } else { GRACE });
         match left {
@@ -98,8 +98,8 @@ impl Rig {
         }
     }
 
-    /// Ends everything that was started and does not end by itself within `grace`; what that was. With clients in it
-    /// the shared JVM ends too, and the next command starts another.
+    /// Stops and returns everything that does not exit on its own within `grace`. If the shared JVM has leaked clients,
+    /// it is stopped too, and the next command starts a new one.
     pub fn end_all(&self, grace: Duration) -> Result<Vec<String>, Fault> {
         let mut java = self.java.borrow_mut();
         let mut left = match java.as_mut().and_then(|java| java.is_alive().then_some(java)) {
@@ -110,7 +110,7 @@ impl Rig {
             *java = None;
         }
         left.extend(descendants::end_all(java.as_ref().map(Java::pid), grace)?);
-        // A thread ends with the process or the connection that it serves.
+        // A thread exits with the process or connection that it serves.
         let threads = || {
             let mut threads = descendants::threads()?;
             threads.retain(|id, name| !self.threads.contains(id) && name != READER);
@@ -123,7 +123,7 @@ impl Rig {
         Ok(left)
     }
 
-    /// Removes what is left when nothing in it is of interest.
+    /// Removes the run's files unless a scenario failed.
     pub fn close(self) {
         *self.java.borrow_mut() = None;
         let failures = std::fs::read_dir(&self.home)
@@ -131,38 +131,38 @@ impl Rig {
         if !failures {
             drop(std::fs::remove_file(self.home.join("java.log")));
         }
-        // Fails while the folder of a failed scenario is in it, as it should.
+        // This intentionally fails if a failed scenario's directory remains.
         drop(std::fs::remove_dir(&self.home));
     }
 }
 
-/// One scenario's world.
+/// The context of one scenario.
 pub struct Scene<'a> {
-    /// The run that it belongs to.
+    /// The run that the scenario belongs to.
     pub rig: &'a Rig,
-    /// Its name in the table of scenarios.
+    /// The scenario's name.
     pub name: &'static str,
-    /// Its own folder; kept when it fails.
+    /// The scenario's directory, which is kept if it fails.
     pub folder: PathBuf,
-    /// Parts that could not run, and why.
+    /// The skipped parts, each with a reason.
     pub skipped: RefCell<Vec<(String, String)>>,
     nodes: Cell<u32>,
     ports: RefCell<Vec<ReservedPort>>,
 }
 
 impl Scene<'_> {
-    /// A plan for the broker under test with an empty data folder of its own.
+    /// Returns a plan for the broker under test, with its own empty data directory.
     pub fn plan(&self) -> Result<Plan, Fault> {
         self.plan_of(self.rig.target)
     }
 
-    /// A plan for a broker of this kind.
+    /// Returns a plan for the given broker implementation.
     pub fn plan_of(&self, kind: Kind) -> Result<Plan, Fault> {
         self.nodes.set(self.nodes.get() + 1);
         Ok(Plan::new(kind, &self.folder, self.nodes.get(), [self.port(), self.port()]))
     }
 
-    /// A port of 127.0.0.1 that is this scenario's until it ends.
+    /// Reserves a port on 127.0.0.1 until the scenario ends.
     pub fn port(&self) -> u16 {
         let port = ReservedPort::new();
         let number = port.address().port();
@@ -170,12 +170,12 @@ impl Scene<'_> {
         number
     }
 
-    /// A path in the scenario's folder.
+    /// Returns a path in the scenario's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
 
-    /// Uses the shared JVM, started when first needed and again when a tool hung in it.
+    /// Runs `work` with the shared JVM, which is started on first use and restarted after a tool has hung in it.
     pub fn java<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, Fault>) -> Result<T, Fault> {
         let mut slot = self.rig.java.borrow_mut();
         let alive = slot.as_mut().is_some_and(Java::is_alive);
@@ -188,17 +188,17 @@ impl Scene<'_> {
         }
     }
 
-    /// As [`Scene::java`], with a JVM that ends right after: some tools leave it to that to close their clients.
+    /// Like [`Scene::java`], with a JVM that exits afterward. Some tools rely on JVM exit to close their clients.
     pub fn ending_java<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, Fault>) -> Result<T, Fault> {
         work(&mut Java::start(&self.rig.home.join("java.log"))?)
     }
 
-    /// Prints a figure that is reported and not judged.
+    /// Prints a measurement that does not affect the test result.
     pub fn figure(&self, what: &str) {
         println!("figure {}: {what}", self.name);
     }
 
-    /// Takes a peer, or notes that this part of the scenario is skipped.
+    /// Returns the peer, or records this part of the scenario as skipped if the peer is unavailable.
     pub fn peer<T>(&self, part: &str, peer: Result<T, Fault>) -> Result<Option<T>, Fault> {
         match peer {
             Ok(peer) => Ok(Some(peer)),

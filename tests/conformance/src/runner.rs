@@ -1,5 +1,4 @@
-//! Runs scenarios one after the other, each in a folder of its own, and prints results in the form of cargo's test
-//! runner.
+//! Runs scenarios sequentially, each in its own directory, and prints results in the format of cargo's test runner.
 
 use crate::fault::Fault;
 use crate::process::now;
@@ -10,10 +9,10 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The longest scenario takes minutes, and the first one may have to fetch clients.
+/// The timeout per scenario. The longest takes minutes, and the first may have to download clients.
 const SCENARIO_DEADLINE: Duration = Duration::from_secs(3_600);
 
-/// How scenarios ended.
+/// Counts of scenario results.
 #[derive(Default)]
 struct Tally {
     passed: usize,
@@ -21,8 +20,8 @@ struct Tally {
     failed: Vec<&'static str>,
 }
 
-/// The scenarios whose names contain one of the words; without words all. A leading `--skip NAME` leaves out the
-/// scenario of that name.
+/// Returns the scenarios whose names contain one of `words`, or all if there are none. A leading `--skip NAME` excludes
+/// that scenario.
 pub fn chosen<S: Copy>(all: &[(&'static str, S)], words: &[String]) -> Vec<(&'static str, S)> {
     if let [flag, skipped, words @ ..] = words
         && flag == "--skip"
@@ -33,16 +32,16 @@ pub fn chosen<S: Copy>(all: &[(&'static str, S)], words: &[String]) -> Vec<(&'st
     all.iter().filter(|(name, _)| is_chosen(name)).copied().collect()
 }
 
-/// The folder in which processes that run scenarios together note those that are taken.
+/// A directory in which parallel test processes claim scenarios.
 pub struct Share(PathBuf);
 
 impl Share {
-    /// Notes in a folder that exists.
+    /// Uses an existing directory for the claims.
     pub fn of(folder: &str) -> Share {
         Share(PathBuf::from(folder))
     }
 
-    /// Takes a scenario; false when another process has.
+    /// Claims a scenario. Returns `false` if another process already has.
     fn take(&self, name: &str) -> Result<bool, Fault> {
         match File::create_new(self.0.join(name)) {
             Ok(_) => Ok(true),
@@ -52,13 +51,13 @@ impl Share {
     }
 }
 
-/// Plays each scenario that no other process has taken; whether none has failed.
+/// Runs each scenario that no other process has claimed. Returns `true` if none failed.
 pub fn run<S: Copy>(
     scenarios: &[(&'static str, S)],
     share: Option<&Share>,
     play: impl Fn(S, &Scene<'_>) -> Result<(), Fault>,
 ) -> Result<bool, Fault> {
-    // It comes first: threads that are there before the rig are no scenario's.
+    // Start the watchdog first, so that its thread does not count as leaked by a scenario.
     let watchdog = Watchdog::start(SCENARIO_DEADLINE)?;
     let rig = Rig::new()?;
     let mut tally = Tally::default();
@@ -99,7 +98,7 @@ impl Tally {
                 return;
             }
         }
-        // Only what a failure left is worth keeping.
+        // Only keep the files of failed scenarios.
         drop(std::fs::remove_dir_all(&scene.folder));
     }
 }
@@ -109,7 +108,7 @@ mod tests {
     use super::{Share, chosen};
 
     #[test]
-    fn a_scenario_is_taken_by_one_process() {
+    fn scenario_is_claimed_by_only_one_process() {
         let folder = test_util::Scratch::new("shared-scenarios");
         let share = || Share::of(&folder.display().to_string());
         let take = |share: Share, name| share.take(name).expect("the folder is there");
@@ -118,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn words_choose_by_parts_of_names() {
+    fn scenarios_are_selected_by_substring() {
         let all = [("kill_9_under_load", 1), ("codec_gzip", 2), ("codec_zstd", 3)];
         let of = |words: &[&str]| chosen(&all, &words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
         assert_eq!(of(&[]), all);

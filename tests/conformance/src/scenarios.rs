@@ -1,4 +1,4 @@
-//! Every scenario by name. A new one: a function in the file of its subject, and a row here.
+//! The registry of all scenarios. To add one, write a function in the module for its subject and list it here.
 
 mod admin;
 mod attacks;
@@ -49,10 +49,10 @@ mod transaction_commands;
 use conformance::fault::Fault;
 use conformance::rig::Scene;
 
-/// A scenario fails with the first thing that is not as it should be.
+/// A scenario, which fails at its first unmet expectation.
 pub(crate) type Scenario = fn(&Scene<'_>) -> Result<(), Fault>;
 
-/// Name and function, in the order in which they run.
+/// All scenarios by name, in execution order.
 pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("rig_answers_are_whole_while_clients_log", rig::whole_answers),
     ("rig_finds_and_ends_what_is_left_behind", rig::left_behind),

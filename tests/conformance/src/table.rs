@@ -1,6 +1,6 @@
-//! The table of scenarios: rows of commands and the lines that every client must answer with, from any broker.
+//! The scenario table: rows of commands, and the output that every client must produce against any broker.
 //!
-//! A row in `tests/conformance/table` is
+//! A row in `tests/conformance/table` has this format:
 //!
 //! ```text
 //! ## name
@@ -14,8 +14,8 @@
 //! ! check                      looked up in the log on disk, not by a client
 //! ```
 //!
-//! `$t` is a topic and `$g` a group of the row's own. Expectations are recorded from Apache Kafka through its Java
-//! client. Times of this run are shown as `now`.
+//! `$t` is the row's own topic and `$g` its own group. Expectations are recorded from Apache Kafka with its Java
+//! client. Timestamps from the current run are shown as `now`.
 
 use conformance::batches::Batch;
 use conformance::fault::{Fault, ensure, fail};
@@ -26,18 +26,18 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long an eventual step is asked again.
+/// How long an eventual step is retried.
 const EVENTUAL_DEADLINE: Duration = Duration::from_secs(60);
-/// Equal answers in a row that an expectation is recorded from.
+/// The number of consecutive identical outputs required to record an eventual step's expectation.
 const SETTLED_AFTER: usize = 20;
-/// Record times at or above are of this run: rows set times of November 2023.
+/// Timestamps at or above this come from the current run. Rows set timestamps in November 2023.
 const NOW_FROM_MS: u64 = 1_701_000_000_000;
 
-/// The files of rows, in the order in which they run.
+/// The table files, in execution order.
 pub(crate) const FILES: &[&str] =
     &["topics.txt", "produce.txt", "consume.txt", "groups.txt", "transactions.txt", "shares.txt"];
 
-/// A command or check, and what is expected of it.
+/// A command or check, with its expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) kind: Kind,
@@ -45,14 +45,14 @@ pub(crate) struct Step {
     pub(crate) expected: Vec<String>,
 }
 
-/// How a step is done.
+/// How a step is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Asked once.
+    /// A client command that runs once.
     Once,
-    /// Asked until it is as expected.
+    /// A client command that is retried until its output matches.
     Eventual,
-    /// Looked up by the rig.
+    /// A check of the log on disk by the harness.
     Check,
 }
 
@@ -62,19 +62,20 @@ pub(crate) struct Row {
     pub(crate) name: String,
     pub(crate) needs: Option<i16>,
     pub(crate) shared: bool,
-    /// Further clients that run it.
+    /// Additional clients that run this row.
     pub(crate) also: Vec<String>,
-    /// Clients (or `reader<writer`) that cannot do it, and why.
+    /// Clients (or `reader<writer` pairs) that do not support this row, each with a reason.
     pub(crate) limits: Vec<(String, String)>,
     pub(crate) steps: Vec<Step>,
 }
 
-/// The nodes that rows run on. Rows are written for one; on several, each topic has a replica on every node.
+/// The nodes that rows run on. Rows are written for a single node; in a cluster, each topic has a replica on every
+/// node.
 #[derive(Clone, Debug)]
 pub(crate) struct Site {
-    /// The log dir of one of them.
+    /// The log directory of one of the nodes.
     pub(crate) data: PathBuf,
-    /// The nodes besides the one that a peer is given.
+    /// The addresses of the nodes other than the peers' bootstrap node.
     pub(crate) others: Vec<String>,
 }
 
@@ -83,7 +84,7 @@ impl Site {
         Site { data: data.to_owned(), others: Vec::new() }
     }
 
-    /// A command as it is meant here. A row that names a number of replicas names one that is too large.
+    /// Adapts a command to the cluster size. An explicit replica count in a row is always meant to be too large.
     fn command(&self, command: String) -> String {
         let nodes = 1 + self.others.len();
         match command.split_once(" replicas=") {
@@ -93,7 +94,8 @@ impl Site {
         }
     }
 
-    /// A line as one node would have caused it: a partition that is whole is one with a single replica.
+    /// Rewrites an output line as a single node would produce it: a fully replicated partition appears with one
+    /// replica.
     fn line(&self, line: String) -> String {
         let whole = format!(" replicas={0} isr={0}", 1 + self.others.len());
         match line.split_once(" leader=") {
@@ -105,7 +107,7 @@ impl Site {
     }
 }
 
-/// The rows of a file.
+/// Parses the rows of a table file.
 pub(crate) fn parse(text: &str) -> Result<Vec<Row>, Fault> {
     let mut rows: Vec<Row> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty()) {
@@ -139,7 +141,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Row>, Fault> {
     Ok(rows)
 }
 
-/// The file again, for recording.
+/// Serializes rows to the table format, for recording.
 pub(crate) fn written(rows: &[Row]) -> String {
     let mut out = String::new();
     for row in rows {
@@ -165,22 +167,22 @@ pub(crate) fn written(rows: &[Row]) -> String {
 }
 
 impl Row {
-    /// Whether this client is asked to run it.
+    /// Returns whether this client family runs the row.
     pub(crate) fn is_for(&self, family: &str) -> bool {
         FAMILIES.contains(&family) || self.also.iter().any(|also| also == family)
     }
 
-    /// Why this client, or this pair of `reader<writer`, is not asked.
+    /// Returns why this client, or this `reader<writer` pair, skips the row.
     pub(crate) fn limit(&self, who: &str) -> Option<&str> {
         self.limits.iter().find(|(limited, _)| limited == who).map(|(_, why)| why.as_str())
     }
 
-    /// The name that `$t` stands for.
+    /// Returns the topic name that `$t` expands to.
     fn topic(&self, family: &str) -> String {
         format!("{family}-{}", self.name)
     }
 
-    /// All steps by one client; a failure names the step, what came and what was expected.
+    /// Runs all steps with one client. A failure names the step and the actual and expected output.
     pub(crate) fn run(&self, peer: &mut TablePeer, site: &Site) -> Result<(), Fault> {
         let family = peer.family.to_owned();
         for step in &self.steps {
@@ -190,14 +192,14 @@ impl Row {
         Ok(())
     }
 
-    /// As [`Row::run`], but what comes is taken down as what is expected.
+    /// Like [`Row::run`], but records the actual output as the expectation.
     pub(crate) fn record(&mut self, peer: &mut TablePeer, site: &Site) -> Result<(), Fault> {
         let family = peer.family.to_owned();
         for at in 0..self.steps.len() {
             if self.steps[at].kind == Kind::Check {
                 continue;
             }
-            // An eventual step has settled when it gives the same answer again and again.
+            // An eventual step has settled once it repeatedly gives the same output.
             let mut same = 0;
             while same < if self.steps[at].kind == Kind::Eventual { SETTLED_AFTER } else { 1 } {
                 let once = Step { kind: Kind::Once, ..self.steps[at].clone() };
@@ -209,7 +211,7 @@ impl Row {
         Ok(())
     }
 
-    /// The digests of a shared row's topic that `writer` filled, asked of another client.
+    /// Checks that another client computes the expected digests of the topic that `writer` filled for a shared row.
     pub(crate) fn read_by(&self, reader: &mut TablePeer, writer: &str, site: &Site) -> Result<(), Fault> {
         for step in self.steps.iter().filter(|step| step.command.starts_with("digest ")) {
             let said = self.answer(step, reader, writer, site)?;
@@ -240,8 +242,8 @@ impl Row {
     }
 }
 
-/// A new topic's partitions come up one after the other. Kafka takes a second batch of an idempotent producer where the
-/// first one came too early, and then refuses the first one for ever: so a topic is used when all of it is there.
+/// Waits until all partitions of a new topic have a leader. They come up one at a time, and if an idempotent producer's
+/// first batch arrives too early, Kafka accepts the second and then rejects the first forever.
 pub(crate) fn await_leaders<'a>(create: &str, nodes: impl IntoIterator<Item = &'a String>) -> Result<(), Fault> {
     let until = now() + EVENTUAL_DEADLINE;
     let mut words = create.split(' ').skip(1);
@@ -265,11 +267,11 @@ fn difference(step: &Step, said: &[String]) -> String {
     format!("`{}`, line {}: {} where {} is expected", step.command, at + 1, line(said), line(&step.expected))
 }
 
-/// Refusals of a producer that another one has taken the place of, or that was too slow. Which of them a client tells
-/// depends on the request that it sent first.
+/// The errors for a producer that was fenced or timed out. Which one a client reports depends on the request that it
+/// sent first.
 const FENCED: [&str; 3] = ["error PRODUCER_FENCED", "error INVALID_PRODUCER_EPOCH", "error INVALID_TXN_STATE"];
 
-/// Times of this run are all the same, and so are the names of one refusal.
+/// Normalizes timestamps from the current run and the equivalent fencing errors.
 fn timeless(line: &str) -> String {
     if FENCED.contains(&line) {
         return FENCED[0].to_owned();
@@ -282,11 +284,11 @@ fn timeless(line: &str) -> String {
     }
 }
 
-/// Checks the stored batches by one of three commands:
-/// - `codecs TOPIC PARTITIONS CODEC`: some batch is stored so, and every other one is plain, as clients leave a batch
-///   that does not shrink.
-/// - `batches TOPIC PARTITION MAX`: at most so many batches hold its records.
-/// - `idempotent TOPIC PARTITION yes|no`: each, or none, carries a producer's id.
+/// Checks the stored batches with one of three commands:
+/// - `codecs TOPIC PARTITIONS CODEC`: at least one batch uses the codec and the rest are uncompressed, because clients
+///   skip compression that saves nothing.
+/// - `batches TOPIC PARTITION MAX`: the records are in at most `MAX` batches.
+/// - `idempotent TOPIC PARTITION yes|no`: all batches, or none, have a producer ID.
 fn check(command: &str, data: &Path) -> Result<(), Fault> {
     let words: Vec<&str> = command.split(' ').collect();
     match words[..] {
@@ -312,14 +314,14 @@ fn check(command: &str, data: &Path) -> Result<(), Fault> {
     }
 }
 
-/// The codec of each batch in the first segment of a partition.
+/// Returns the codec of each batch in a partition's first segment.
 fn codecs(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<&'static str>, Fault> {
     const NAMES: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
     let batches = batches(data, topic, partition)?;
     Ok(batches.iter().map(|batch| NAMES.get(batch.codec()).copied().unwrap_or("?")).collect())
 }
 
-/// The batches in the first segment of a partition.
+/// Returns the batches in a partition's first segment.
 fn batches(data: &Path, topic: &str, partition: impl Display) -> Result<Vec<Batch>, Fault> {
     let path = data.join(format!("{topic}-{partition}")).join("00000000000000000000.log");
     let bytes = std::fs::read(&path).map_err(|error| Fault::Failed(format!("{}: {error}", path.display())))?;
@@ -333,7 +335,7 @@ mod tests {
     const TEXT: &str = "## one\nneeds 68\nshared\nalso sarama kafkajs\n- node: it cannot\n> create $t 1\ncreated\n>? list $t\n! batches $t 0 5\n\n## two\n> x\n";
 
     #[test]
-    fn a_table_is_read_and_written_alike() {
+    fn table_round_trips_through_parse_and_write() {
         let rows = parse(TEXT).expect("well-formed");
         assert_eq!((rows.len(), rows[0].needs, rows[0].shared), (2, Some(68), true));
         assert_eq!(rows[0].limit("node"), Some("it cannot"));
@@ -364,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn times_of_this_run_are_now() {
+    fn timestamps_of_current_run_are_normalized() {
         assert_eq!(timeless("record 0 1 key=~ ts=1795000000000 headers="), "record 0 1 key=~ ts=now headers=");
         assert_eq!(
             timeless("record 0 1 key=~ ts=1700000000001 headers="),

@@ -1,7 +1,8 @@
-//! The peers of the table: one program per family of clients, which answers commands with canonical lines.
+//! The peers for the scenario table: one program per client family, which responds to commands with canonical output
+//! lines.
 //!
-//! A command is a line of words; the answer is lines, and then a line with a dot. The README of this folder explains
-//! the words.
+//! A command is one line of words. A response is any number of lines, followed by a line with a single dot. The README
+//! in this directory describes the commands.
 
 use crate::fault::{During, Fault, fail};
 use crate::java::{QUICK_FLAGS, java};
@@ -14,21 +15,22 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-/// Peers give up by themselves after 40 s and say so; a later answer is a broken peer.
+/// The response timeout. Peers time out on their own after 40 s and report it, so a later response indicates a broken
+/// peer.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(100);
-/// Lines of answers that wait to be read.
+/// The maximum number of buffered response lines.
 const LINES_MAX: usize = 1_024;
 
-/// Families of clients, by the names that the table's limits use.
+/// The client families, by the names used in the table's limitations.
 pub const FAMILIES: &[&str] = &["java", "librdkafka", "go", "node", "kafka-python", "kcat"];
-/// Further families, which run only the rows that name them.
+/// Additional families, which only run the rows that name them.
 pub const FURTHER: &[&str] = &["sarama", "kafkajs"];
 
-/// A peer that runs.
+/// A running peer.
 pub struct TablePeer {
-    /// Its family.
+    /// The client family.
     pub family: &'static str,
-    /// The broker that it talks to.
+    /// The bootstrap address.
     pub address: String,
     child: Child,
     commands: ChildStdin,
@@ -37,8 +39,8 @@ pub struct TablePeer {
 }
 
 impl TablePeer {
-    /// Starts the family's program against a broker; what it logs goes to a file in `folder`. Further words are
-    /// settings of the peer's own. Skipped where the family cannot be had.
+    /// Starts the family's program against a broker, logging to a file in `folder`. `further` holds peer-specific
+    /// settings. Skips if the family is unavailable.
     pub fn start(family: &'static str, address: &str, further: &[&str], folder: &Path) -> Result<TablePeer, Fault> {
         let mut command = command(family)?;
         command.arg(address).args(further);
@@ -62,7 +64,7 @@ impl TablePeer {
         Ok(TablePeer { family, address: address.to_owned(), child, commands, lines, log })
     }
 
-    /// One command and its answer.
+    /// Sends a command and returns its response lines.
     pub fn ask(&mut self, command: &str) -> Result<Vec<String>, Fault> {
         let what = format!("{} `{}`", self.family, command.chars().take(200).collect::<String>());
         writeln!(self.commands, "{command}").and_then(|()| self.commands.flush()).during(&what)?;
@@ -72,7 +74,7 @@ impl TablePeer {
                 Ok(line) if line == "." => return Ok(said),
                 Ok(line) => said.push(line),
                 Err(why) => {
-                    // It cannot be asked again: an answer that comes late would be taken for the next one's.
+                    // The peer cannot be reused: a late response would be mistaken for that of the next command.
                     drop(self.child.kill());
                     let log = std::fs::read_to_string(&self.log).unwrap_or_default();
                     let why = match why {
@@ -88,12 +90,12 @@ impl TablePeer {
 
 impl Drop for TablePeer {
     fn drop(&mut self) {
-        // One that outlives this is found at the end of the scenario.
+        // A peer that survives this is detected at the end of the scenario.
         drop(kill(&mut self.child));
     }
 }
 
-/// How a family's program is called, with its packages fetched.
+/// Builds the command for a family's program, downloading its packages if needed.
 fn command(family: &str) -> Result<Command, Fault> {
     let python = |client: &str| {
         let mut command = Command::new(peers::python()?);

@@ -1,19 +1,19 @@
-//! Real text, as much as asked for: the repository's own, again and again, each round under another heading.
+//! Generates any amount of real text by repeating the repository's own, each repetition under a different heading.
 //!
-//! Empty lines are left out, for kcat takes a line as a record and an empty one as none.
+//! Empty lines are omitted, because kcat sends each line as a record but skips empty ones.
 
 use conformance::fault::{During, Fault, ensure};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
-/// Folders and files whose text is taken, in this order.
+/// The directories and files to take text from, in order.
 const SOURCES: &[&str] =
     &["LICENSE", "ARCHITECTURE.md", "docs", "wire-protocol", "crates", "xtask/src", "tests/conformance/src"];
-/// Of the repository's text, no more than this is repeated.
+/// The maximum size of the repeated text, in bytes.
 const ROUND_BYTES_MAX: usize = 16 << 20;
 
-/// The lines of a round, each without its line break and none empty.
+/// Returns the non-empty lines of one repetition, without line breaks.
 pub(crate) fn lines() -> Result<Vec<String>, Fault> {
     let mut lines = Vec::new();
     let mut bytes = 0;
@@ -37,7 +37,7 @@ fn take(path: &Path, lines: &mut Vec<String>, bytes: &mut usize) -> Result<(), F
     if !is_text || *bytes > ROUND_BYTES_MAX {
         return Ok(());
     }
-    // Another process may be writing the tree; a file that is gone or half a character is no text for us.
+    // Another process may be writing to the tree, so skip files that are gone or are not valid UTF-8.
     let Ok(text) = std::fs::read_to_string(path) else { return Ok(()) };
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         *bytes += line.len() + 1;
@@ -46,7 +46,7 @@ fn take(path: &Path, lines: &mut Vec<String>, bytes: &mut usize) -> Result<(), F
     Ok(())
 }
 
-/// Writes at least `bytes` of text to `path`, whole lines; the number of lines.
+/// Writes at least `bytes` bytes of whole lines to `path`. Returns the number of lines.
 pub(crate) fn write(path: &Path, bytes: u64) -> Result<u64, Fault> {
     let lines = lines()?;
     let mut file = BufWriter::with_capacity(1 << 20, File::create(path).during(path.display())?);

@@ -1,7 +1,7 @@
-//! The bound on a whole scenario, for the wait that somebody forgot to bound.
+//! A timeout for a whole scenario, in case some wait has none of its own.
 //!
-//! Nearly every wait of a scenario is for a process, and ends when that is killed: then the scenario fails, and the
-//! others still run.
+//! Nearly every wait is for a process and ends when that process is killed. The scenario then fails, and the others
+//! still run.
 
 use crate::descendants;
 use crate::fault::{During, Fault};
@@ -9,17 +9,18 @@ use crate::process::CLIENT_DEADLINE;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-/// A scenario without processes has this long to notice it and fail.
+/// How long a scenario has to fail after its processes were killed.
 const FAILS_WITHIN: Duration = CLIENT_DEADLINE.saturating_mul(3);
 
-/// Watches one scenario at a time, on a thread of its own.
+/// Monitors one scenario at a time from a separate thread.
 pub struct Watchdog {
-    /// A name when a scenario begins, none when it has ended.
+    /// Carries the name when a scenario starts, and `None` when it ends.
     events: SyncSender<Option<&'static str>>,
 }
 
 impl Watchdog {
-    /// A scenario that runs for `patience` loses its processes. One that goes on even then ends this process.
+    /// Starts the watchdog. It kills the processes of a scenario that runs longer than `patience`, and exits this
+    /// process if the scenario still does not end.
     pub fn start(patience: Duration) -> Result<Watchdog, Fault> {
         let (events, received) = sync_channel(0);
         let watch = move || watch(&received, patience);
@@ -27,7 +28,7 @@ impl Watchdog {
         Ok(Watchdog { events })
     }
 
-    /// Does `work`, which is the scenario `name`.
+    /// Runs `work`, the scenario `name`, under the watchdog.
     pub fn over<T>(&self, name: &'static str, work: impl FnOnce() -> T) -> T {
         self.tell(Some(name));
         let done = work();

@@ -1,16 +1,16 @@
-//! A few raw frames of Kafka's protocol, written by hand on purpose: the rig must not share a codec with what it tests.
+//! A few hand-encoded Kafka protocol frames. The test harness must not share a codec with the code under test.
 
 use crate::fault::{During, Fault, ensure, fail};
 use crate::process::CLIENT_DEADLINE;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
-/// No answer asked for here is larger.
+/// The maximum response size in bytes. No request here gets a larger one.
 const FRAME_BYTES_MAX: usize = 1 << 20;
-/// An API of an ApiVersions reply: key, lowest version, highest version.
+/// An entry of an ApiVersions response: API key, minimum version and maximum version.
 pub type Row = (i16, i16, i16);
 
-/// A connection with deadlines on both directions.
+/// Opens a connection with read and write timeouts.
 pub fn connect(address: &str) -> Result<TcpStream, Fault> {
     let to = address.parse().map_err(|error| Fault::Failed(format!("{address} is no address: {error}")))?;
     let stream = TcpStream::connect_timeout(&to, CLIENT_DEADLINE).during(format!("connecting to {address}"))?;
@@ -19,7 +19,7 @@ pub fn connect(address: &str) -> Result<TcpStream, Fault> {
     Ok(stream)
 }
 
-/// A frame: size, then header v1 (client id `rig`), then `body`.
+/// Encodes a request frame: size, header v1 with client ID `rig`, and `body`.
 pub fn frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Vec<u8> {
     let mut inner = Vec::new();
     inner.extend_from_slice(&api_key.to_be_bytes());
@@ -33,7 +33,7 @@ pub fn frame(api_key: i16, version: i16, correlation_id: i32, body: &[u8]) -> Ve
     out
 }
 
-/// One answer without its size: correlation id and body.
+/// Reads one response and returns its correlation ID and body, without the size prefix.
 pub fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>, Fault> {
     let mut size = [0; 4];
     stream.read_exact(&mut size).during("reading a reply's size")?;
@@ -44,7 +44,7 @@ pub fn read_frame(stream: &mut TcpStream) -> Result<Vec<u8>, Fault> {
     Ok(frame)
 }
 
-/// ApiVersions v0: (key, lowest, highest) of every API.
+/// Sends ApiVersions v0 and returns the key and version range of every API.
 pub fn api_versions(stream: &mut TcpStream) -> Result<Vec<Row>, Fault> {
     stream.write_all(&frame(18, 0, 7, &[])).during("sending ApiVersions")?;
     let (error, rows) = parse_api_versions(&read_frame(stream)?, 7)?;
@@ -52,7 +52,7 @@ pub fn api_versions(stream: &mut TcpStream) -> Result<Vec<Row>, Fault> {
     Ok(rows)
 }
 
-/// Whether a partition has a leader that answers for it: ListOffsets v1 for the latest offset.
+/// Returns whether the node serves a partition as its leader, by sending ListOffsets v1 for the latest offset.
 pub fn leads(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<bool, Fault> {
     let mut body = (-1_i32).to_be_bytes().to_vec();
     body.extend(1_i32.to_be_bytes());
@@ -63,13 +63,13 @@ pub fn leads(stream: &mut TcpStream, topic: &str, partition: i32) -> Result<bool
     body.extend((-1_i64).to_be_bytes());
     stream.write_all(&frame(2, 1, 9, &body)).during("sending ListOffsets")?;
     let answer = read_frame(stream)?;
-    // Correlation id, one topic with its name, one partition with its number, the error code.
+    // The error code follows the correlation ID, one topic name and one partition index.
     let at = 4 + 4 + 2 + topic.len() + 4 + 4;
     let code = answer.get(at..at + 2).ok_or_else(|| Fault::Failed("a short ListOffsets reply".to_owned()))?;
     Ok(code == [0, 0])
 }
 
-/// The error code and rows of a v0 reply.
+/// Parses an ApiVersions v0 response into its error code and entries.
 pub fn parse_api_versions(frame: &[u8], correlation_id: i32) -> Result<(i16, Vec<Row>), Fault> {
     let got = frame.get(..4).map(|bytes| i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
     ensure(got == Some(correlation_id), || format!("correlation id {got:?}, want {correlation_id}"))?;
@@ -84,7 +84,7 @@ pub fn parse_api_versions(frame: &[u8], correlation_id: i32) -> Result<(i16, Vec
     Ok((error, rows))
 }
 
-/// Passes when the other side closes without another byte.
+/// Succeeds if the peer closes the connection without sending another byte.
 pub fn expect_close(stream: &mut TcpStream) -> Result<(), Fault> {
     let mut byte = [0; 1];
     match stream.read(&mut byte) {

@@ -1,4 +1,4 @@
-//! Three nodes of one cluster, each a process of its own, and a reader of committed records that outlives each of them.
+//! A three-node cluster of real processes, and a `read_committed` consumer that survives the loss of any node.
 
 use crate::committed::committed;
 use crate::volume::Cut::{JournalKept, JournalLost};
@@ -13,30 +13,30 @@ use conformance::rig::Scene;
 use std::path::{Path, PathBuf};
 
 const NODES: usize = 3;
-/// Of each node's own file system, where it has one.
+/// The size of a node's dedicated file system, if it has one.
 const VOLUME_MIB: u64 = 512;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 
-/// A fault that befalls a node.
+/// A fault injected into a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blow {
     /// SIGKILL.
     Kill,
     /// SIGTERM.
     Stop,
-    /// SIGSTOP: its machine answers, and the process does not.
+    /// SIGSTOP: the machine responds, but the process does not.
     Pause,
-    /// Its links are cut.
+    /// A network partition.
     Cut(Cut),
-    /// Its power is cut.
+    /// A power loss.
     PowerCut(volume::Cut),
-    /// Its file system fails every call, and the process runs on until it is revived.
+    /// The file system fails every call, and the process keeps running until the node is recovered.
     DiskFailure,
-    /// The power of all nodes is cut at once.
+    /// A simultaneous power loss on all nodes.
     Outage(volume::Cut),
 }
 
-/// Power cuts, in turn: five of one node, and one of all.
+/// The sequence of power losses: five on a single node and one on all nodes.
 pub const POWER_CUTS: [Blow; 6] = [
     Blow::PowerCut(JournalLost),
     Blow::Outage(JournalLost),
@@ -46,44 +46,44 @@ pub const POWER_CUTS: [Blow; 6] = [
     Blow::PowerCut(JournalLost),
 ];
 
-/// The part of a computer that each node has for itself.
+/// The resource that each node has to itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Own {
-    /// A process.
+    /// Only a process.
     Process,
-    /// A network namespace, so that they can be cut off.
+    /// A network namespace, which allows network partitions.
     Machine,
-    /// A file system, so that their power can be cut.
+    /// A file system, which allows power losses.
     Volume,
 }
 
 struct Member {
     plan: Plan,
-    /// The program that it runs after its next clean stop; `None` for this build's.
+    /// The binary to run after the next clean shutdown, or `None` for the current build.
     other_program: Option<PathBuf>,
     running: Option<Running>,
-    /// Why it does not answer though it runs.
+    /// The fault that makes the running node unresponsive, if any.
     away: Option<Blow>,
-    /// Declared after the process, so that it is unmounted after that has ended.
+    /// Declared after the process, so that it is unmounted after the process has exited.
     volume: Option<Volume>,
 }
 
-/// The nodes 1 to 3, of which at most one is down or away, but for an outage.
+/// Nodes 1 to 3. At most one is down or unresponsive at a time, except in a full outage.
 pub struct Cluster<'a> {
     scene: &'a Scene<'a>,
     members: Vec<Member>,
-    /// The machines of the nodes, if each has its own.
+    /// The network, if each node has its own namespace.
     network: Option<Network>,
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts them, with every topic on all of them.
+    /// Starts the nodes, with every topic replicated to all of them.
     pub fn start(scene: &'a Scene<'a>, own: Own) -> Result<Cluster<'a>, Fault> {
         Cluster::start_as(scene, own, None)
     }
 
-    /// The same, formatted and started by an `older` version if there is one. Each clean stop of a node then replaces
-    /// its program by the other one.
+    /// Starts the nodes, formatted and run by the `older` version if given. Each clean shutdown of a node then switches
+    /// it to the other version.
     pub fn start_as(scene: &'a Scene<'a>, own: Own, older: Option<&Path>) -> Result<Cluster<'a>, Fault> {
         Cluster::start_with(scene, own, older, |plan| plan)
     }
@@ -120,17 +120,17 @@ impl<'a> Cluster<'a> {
         Ok(cluster)
     }
 
-    /// Where clients begin.
+    /// Returns the bootstrap servers.
     pub fn bootstrap(&self) -> String {
         self.members.iter().map(|member| member.plan.address()).collect::<Vec<_>>().join(",")
     }
 
-    /// Where a node is reached. Ids count from 1.
+    /// Returns a node's address. IDs start at 1.
     pub fn address(&self, id: i32) -> String {
         self.members[id.unsigned_abs() as usize - 1].plan.address()
     }
 
-    /// Strikes a node. Ids count from 1.
+    /// Injects a fault into a node. IDs start at 1.
     pub fn strike(&mut self, id: i32, blow: Blow) -> Result<(), Fault> {
         if let Blow::Outage(cut) = blow {
             return cut_power(&mut self.members, cut);
@@ -156,7 +156,7 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Brings back those that are down or away, and waits until every replica is in sync.
+    /// Recovers all nodes that are down or unresponsive, and waits until every replica is in sync.
     pub fn revive(&mut self) -> Result<(), Fault> {
         for (at, member) in (1..).zip(&mut self.members) {
             match (member.away.take(), &member.running, &self.network) {
@@ -180,7 +180,7 @@ impl<'a> Cluster<'a> {
         until(CLIENT_DEADLINE, || "a replica is not in sync".to_owned(), in_sync)
     }
 
-    /// The node that leads a partition, once there is one.
+    /// Waits for a partition to have a leader, and returns its ID.
     pub fn leader(&self, topic: &str, partition: i32) -> Result<i32, Fault> {
         until(CLIENT_DEADLINE, || format!("{topic}-{partition} has no leader"), || self.leader_now(topic, partition))
     }
@@ -192,7 +192,7 @@ impl<'a> Cluster<'a> {
         Ok(placed.find(|placed| placed.partition == partition && placed.leader > 0).map(|placed| placed.leader))
     }
 
-    /// The node that such a request finds, once there is one.
+    /// Repeats a FindCoordinator request until it succeeds, and returns the coordinator's ID.
     pub fn coordinator(&self, request: &Request) -> Result<i32, Fault> {
         let found = || {
             let found = self.ask(request).map(|body| messages::coordinator_found(&body)).transpose()?;
@@ -201,7 +201,7 @@ impl<'a> Cluster<'a> {
         until(CLIENT_DEADLINE, || "there is no coordinator".to_owned(), found)
     }
 
-    /// The answer of any node. One that has just been killed gives none.
+    /// Returns the response of the first node that responds. A node that was just killed does not.
     fn ask(&self, request: &Request) -> Option<Vec<u8>> {
         self.members.iter().find_map(|member| member.connect().and_then(|mut to| to.call(request).ok()))
     }
@@ -210,11 +210,11 @@ impl<'a> Cluster<'a> {
         self.members.get(usize::try_from(id - 1).ok()?)?.connect()
     }
 
-    /// Waits until all replicas of a partition have the same batches, byte for byte. Returns how many bytes that is.
+    /// Waits until all replicas of a partition are byte-identical. Returns their size in bytes.
     pub fn await_equal_logs(&self, topic: &str, partition: i32) -> Result<usize, Fault> {
         let folder = format!("{topic}-{partition}");
         let equal = || {
-            // A node makes the folder when it hears of the topic.
+            // A node only creates the directory once it learns of the topic.
             if !self.members.iter().all(|member| member.plan.data.join(&folder).is_dir()) {
                 return Ok(None);
             }
@@ -225,7 +225,7 @@ impl<'a> Cluster<'a> {
         until(CLIENT_DEADLINE, || format!("the replicas of {folder} have different logs"), equal)
     }
 
-    /// SIGTERM to all.
+    /// Stops all nodes with SIGTERM.
     pub fn stop(mut self) -> Result<(), Fault> {
         let running: Vec<Running> = self.members.iter_mut().filter_map(|member| member.running.take()).collect();
         running.iter().try_for_each(Running::ask_to_end)?;
@@ -238,7 +238,8 @@ fn terminate(node: Running) -> Result<(), Fault> {
     ensure(status.success(), || format!("SIGTERM ended a node with {status}"))
 }
 
-/// Cuts the power of these nodes. They are stopped first: a node without power tells nobody that its disk has failed.
+/// Cuts the power of these nodes. They are suspended first, because a node without power cannot report that its disk
+/// has failed.
 fn cut_power(members: &mut [Member], cut: volume::Cut) -> Result<(), Fault> {
     members.iter().filter_map(|member| member.running.as_ref()).try_for_each(Running::pause)?;
     for member in members {
@@ -248,7 +249,7 @@ fn cut_power(members: &mut [Member], cut: volume::Cut) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The bytes of a partition's segments, in their order.
+/// Returns the concatenated bytes of a partition's segments.
 fn batches_in(folder: &Path) -> Result<Vec<u8>, Fault> {
     let files = std::fs::read_dir(folder).during(folder.display())?.flatten().map(|entry| entry.path());
     let mut segments: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).collect();
@@ -262,20 +263,20 @@ impl Member {
         self.volume.as_ref().map_or_else(|| fail("this blow needs a volume"), Ok)
     }
 
-    /// Kills the process, and mounts what its disk has kept.
+    /// Kills the process and remounts its file system.
     fn remount(&mut self) -> Result<(), Fault> {
         self.running.take().map_or(Ok(()), Running::kill)?;
         self.volume()?.remount()
     }
 
     fn connect(&self) -> Option<Connection> {
-        // A node that is away would be waited for.
+        // Do not connect to an unresponsive node, which would block.
         let is_there = self.running.is_some() && self.away.is_none();
         is_there.then(|| Connection::open(&self.plan.address()).ok()).flatten()
     }
 }
 
-/// A reader of committed records of one partition.
+/// A `read_committed` consumer of one partition.
 pub struct Reader {
     topic: &'static str,
     partition: i32,
@@ -285,14 +286,14 @@ pub struct Reader {
     pub values: Vec<String>,
     /// The key of each value.
     pub keys: Vec<String>,
-    /// Records of aborted transactions among it.
+    /// The number of aborted records skipped.
     pub aborted: usize,
-    /// Returns aborted records too, as a negative control.
+    /// Whether to also return aborted records, as a negative control.
     pub ignores_aborts: bool,
 }
 
 impl Reader {
-    /// Begins at the first offset.
+    /// Creates a reader at offset 0.
     pub fn new(topic: &'static str, partition: i32) -> Reader {
         Reader {
             topic,
@@ -306,19 +307,20 @@ impl Reader {
         }
     }
 
-    /// Lets go of a leader that may never answer.
+    /// Drops the connection to a leader that may never respond.
     pub fn hang_up(&mut self) {
         self.leader = None;
     }
 
-    /// Reads on. True when it has read up to a last stable offset: then it has seen whole transactions and no parts.
+    /// Fetches more records. Returns `true` if it has reached the last stable offset, and so has seen only complete
+    /// transactions.
     pub fn read(&mut self, cluster: &Cluster<'_>) -> Result<bool, Fault> {
         if self.leader.is_none() {
             self.leader = cluster.leader_now(self.topic, self.partition)?.and_then(|leader| cluster.connect(leader));
         }
         let Some(leader) = &mut self.leader else { return Ok(false) };
         let from = [(self.partition, self.next)];
-        // A leader that is killed or replaced is looked for again.
+        // If the leader was killed or replaced, look it up again.
         let Ok(body) = leader.call(&messages::fetch_committed(self.topic, &from, 0, FETCH_BYTES_MAX)) else {
             self.leader = None;
             return Ok(false);
@@ -336,8 +338,8 @@ impl Reader {
         Ok(self.next == fetched.stable)
     }
 
-    /// Reads up to a last stable offset, and `at_least` so many values. A node that was cut off takes itself for the
-    /// leader until it hears of its successor, and has less.
+    /// Reads up to the last stable offset and until there are `at_least` values. A partitioned node acts as leader
+    /// until it learns of its successor, and has fewer records.
     pub fn read_all(&mut self, cluster: &Cluster<'_>, at_least: usize) -> Result<(), Fault> {
         let what = format!("{}-{} cannot be read to its end, which has {at_least} values", self.topic, self.partition);
         until(

@@ -1,28 +1,28 @@
-//! The part of a log that a reader of committed records sees. Pure.
+//! Computes the records that a `read_committed` consumer sees. Does no I/O.
 
 use crate::wire::batch::{records, split};
 use conformance::fault::Fault;
 use std::collections::BTreeSet;
 
-/// Bits of a batch's attributes.
+/// Flags in a batch's attributes.
 const TRANSACTIONAL: u8 = 16;
 const CONTROL: u8 = 32;
 
-/// A part of a partition's log.
+/// The committed content of a range of a partition's log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     /// The committed values.
     pub values: Vec<String>,
     /// The key of each value.
     pub keys: Vec<String>,
-    /// Records of aborted transactions.
+    /// The number of aborted records.
     pub aborted: usize,
-    /// The offset after the last whole batch.
+    /// The offset after the last complete batch.
     pub next: i64,
 }
 
-/// Reads the whole batches in `bytes` from offset `from` on. `aborted` are the producer id and first offset of each
-/// aborted transaction that has records there.
+/// Reads the complete batches in `bytes` from offset `from` on. `aborted` holds the producer ID and first offset of
+/// each aborted transaction in that range.
 pub fn committed(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -> Result<Seen, Fault> {
     let mut seen = Seen { next: from, ..Seen::default() };
     let mut ended: BTreeSet<&(i64, i64)> = BTreeSet::new();
@@ -58,7 +58,7 @@ mod tests {
     use crate::wire::batch::{Producer, build, seal, value_bytes};
     use history_checker::Value;
 
-    /// Two records, or a marker, of a producer at an offset.
+    /// Builds a producer's batch at `offset`, with two records or one marker.
     fn batch(producer: i64, offset: u8, attributes: u8) -> Vec<u8> {
         let first = Value { producer: 0, counter: u64::from(offset) };
         let count = if attributes & CONTROL == 0 { 2 } else { 1 };
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn aborted_records_are_left_out_and_no_others() {
+    fn only_aborted_records_are_skipped() {
         let log = [
             batch(7, 0, TRANSACTIONAL),
             batch(8, 2, TRANSACTIONAL),

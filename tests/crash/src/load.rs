@@ -1,8 +1,8 @@
-//! Clients that go on through every crash: producers of each kind, consumers, committers of groups, and one that makes
-//! topics.
+//! Load generators that keep running through every crash: producers of each kind, consumers, offset committers, and a
+//! client that creates and deletes topics.
 //!
-//! Each runs on a thread of its own and waits at a gate while the node is down. They write down what they did; they
-//! judge nothing.
+//! Each runs on its own thread and waits at a gate while the node is down. They only record a history and do not check
+//! it.
 
 mod committer;
 mod gate;
@@ -25,39 +25,39 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// The topic that is written to.
+/// The topic that the load is written to.
 pub const TOPIC: &str = "storm";
-/// Topics that are made and deleted begin so.
+/// The name prefix of the topics that are created and deleted.
 pub const EXTRA: &str = "extra-";
-/// Error codes upon which a client waits and tries again: nothing was wrong with what it asked.
+/// Retriable error codes, which do not indicate a bad request.
 const TRANSIENT: &[i16] = &[5, 6, 7, 13, 14, 15, 16, 19, 20, 78];
-/// Refusals that the report of a stall names, at most.
+/// The maximum number of errors listed in a stall report.
 const REFUSALS_TOLD: usize = 8;
 /// KAFKA_STORAGE_ERROR.
 pub const STORAGE_ERROR: i16 = 56;
 
-/// The clients that take part, and how they behave.
+/// The number and behavior of the clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Cast {
-    /// Partitions of the topic.
+    /// The partition count of the topic.
     pub partitions: i32,
-    /// Its replicas. With several the topic has one partition, and clients look for its leader.
+    /// The replication factor. If above 1, the topic has one partition and clients look up its leader.
     pub replicas: i16,
-    /// Idempotent producers with acks=all that repeat what was not answered.
+    /// The number of idempotent acks=all producers, which retry unacknowledged batches.
     pub idempotent: u32,
-    /// Producers with acks=1, then as many with acks=0.
+    /// The number of acks=1 producers, and also of acks=0 producers.
     pub plain: u32,
-    /// Consumers.
+    /// The number of consumers.
     pub readers: u32,
-    /// Groups with a committer each.
+    /// The number of groups, each with one committer.
     pub groups: u32,
-    /// Whether topics are made and deleted.
+    /// Whether topics are created and deleted.
     pub topics: bool,
-    /// Records of a batch, at most.
+    /// The maximum number of records per batch.
     pub batch_records_max: u64,
-    /// Bytes of a value beyond its name, at most.
+    /// The maximum number of value bytes after the value's identifier.
     pub extra_max: u64,
-    /// Partitions in one request.
+    /// The number of partitions per request.
     pub width: usize,
 }
 
@@ -84,26 +84,26 @@ pub struct World {
     gate: Gate,
     ticks: AtomicU64,
     events: Mutex<Vec<Event>>,
-    /// Only repeats what is not answered yet.
+    /// Whether clients may only retry unacknowledged requests.
     draining: AtomicBool,
-    /// The power is being cut: nobody hears an answer any more.
+    /// Whether a power loss is in progress, during which responses are discarded.
     cutting: AtomicBool,
 }
 
 impl World {
-    /// The next place in the order of everything.
+    /// Returns the next logical timestamp.
     pub fn tick(&self) -> Tick {
         self.ticks.fetch_add(1, Ordering::SeqCst)
     }
 
-    /// The next answer, unless the power has begun to go: a client that believed a node without a disk would go on from
-    /// what is not there, such as the next sequence number.
+    /// Receives the next response, or fails if a power loss is in progress. A client that trusted a node without a disk
+    /// would continue from state that does not exist, such as the next sequence number.
     fn answer(&self, connection: &mut Connection) -> Result<Vec<u8>, Fault> {
         let body = connection.receive()?;
         if self.cutting.load(Ordering::SeqCst) { fail("the power is being cut") } else { Ok(body) }
     }
 
-    /// Calls and times the call.
+    /// Sends a request, and returns its time span and response.
     fn timed(
         &self,
         connection: &mut Connection,
@@ -128,17 +128,17 @@ impl World {
     }
 }
 
-/// One client.
+/// A load-generating client.
 trait Client: Send {
-    /// Works until the gate closes or the connection breaks. Ok is the former.
+    /// Runs until the gate closes, which returns `Ok`, or the connection breaks.
     fn work(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault>;
-    /// Writes down what has no answer and will get none on this connection.
+    /// Records the requests that will get no response on this connection.
     fn settle(&mut self, world: &World, events: &mut Vec<Event>);
-    /// Whether everything that it wants to see confirmed is.
+    /// Returns whether everything that the client needs acknowledged has been.
     fn is_done(&self) -> bool;
 }
 
-/// The clients, and what they have done.
+/// The running clients and their history.
 pub struct Load {
     /// The clients' shared state.
     pub world: Arc<World>,
@@ -189,34 +189,35 @@ impl Load {
         Ok(Load { world, threads, history: Vec::new() })
     }
 
-    /// Makes the topic; the node must be new.
+    /// Creates the topic. The node must be new.
     pub fn create_topic(&self, address: &str, configs: &[(&str, &str)]) -> Result<(), Fault> {
         let request = messages::create_topic(TOPIC, self.world.cast.partitions, self.world.cast.replicas, configs);
         let done = messages::topics_done(&Connection::open(address)?.call(&request)?, true)?;
         ensure(done.iter().all(|(_, error)| *error == 0), || format!("CreateTopics: {done:?}"))
     }
 
-    /// Lets the clients at the node. For a cluster `address` names all nodes by their ids, with commas between.
+    /// Lets the clients connect. For a cluster, `address` is a comma-separated list of all nodes in ID order.
     pub fn open(&self, address: &str) {
         self.world.gate.open(address);
     }
 
-    /// The power is about to be cut: no answer is heard from here until [`Load::hear`].
+    /// Prepares for a power loss: responses are discarded until [`Load::hear`].
     ///
-    /// Nor does a client connect again: the node may not have read all of its last connection yet, and what is sent on
-    /// another one would come before it.
+    /// Clients also may not reconnect, because the node may not have read everything from the previous connection yet,
+    /// and requests on a new one could overtake it.
     pub fn deafen(&self) {
         self.world.gate.bar(true);
         self.world.cutting.store(true, Ordering::SeqCst);
     }
 
-    /// Answers are heard again: a node that answers from now on has its disk.
+    /// Accepts responses again. Any node that responds from now on has its disk.
     pub fn hear(&self) {
         self.world.cutting.store(false, Ordering::SeqCst);
         self.world.gate.bar(false);
     }
 
-    /// Waits until this many more records have been acked. A failure says what each client does, and what was refused.
+    /// Waits until `more` further records have been acknowledged. The error lists each client's state and any rejected
+    /// requests.
     pub fn await_acks(&self, more: u64, deadline: Duration) -> Result<(), Fault> {
         let gate = &self.world.gate;
         let before = gate.acked_so_far();
@@ -230,14 +231,14 @@ impl Load {
         })
     }
 
-    /// Closes the gate and waits until every client is at rest; the node must answer or be gone.
+    /// Closes the gate and waits until every client is idle. The node must either respond or be down.
     pub fn close(&mut self) -> Result<(), Fault> {
         let rested = self.world.gate.close(CLIENT_DEADLINE);
         self.collect();
         if rested { Ok(()) } else { fail("a client still waits for an answer") }
     }
 
-    /// Waits until every batch that an idempotent producer has begun is acked, then closes the gate.
+    /// Waits until every batch started by an idempotent producer is acknowledged, then closes the gate.
     pub fn drain(&mut self) -> Result<(), Fault> {
         self.world.draining.store(true, Ordering::SeqCst);
         let drained = self.world.gate.await_idle(CLIENT_DEADLINE);
@@ -246,17 +247,17 @@ impl Load {
         if drained { Ok(()) } else { fail("an idempotent producer does not get its batches acked") }
     }
 
-    /// Adds what the rig itself saw or did.
+    /// Adds an event that the harness itself observed or caused.
     pub fn note(&mut self, event: Event) {
         self.history.push(event);
     }
 
-    /// Everything so far.
+    /// Returns the history so far.
     pub fn history(&self) -> &[Event] {
         &self.history
     }
 
-    /// The clients that take part.
+    /// Returns the client configuration.
     pub fn cast(&self) -> &Cast {
         &self.world.cast
     }
@@ -271,13 +272,14 @@ impl Drop for Load {
     fn drop(&mut self) {
         self.world.gate.end();
         for thread in self.threads.drain(..) {
-            // A client that panicked has said so on stderr, and its scenario fails for what it did not ack.
+            // A client that panicked has already printed that to stderr, and its scenario fails on the missing
+            // acknowledgements.
             drop(thread.join());
         }
     }
 }
 
-/// A client's life: connect, work, write down, wait.
+/// Runs a client's main loop: wait at the gate, connect, work and record the events.
 fn live(number: usize, mut client: Box<dyn Client>, world: &World) {
     let mut last = 0;
     while let Some((generation, address)) = world.gate.enter(number, last) {
@@ -289,8 +291,8 @@ fn live(number: usize, mut client: Box<dyn Client>, world: &World) {
             client.settle(world, &mut events);
             ended
         });
-        // A connection that breaks while the node is up is made again; the node may close one that had an error. If
-        // none was accepted, this life of the node is over.
+        // Reconnect if the connection breaks while the node is up, because the node may close it after an error. If the
+        // connection was not accepted, wait for the node's next start.
         if ended.is_ok() || !is_reached {
             last = generation;
         }

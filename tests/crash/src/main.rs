@@ -1,8 +1,8 @@
-//! The crash rig: power cuts, kills and failing disks under load, against a real node, from the outside only.
+//! The crash test harness: black-box tests of a real node with power losses, kills and disk failures under load.
 //!
 //! `cargo xtask crash [--cuts N] [--kills N] [--seed S] [--partitions N] [--queries N] [--older PROGRAM] [--list]
-//! [NAME..]` runs the scenarios whose names contain one of the words (none: all) and prints results in the form of
-//! cargo's test runner. See `tests/crash/README.md`.
+//! [NAME..]` runs the scenarios whose names contain one of the words, or all by default, and prints results in the
+//! format of cargo's test runner. See `tests/crash/README.md`.
 
 mod cluster;
 mod committed;
@@ -22,31 +22,31 @@ use conformance::runner;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// How much of it, and with which choices.
+/// The command-line options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Power cuts under load.
+    /// The number of power losses under load.
     pub cuts: u32,
-    /// kill -9 under load; every scenario has a number of its own for the whole suite.
+    /// The number of kills under load. If unset, each scenario uses its own default.
     pub kills: Option<u32>,
-    /// The seed of every choice of the storms.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Partitions that the storms write to.
+    /// The number of partitions that the load writes to.
     pub partitions: i32,
-    /// Queries that a node runs while it is killed.
+    /// The number of SQL queries that a node runs while it is killed.
     pub queries: u32,
-    /// Another version of Thalweg: rolling restarts upgrade from it, and go back to it.
+    /// Another Thalweg version, which rolling restarts upgrade from and downgrade to.
     pub older: Option<PathBuf>,
-    /// Print names only.
+    /// Whether to only print the scenario names.
     pub list: bool,
-    /// Parts of names of scenarios; none for all.
+    /// Substrings of the scenario names to run. Empty means all.
     pub words: Vec<String>,
 }
 
 impl Options {
-    /// Reads the arguments.
+    /// Parses the command-line arguments.
     fn parse(args: impl Iterator<Item = String>) -> Result<Options, Fault> {
-        // The numbers of `cargo xtask test`: enough to notice a fault, short enough for every run.
+        // The defaults used by `cargo xtask test`: enough to find a bug, and short enough for every run.
         let mut options = Options {
             cuts: 12,
             kills: None,
@@ -81,7 +81,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Partitions in one request of an idempotent producer: with many partitions, many.
+    /// Returns the number of partitions per request of an idempotent producer, which grows with the partition count.
     fn width(&self) -> usize {
         usize::try_from(self.partitions / 4).unwrap_or(1).clamp(2, 64)
     }
@@ -113,7 +113,7 @@ mod tests {
     use super::Options;
 
     #[test]
-    fn options_are_read_and_others_refused() {
+    fn options_are_parsed_and_invalid_ones_rejected() {
         let parse = |line: &str| Options::parse(line.split_whitespace().map(str::to_owned));
         let read = parse("--cuts 100 --seed 7 kill").expect("sound");
         assert_eq!((read.cuts, read.kills, read.seed, read.words), (100, None, 7, vec!["kill".to_owned()]));

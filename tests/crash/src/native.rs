@@ -1,5 +1,5 @@
-//! The two programs in `tests/crash/native`, in C since they need system calls that no safe Rust has. A machine that
-//! builds Rust has a linker driver, so `cc` is there; where it is not, the scenarios that need them are skipped.
+//! Builds the two programs in `tests/crash/native`. They are written in C because they need system calls that safe Rust
+//! lacks. A machine that builds Rust normally has `cc`; if not, the scenarios that need them are skipped.
 
 use conformance::fault::{During, Fault};
 use conformance::process::{CLIENT_DEADLINE, run};
@@ -7,17 +7,17 @@ use conformance::rig::workspace;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Cuts the power of a file system.
+/// Returns the program that simulates a power loss on a file system.
 pub fn powercut() -> Result<PathBuf, Fault> {
     built("powercut")
 }
 
-/// Runs a command whose syncs do nothing.
+/// Returns the program that runs a command with its syncs turned into no-ops.
 pub fn liar() -> Result<PathBuf, Fault> {
     built("liar")
 }
 
-/// Compiles a program unless it is newer than its source.
+/// Compiles a program unless the binary is newer than its source.
 fn built(name: &str) -> Result<PathBuf, Fault> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("native").join(format!("{name}.c"));
     let folder = workspace().join("target/crash");

@@ -1,4 +1,4 @@
-//! The node under test: the same data dirs again and again, each time at a port of its own.
+//! The node under test. It restarts on the same data directories, each time on a new port.
 
 use conformance::fault::{During, Fault, ensure};
 use conformance::peers;
@@ -7,52 +7,52 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A node that has not told its state after this time hangs.
+/// A node that has not dumped its state within this time counts as hung.
 const STATE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// How to start a node.
+/// The launch configuration of a node.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Its log dirs; the first one holds the metadata.
+    /// The log directories. The first holds the metadata log.
     pub dirs: Vec<PathBuf>,
-    /// The file for its output, of all of its lives.
+    /// The file for the node's output, across all restarts.
     pub log: PathBuf,
-    /// Configs.
+    /// Broker configs.
     pub settings: Vec<(&'static str, String)>,
-    /// The port where it answers SQL.
+    /// The port of the SQL server, if enabled.
     pub sql: Option<u16>,
-    /// A program that runs the node, as the liar does.
+    /// A wrapper command that runs the node, such as the one that disables syncs.
     pub through: Vec<PathBuf>,
 }
 
-/// A node that runs.
+/// A running node.
 pub struct Node {
     /// `HOST:PORT` for clients.
     pub address: String,
-    /// Its process.
+    /// The node's process.
     pub running: Running,
-    /// From the start of its process to `ready`.
+    /// The time from process start to the `ready` line.
     pub ready_in: Duration,
 }
 
 impl Plan {
-    /// A node with these log dirs that logs to `log`.
+    /// Creates a plan with the given log directories and output file.
     pub fn new(dirs: &[PathBuf], log: &Path) -> Plan {
         Plan { dirs: dirs.to_vec(), log: log.to_owned(), settings: Vec::new(), sql: None, through: Vec::new() }
     }
 
-    /// With one more config.
+    /// Adds a broker config.
     pub fn with(mut self, key: &'static str, value: impl ToString) -> Plan {
         self.settings.push((key, value.to_string()));
         self
     }
 
-    /// A node that runs queries, and answers SQL at this port.
+    /// Enables the SQL server on `port`.
     pub fn serving_sql(self, port: u16) -> Plan {
         Plan { sql: Some(port), ..self }
     }
 
-    /// Starts it and waits until it serves.
+    /// Starts the node and waits until it is ready.
     pub fn start(&self) -> Result<Node, Fault> {
         let thalweg = peers::thalweg()?;
         let words = [&self.through[..], &[thalweg]].concat();
@@ -72,11 +72,11 @@ impl Plan {
         Ok(Node { address, running, ready_in: now() - started })
     }
 
-    /// `thalweg storage verify` of every log dir of a stopped node.
+    /// Runs `thalweg storage verify` on every log directory of a stopped node.
     pub fn verify(&self) -> Result<(), Fault> {
         for dir in &self.dirs {
             let said = run_any(Command::new(peers::thalweg()?).args(["storage", "verify"]).arg(dir), CLIENT_DEADLINE)?;
-            // A folder that was put aside is no log any more: nobody recovers what a crash tore in it.
+            // Stray and deleted directories are no longer logs, so crash damage in them is never recovered.
             let is_aside = |line: &str| line.contains("-stray/") || line.contains("-delete/");
             let text = said.text();
             let faults = text.lines().any(|line| line.contains(": ") && line.starts_with('/') && !is_aside(line));
@@ -90,13 +90,13 @@ impl Plan {
 }
 
 impl Node {
-    /// SIGTERM; it must end by itself, in time and with status 0.
+    /// Sends SIGTERM. Fails unless the node exits in time with status 0.
     pub fn stop(self) -> Result<(), Fault> {
         let status = self.running.terminate(CLIENT_DEADLINE).during("stopping the node")?;
         ensure(status.success(), || format!("SIGTERM ended it with {status}"))
     }
 
-    /// For the report of a stall: the end of its log, with the state that it tells at SIGQUIT.
+    /// Returns the end of the node's log, including its SIGQUIT state dump, for a stall report.
     pub fn report(&self) -> String {
         let is_last = |line: &str| line.contains("threads: ").then_some(());
         match self.running.send(Signal::QUIT).and_then(|()| self.running.await_line(STATE_DEADLINE, is_last)) {
@@ -105,7 +105,7 @@ impl Node {
         }
     }
 
-    /// SIGKILL, and gone when this returns.
+    /// Sends SIGKILL and waits for the node to exit.
     pub fn kill(self) -> Result<(), Fault> {
         self.running.kill()
     }

@@ -1,4 +1,4 @@
-//! Every scenario by name. A new one: a function in the file of its subject, and a row here.
+//! The registry of all scenarios. To add one, write a function in the module for its subject and list it here.
 
 mod disks;
 mod full;
@@ -12,10 +12,10 @@ use crate::Options;
 use conformance::fault::Fault;
 use conformance::rig::Scene;
 
-/// A scenario fails with the first thing that is not as it should be.
+/// A scenario, which fails at its first unmet expectation.
 pub(crate) type Scenario = fn(&Scene<'_>, &Options) -> Result<(), Fault>;
 
-/// Name and function, in the order in which they run.
+/// All scenarios by name, in execution order.
 pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("power_cuts_under_load_lose_nothing_acked", storms::power_cuts),
     ("kill_9_storms_lose_nothing_acked", storms::kills),

@@ -1,4 +1,5 @@
-//! One client that is told each step: for scenarios that are a story and not a storm. It writes the same history.
+//! A single scripted client, for scenarios with fixed steps instead of random load. It records the same kind of
+//! history.
 
 use crate::load::{At, Cast, Load, TOPIC, read_log};
 use crate::node::Node;
@@ -8,12 +9,12 @@ use crate::wire::messages;
 use conformance::fault::{Fault, ensure, fail};
 use history_checker::{Acks, Event, Outcome, Span, Tick, Value};
 
-/// Bytes of a value beyond its name, at most.
+/// The maximum number of value bytes after the value's identifier.
 const EXTRA_MAX: u64 = 60;
 
-/// An idempotent producer, number 0, and everything that it has seen.
+/// An idempotent producer with index 0, and its history.
 pub struct Session {
-    /// A load without clients: it keeps the history.
+    /// A load without clients, used only to store the history.
     pub load: Load,
     id: Option<(i64, i16)>,
     /// The next value of each partition.
@@ -30,7 +31,7 @@ pub struct Sent {
 }
 
 impl Session {
-    /// A session with a topic of so many partitions, which the node must not have yet.
+    /// Creates the topic, which must not exist yet, and starts a session.
     pub fn begin(node: &Node, partitions: i32, configs: &[(&str, &str)]) -> Result<Session, Fault> {
         let nobody = Cast {
             partitions,
@@ -47,7 +48,7 @@ impl Session {
         Ok(Session { load, id: None, next: vec![0; usize::try_from(partitions).unwrap_or(1)] })
     }
 
-    /// Sends the next `count` records with acks=all and notes what comes back: an offset, or an error code.
+    /// Sends the next `count` records with acks=all, and records the result: an offset or an error code.
     pub fn send(&mut self, connection: &mut Connection, partition: i32, count: u64) -> Result<(Sent, Answer), Fault> {
         let next = &mut self.next[usize::try_from(partition).unwrap_or(0)];
         let sent = Sent { partition, first: *next, count, invoked: self.load.world.tick() };
@@ -55,7 +56,7 @@ impl Session {
         Ok((sent, self.send_again(connection, sent)?))
     }
 
-    /// Sends a batch again, as a client does that has had no answer.
+    /// Resends a batch, like a client that got no response.
     pub fn send_again(&mut self, connection: &mut Connection, sent: Sent) -> Result<Answer, Fault> {
         let id = self.id(connection)?;
         let sequence = i32::try_from(sent.first).unwrap_or(i32::MAX);
@@ -90,7 +91,7 @@ impl Session {
         Ok(*self.id.insert((id, epoch)))
     }
 
-    /// Sends some batches that must be acked.
+    /// Sends batches that must all be acknowledged. Returns the last one.
     pub fn fill(&mut self, node: &Node, partition: i32, batches: u64) -> Result<Option<Sent>, Fault> {
         let mut connection = Connection::open(&node.address)?;
         let mut last = None;
@@ -108,7 +109,7 @@ impl Session {
     }
 }
 
-/// The answer to a Produce.
+/// The result of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The offset of the first record.

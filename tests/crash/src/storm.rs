@@ -1,7 +1,8 @@
-//! Blow after blow on one node under load, and after each the verdict on everything that is left.
+//! Injects a series of faults into one node under load, and checks the surviving data after each.
 //!
-//! A storm has lives of several blows on the same data; each life ends with every batch acked, a clean stop, a look at
-//! every byte and one more start. This file only does things to the node; the checker judges.
+//! The series is split into rounds of several faults on the same data. Each round ends with all batches acknowledged, a
+//! clean shutdown, a full verification and one more start. This module only injects faults; the history checker
+//! validates the result.
 
 use crate::load::{At, Cast, Load, read_log};
 use crate::node::{Node, Plan};
@@ -13,80 +14,80 @@ use history_checker::{Event, Span, Verdict, check};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Blows of one life. A longer one only has a longer history to judge.
+/// The number of faults per round. More would only give a longer history to check.
 const BLOWS_OF_A_LIFE: u32 = 6;
-/// Ranges that are written back before a cut.
+/// The maximum number of file ranges written back before a power loss.
 const RANGES_MAX: u64 = 12;
 
-/// A blow to the node.
+/// A fault injected into the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blow {
-    /// The power goes; `stopped` nodes do not see it coming, others see their disk die first.
+    /// A power loss. Unless it is `stopped`, the node first sees its disk fail.
     Cut {
-        /// How the journal is left.
+        /// The effect on the file system journal.
         cut: Cut,
-        /// SIGSTOP first.
+        /// Whether to send SIGSTOP first.
         stopped: bool,
-        /// Some of what was written is on disk without the node's doing.
+        /// Whether some unsynced data reaches the disk through write-back.
         written_back: bool,
     },
-    /// SIGKILL, after SIGSTOP or not; the page cache is kept.
+    /// SIGKILL, optionally after SIGSTOP. The page cache survives.
     Kill {
-        /// SIGSTOP first.
+        /// Whether to send SIGSTOP first.
         stopped: bool,
     },
-    /// SIGKILL, a start, a look at everything, and the power goes at once: what a recovered log shows must be on disk
-    /// too.
+    /// SIGKILL, a restart, a full read, and then an immediate power loss. Whatever a recovered log exposes must also be
+    /// on disk.
     KillThenCut,
 }
 
-/// Which blows a storm draws.
+/// The kind of faults to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Power cuts, on a volume of its own.
+    /// Power losses, on a dedicated volume.
     Cuts,
-    /// kill -9.
+    /// SIGKILL.
     Kills,
 }
 
-/// A storm.
+/// A series of faults under load.
 pub struct Storm<'a> {
-    /// Where its files go.
+    /// The directory for all files.
     pub folder: &'a Path,
-    /// Which blows.
+    /// The kind of faults.
     pub kind: Kind,
-    /// How many.
+    /// The number of faults.
     pub blows: u32,
-    /// The seed of every choice.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// The clients that take part.
+    /// The client configuration.
     pub cast: Cast,
-    /// A program that runs the node.
+    /// A wrapper command that runs the node.
     pub through: Vec<PathBuf>,
 }
 
-/// The figures of a storm.
+/// The statistics of a series of faults.
 #[derive(Debug, Default)]
 pub struct Figures {
-    /// Blows.
+    /// The number of faults injected.
     pub blows: u32,
-    /// Records acked with acks=all.
+    /// Records acknowledged with acks=all.
     pub acked_all: u64,
-    /// Records acked with acks=1.
+    /// Records acknowledged with acks=1.
     pub acked_leader: u64,
-    /// Records that were lost though they were acked.
+    /// Acknowledged records that were lost.
     pub lost: u64,
-    /// Records that are there twice.
+    /// Duplicated records.
     pub duplicated: u64,
-    /// Records with acks=1 that a power cut took, as it may.
+    /// Records with acks=1 that were lost in a power loss, which is allowed.
     pub given_up: u64,
-    /// Confirmed commits of groups.
+    /// Acknowledged offset commits.
     pub commits: u64,
-    /// The slowest start after a blow.
+    /// The slowest startup after a fault.
     pub slowest_start: Duration,
-    /// The whole storm.
+    /// The total duration.
     pub took: Duration,
-    /// The anomalies, with the seed of their life.
+    /// The anomalies, each with the seed of its round.
     pub anomalies: Vec<String>,
 }
 
@@ -101,7 +102,7 @@ impl Figures {
         self.anomalies.extend(verdict.anomalies.iter().map(|anomaly| format!("{what}: {anomaly}")));
     }
 
-    /// One line for people.
+    /// Formats a one-line summary.
     pub fn line(&self) -> String {
         format!(
             "{} blows, {} records acked with acks=all and {} with acks=1, {} commits: {} lost, {} duplicated, {} of acks=1 given up to \
@@ -120,7 +121,7 @@ impl Figures {
 }
 
 impl Storm<'_> {
-    /// Runs until all blows have fallen, or a life had an anomaly.
+    /// Runs until all faults have been injected or a round has an anomaly.
     pub fn run(&self) -> Result<Figures, Fault> {
         let started = now();
         let mut figures = Figures::default();
@@ -135,12 +136,12 @@ impl Storm<'_> {
     }
 }
 
-/// A node's data from its making to its last clean stop.
+/// One round: a node's data from its creation to its last clean shutdown.
 struct Life {
     seed: u64,
     rng: Rng,
     kind: Kind,
-    // Before the volume, so that the node is gone when the volume is unmounted.
+    // Declared before the volume, so that the node has exited when the volume is unmounted.
     node: Option<Node>,
     load: Load,
     plan: Plan,
@@ -154,7 +155,7 @@ impl Life {
         // In writeback mode a file may have grown over blocks that were never written.
         let options = if rng.one_in(3) { ",data=writeback,nodelalloc" } else { "" };
         let volume = match Volume::ext4(storm.folder, "volume", 1024, options) {
-            // A kill keeps the page cache: any file system will do.
+            // A kill preserves the page cache, so any file system will do.
             Err(Fault::Skipped(_)) if storm.kind == Kind::Kills => None,
             volume => Some(volume?),
         };
@@ -167,13 +168,13 @@ impl Life {
             .with("replica.high.watermark.checkpoint.interval.ms", 500);
         let load = Load::start(storm.cast, seed)?;
         let node = plan.start()?;
-        // A full index rolls a segment, so a small one gives small segments, below what segment.bytes allows.
+        // A full index rolls the segment, so a small index gives segments below the minimum of `segment.bytes`.
         let index = [48, 240, 2_400, 10_485_760][usize::try_from(rng.below(4)).unwrap_or(0)].to_string();
         load.create_topic(&node.address, &[("segment.index.bytes", &index), ("retention.ms", "-1")])?;
         let node = if storm.through.is_empty() {
             node
         } else {
-            // The files that a formatted log dir needs are on disk before the blows, which are aimed at records.
+            // Get the formatted log directory's files on disk first, because the faults target records.
             node.stop()?;
             plan.through.clone_from(&storm.through);
             plan.start()?
@@ -224,7 +225,7 @@ impl Life {
         }
     }
 
-    /// Loads the node and strikes it; when this returns it is gone, and its file system is sound again.
+    /// Runs the load and injects a fault. On return, the node is down and its file system is remounted.
     fn strike(&mut self, blow: Blow) -> Result<(), Fault> {
         self.open();
         let more = 200 + self.rng.below(6_000);
@@ -267,7 +268,7 @@ impl Life {
         let invoked = self.load.world.tick();
         volume.cut(cut, ranges)?;
         self.kill(false)?;
-        // Answers that were on their way when the power went are read by now.
+        // Wait until the responses that were in flight at the power loss have been read.
         self.load.close()?;
         self.load.hear();
         let span = Span { invoked, completed: self.load.world.tick() };
@@ -275,12 +276,13 @@ impl Life {
         Ok(())
     }
 
-    /// Random ranges of the data's files. Small ones: the kernel joins neighbours to large writes.
+    /// Picks random ranges of the data files. They are small, because the kernel merges adjacent ones into large
+    /// writes.
     fn ranges(&mut self) -> Result<Vec<(PathBuf, u64, u64)>, Fault> {
         let mut files = Vec::new();
         for folder in std::fs::read_dir(&self.data).during(self.data.display())? {
             let folder = folder.during(self.data.display())?.path();
-            // Folders and files come and go under the load.
+            // Directories and files are created and deleted under the load.
             let Ok(inside) = std::fs::read_dir(&folder) else { continue };
             files.extend(inside.flatten().map(|entry| entry.path()));
         }

@@ -1,5 +1,5 @@
-//! One failing system call in one thread of a running node, by strace; fetched through the package manager where it is
-//! missing.
+//! Uses strace to fail one system call in one thread of a running node. Installs strace through the package manager if
+//! it is missing.
 
 use conformance::fault::{During, Fault, fail};
 use conformance::process::{CLIENT_DEADLINE, Running, now, run};
@@ -7,10 +7,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// The mark that strace writes after a call that it has tampered with.
+/// The marker that strace prints after a call with an injected fault.
 const MARK: &str = "(INJECTED)";
 
-/// The threads of a process whose names begin with `name`, in the order of their ids.
+/// Returns the sorted IDs of a process's threads whose names start with `name`.
 pub fn threads(pid: u32, name: &str) -> Result<Vec<u32>, Fault> {
     let tasks = format!("/proc/{pid}/task");
     let mut found = Vec::new();
@@ -25,7 +25,7 @@ pub fn threads(pid: u32, name: &str) -> Result<Vec<u32>, Fault> {
     Ok(found)
 }
 
-/// Lets the `nth` call from now on of a thread fail with `error`; all calls that write or sync are written to `trace`.
+/// Makes a thread's `nth` next `call` fail with `error`. All write and sync calls are logged to `trace`.
 pub fn inject(thread: u32, call: &str, error: &str, nth: u32, trace: &Path) -> Result<Running, Fault> {
     needs_strace()?;
     let mut command = Command::new("strace");
@@ -42,11 +42,11 @@ pub fn inject(thread: u32, call: &str, error: &str, nth: u32, trace: &Path) -> R
     }
 }
 
-/// The line of the call that failed, once it has.
+/// Waits for the injected failure and returns its trace line.
 pub fn await_injected(trace: &Path, deadline: Duration) -> Result<String, Fault> {
     let until = now() + deadline;
     loop {
-        // The tracer makes the file before it says that it is attached.
+        // strace creates the file before it reports that it has attached.
         let text = std::fs::read_to_string(trace).during(trace.display())?;
         if let Some(line) = text.lines().find(|line| line.ends_with(MARK)) {
             return Ok(line.to_owned());
@@ -58,7 +58,7 @@ pub fn await_injected(trace: &Path, deadline: Duration) -> Result<String, Fault>
     }
 }
 
-/// The lines after it.
+/// Returns the trace lines after the injected failure.
 pub fn after_injected(trace: &Path) -> Result<Vec<String>, Fault> {
     let text = std::fs::read_to_string(trace).during(trace.display())?;
     Ok(text.lines().skip_while(|line| !line.ends_with(MARK)).skip(1).map(str::to_owned).collect())
@@ -70,7 +70,7 @@ fn needs_strace() -> Result<(), Fault> {
         return Ok(());
     }
     for args in [&["update"][..], &["install", "-y", "--no-install-recommends", "strace"]] {
-        // Whether it worked is seen below.
+        // Success is checked below.
         drop(run(Command::new("apt-get").args(args), CLIENT_DEADLINE));
     }
     if works() { Ok(()) } else { Err(Fault::Skipped("strace is not installed and could not be fetched".to_owned())) }

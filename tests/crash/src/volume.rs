@@ -1,7 +1,7 @@
-//! A file system of its own for a node: ext4 on a loop device, so that its power can be cut; or a small one that fills
-//! up.
+//! A dedicated file system for a node: ext4 on a loop device, for simulating power loss or a full disk.
 //!
-//! Needs root and loop devices; without them whatever wants one is skipped. It is unmounted when dropped.
+//! This needs root and loop devices; without them, the scenarios that use it are skipped. The file system is unmounted
+//! on drop.
 
 use crate::native;
 use conformance::fault::{During, Fault};
@@ -9,12 +9,12 @@ use conformance::process::{CLIENT_DEADLINE, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// How a power cut treats the journal.
+/// The effect of a power loss on the ext4 journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// The running transaction is written first: names and sizes may be there without their data.
+    /// The running journal transaction is written first, so file names and sizes may survive without their data.
     JournalKept,
-    /// The running transaction is lost.
+    /// The running journal transaction is lost.
     JournalLost,
 }
 
@@ -22,17 +22,17 @@ pub enum Cut {
 pub struct Volume {
     image: PathBuf,
     options: String,
-    /// Where it is mounted.
+    /// The mount point.
     pub mounted: PathBuf,
 }
 
 impl Volume {
-    /// Makes an ext4 file system of `mib` and mounts it in `folder` with these options.
+    /// Creates an ext4 file system of `mib` MiB and mounts it in `folder` with the given options.
     pub fn ext4(folder: &Path, name: &str, mib: u64, options: &str) -> Result<Volume, Fault> {
         Volume::on(image(folder, name), folder, name, mib, options)
     }
 
-    /// As [`Volume::ext4`], on an image that may be larger than what it is kept on.
+    /// Like [`Volume::ext4`], with an image that may be larger than its backing storage.
     pub fn on(image: PathBuf, folder: &Path, name: &str, mib: u64, options: &str) -> Result<Volume, Fault> {
         needs_root()?;
         let file = std::fs::File::create(&image).during(image.display())?;
@@ -53,7 +53,7 @@ impl Volume {
         run(&mut command, CLIENT_DEADLINE).map(|_| ())
     }
 
-    /// Cuts the power, after some ranges of files (path, offset, length) were written back.
+    /// Writes back the given file ranges (path, offset, length), then simulates a power loss.
     pub fn cut(&self, cut: Cut, written_back: &[(PathBuf, u64, u64)]) -> Result<(), Fault> {
         let mut command = Command::new(native::powercut()?);
         command.arg(&self.mounted).arg(if cut == Cut::JournalKept { "1" } else { "2" });
@@ -63,14 +63,14 @@ impl Volume {
         run(&mut command, CLIENT_DEADLINE).map(|_| ())
     }
 
-    /// Bytes that are free.
+    /// Returns the free space in bytes.
     pub fn free(&self) -> Result<u64, Fault> {
         let said = run(Command::new("df").args(["--output=avail", "-B1"]).arg(&self.mounted), CLIENT_DEADLINE)?.text();
         let free = said.lines().nth(1).and_then(|line| line.trim().parse().ok());
         free.ok_or_else(|| Fault::Failed(format!("df says: {said}")))
     }
 
-    /// Brings the file system back; nobody may have a file of it open.
+    /// Remounts the file system. No file on it may be open.
     pub fn remount(&self) -> Result<(), Fault> {
         run(Command::new("umount").arg(&self.mounted), CLIENT_DEADLINE)?;
         self.mount()
@@ -84,14 +84,14 @@ fn needs_root() -> Result<(), Fault> {
     Err(Fault::Skipped("only root may mount a file system".to_owned()))
 }
 
-/// A file system in memory with a size.
+/// A size-limited tmpfs.
 pub struct Memory {
-    /// Where it is mounted.
+    /// The mount point.
     pub mounted: PathBuf,
 }
 
 impl Memory {
-    /// Mounts one of `mib`.
+    /// Mounts a tmpfs of `mib` MiB.
     pub fn new(folder: &Path, name: &str, mib: u64) -> Result<Memory, Fault> {
         needs_root()?;
         let mounted = folder.join(name);
@@ -102,7 +102,7 @@ impl Memory {
         Ok(Memory { mounted })
     }
 
-    /// Gives it another size.
+    /// Changes the size limit.
     pub fn resize(&self, mib: u64) -> Result<(), Fault> {
         let options = format!("remount,size={mib}m");
         run(Command::new("mount").args(["-o", &options]).arg(&self.mounted), CLIENT_DEADLINE).map(|_| ())
@@ -118,16 +118,15 @@ impl Drop for Memory {
 
 impl Drop for Volume {
     fn drop(&mut self) {
-        // Detached even while a process of a failed scenario still holds a file; the kernel ends the mount with it.
+        // Unmount lazily, because a process of a failed scenario may still have a file open.
         drop(run(Command::new("umount").arg("-l").arg(&self.mounted), CLIENT_DEADLINE));
         drop(std::fs::remove_file(&self.image));
         drop(std::fs::remove_dir(&self.mounted));
     }
 }
 
-/// Where the image goes: into memory if there is a file system for that, so that the machine's own disk is neither a
-/// brake nor worn. The losses of a power cut are decided above it, in the page cache and the journal of the mounted
-/// file system.
+/// Returns the image path, in `/dev/shm` if available, so that the machine's disk neither slows the test nor wears out.
+/// What a power loss destroys is determined above the image, in the page cache and journal of the mounted file system.
 fn image(folder: &Path, name: &str) -> PathBuf {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() {
@@ -136,7 +135,7 @@ fn image(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{name}.img"))
 }
 
-/// A machine that lets nobody mount is no failure of the node.
+/// Turns a failure to mount into a skip, because it is not the node's fault.
 fn skip(fault: Fault) -> Fault {
     match fault {
         Fault::Failed(why) => Fault::Skipped(format!("no file system can be made and mounted here: {why}")),

@@ -1,7 +1,7 @@
-//! A client of Kafka's protocol, written by hand and small on purpose: the rig must not share a codec with what it
-//! tests.
+//! A deliberately small, hand-written Kafka protocol client. The test harness must not share a codec with the code
+//! under test.
 //!
-//! Versions are fixed and not flexible, since only those save code. Nothing here retries or decides.
+//! It uses fixed, non-flexible versions, which need less code. It has no retries or other logic.
 
 pub mod batch;
 pub mod codec;

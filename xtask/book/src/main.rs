@@ -1,12 +1,12 @@
-//! Writes the pages of the book that are made from tables in the code: `cargo xtask book`.
+//! `cargo xtask book`: generates the guide's pages that are derived from tables in the code.
 //!
-//! A page is a pure function of the tables; a test checks that it is fresh.
+//! Each page is a pure function of the tables, and a test checks that it is up to date.
 
 use config::{Honoured, Row, Update, client_metrics_rows, documentation, group_rows, node_rows, topic_rows};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// A page: where it stands, and who writes it.
+/// A page's path and the function that generates it.
 type Page = (&'static str, fn() -> String);
 
 const PAGES: [Page; 2] = [("docs/book/configs.md", configs), ("docs/book/metrics.md", metrics)];
@@ -21,7 +21,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The workspace's folder.
+/// Returns the workspace root.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
@@ -99,7 +99,7 @@ mod tests {
     use super::{PAGES, configs, metrics, root};
 
     #[test]
-    fn the_pages_are_what_the_tables_say() {
+    fn generated_pages_are_up_to_date() {
         for (page, text) in PAGES {
             let written = std::fs::read_to_string(root().join(page)).expect("the page is there");
             assert!(written == text(), "{page} is stale: run `cargo xtask book`");
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_a_line_a_config() {
+    fn configs_page_has_one_row_per_config() {
         let page = configs();
         assert!(page.contains("| `node.id` | int | none | `[0,...]` | start | yes | The ID of this node"), "{page}");
         assert!(page.contains("| `retention.ms` | long | `604800000` |"));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_a_line_a_metric() {
+    fn metrics_page_has_one_row_per_metric() {
         assert!(
             metrics().contains("| `thalweg_commit_seconds` | Histogram |  | Duration of a group commit. |"),
             "{}",

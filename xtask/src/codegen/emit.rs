@@ -1,10 +1,10 @@
-//! Writes one message as Rust: structures, defaults, decoding, encoding.
+//! Generates the Rust code for one message: structs, defaults, decoding and encoding.
 
 use super::model::{Field, Kind, Message, Struct, Type, Versions};
 use super::names;
 use std::fmt::Write;
 
-/// The file of one message.
+/// Returns the source file for one message.
 pub(super) fn message(message: &Message, all: &[Message]) -> String {
     let mut out = String::new();
     let source = match message.kind {
@@ -111,7 +111,7 @@ fn consts(out: &mut String, message: &Message, all: &[Message]) {
     }
 }
 
-/// `<'a>` where the structure borrows.
+/// Returns a lifetime parameter such as `<'a>` if the struct borrows, and otherwise an empty string.
 fn lifetime(message: &Message, name: &str, lifetime: &str) -> String {
     if message.struct_borrows(name) { format!("<{lifetime}>") } else { String::new() }
 }
@@ -167,7 +167,7 @@ fn range(versions: Versions) -> String {
     }
 }
 
-/// A field's default as an expression; `None` where it is its type's own default.
+/// Returns a field's default as an expression, or `None` if it equals the type's own default.
 fn default_value(field: &Field) -> Option<String> {
     let given = field.default.as_deref();
     if field.is_option() {
@@ -218,7 +218,8 @@ fn defaults(out: &mut String, s: &Struct, message: &Message) {
     let _ = writeln!(out, "}}\n}}\n}}\n");
 }
 
-/// A condition for `version` being in `wanted`, knowing that it is in `known`; `None` when it always is.
+/// Returns a condition that tests whether `version` is in `wanted`, given that it is in `known`. Returns `None` if that
+/// is always true.
 pub(super) fn condition(wanted: Versions, known: Versions) -> Option<String> {
     let wanted = wanted.and(known);
     if wanted.covers(known) {
@@ -253,15 +254,15 @@ fn flexible_let(message: &Message, body: &str) -> String {
     }
 }
 
-/// Whether generated code reads its `version` argument (and not only a field whose name ends in it).
+/// Returns whether generated code reads its `version` argument, as opposed to a field whose name ends in `version`.
 fn uses_version(body: &str) -> bool {
     [", version)", " version >=", " version <=", " version ==", "&version)", ", version }"]
         .iter()
         .any(|token| body.contains(token))
 }
 
-/// Generated functions are `#[inline]`, so that only crates that call them compile them: a node serves some of the
-/// messages, and no crate needs all.
+/// Generates a struct's `Decode` implementation. Generated functions are `#[inline]`, so that only the crates that call
+/// them compile them; no crate needs all messages.
 fn decode(out: &mut String, message: &Message, s: &Struct) {
     let mut body = String::new();
     let known = s.versions.and(message.versions);
@@ -333,15 +334,15 @@ fn decode_tags(message: &Message, s: &Struct, known: Versions) -> String {
     )
 }
 
-/// Where a value stands. Only a nullable structure differs: among the fields it begins with an int8, -1 for null and 1
-/// for present; in the tagged section with a varint, 0 for null and 1 for present.
+/// The section in which a value is encoded. This only matters for a nullable struct. As a regular field it starts with
+/// an int8 (-1 for null, 1 for present); as a tagged field it starts with a varint (0 for null, 1 for present).
 #[derive(Clone, Copy)]
 enum Place {
     Plain,
     Tagged,
 }
 
-/// An expression that reads the field's value.
+/// Returns an expression that reads the field's value.
 fn read_value(message: &Message, field: &Field, known: Versions, place: Place) -> String {
     let reader = "reader";
     let compact = compact(message, field);
@@ -454,8 +455,8 @@ fn encode(out: &mut String, message: &Message, s: &Struct) {
     );
 }
 
-/// What happens in a version without the field: nothing when it may be dropped, else an error unless it holds its
-/// default.
+/// Returns the code for versions that lack the field: nothing if it is ignorable, and otherwise an error unless it has
+/// its default value.
 fn refusal(message: &Message, s: &Struct, field: &Field, known: Versions, path: &str) -> String {
     if field.ignorable || condition(field.versions, known).is_none() {
         return String::new();
@@ -475,7 +476,7 @@ fn full_name(message: &Message, s: &Struct, field: &Field) -> String {
     }
 }
 
-/// A condition that the field differs from its default.
+/// Returns a condition that tests whether the field differs from its default.
 fn not_default(field: &Field, path: &str) -> String {
     if field.is_option() {
         return match (field.default.as_deref(), &field.kind) {
@@ -510,7 +511,8 @@ fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
     let served = known.and(message.flexible);
     let mut passed = 0;
     for (tag, field, versions) in &fields {
-        // Tags ascend (KIP-482). A version may know this tag and not a lower one, whose bytes were kept.
+        // Tags must be in ascending order (KIP-482). A version may know this tag but not a lower one, whose bytes were
+        // kept as an unknown tag.
         let is_known = |lower: u32| {
             fields.iter().any(|(of, _, also)| *of == lower && also.and(served).covers(versions.and(served)))
         };
@@ -546,7 +548,7 @@ fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
     )
 }
 
-/// Statements that write the field's value into `sink`.
+/// Returns statements that write the field's value to `sink`.
 fn write_value(message: &Message, s: &Struct, field: &Field, known: Versions, sink: &str, place: Place) -> String {
     let compact = compact(message, field);
     let path = &format!("self.{}", names::field(&field.name));

@@ -1,10 +1,10 @@
-//! Writes what all responses can do: look at the errors in them.
+//! Generates the error code inspection that all responses support.
 
 use super::model::{Field, Kind, Message, Struct, Type};
 use super::names;
 use std::fmt::Write;
 
-/// For a response: its `Response` implementation, and what that asks of the structures in it.
+/// Generates a response's `Response` implementation, or the helper method that it needs on a nested struct.
 pub(super) fn response(out: &mut String, message: &Message, s: &Struct) {
     if message.kind != Kind::Response {
         return;
@@ -29,12 +29,12 @@ pub(super) fn response(out: &mut String, message: &Message, s: &Struct) {
     );
 }
 
-/// Whether the field is an error code.
+/// Returns whether the field is an error code.
 pub(super) fn is_code(field: &Field) -> bool {
     matches!(&*field.name, "ErrorCode" | "PartitionErrorCode") && field.kind == Type::Int16
 }
 
-/// Whether a structure has an error code, or holds one that has.
+/// Returns whether a struct has an error code, directly or in a nested struct.
 pub(super) fn holds(message: &Message, name: &str) -> bool {
     message
         .find(name)
@@ -43,7 +43,7 @@ pub(super) fn holds(message: &Message, name: &str) -> bool {
         .any(|field| is_code(field) || inner(&field.kind).is_some_and(|name| holds(message, name)))
 }
 
-/// The structure of a field, or of its elements.
+/// Returns the struct name of a field's type or of its array elements.
 pub(super) fn inner(kind: &Type) -> Option<&str> {
     match kind {
         Type::Struct(name) => Some(name),

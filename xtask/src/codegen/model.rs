@@ -1,4 +1,4 @@
-//! A schema as data.
+//! The data model of a message schema.
 
 /// An inclusive range of versions; open ranges end at [`Versions::OPEN`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ impl Versions {
         Versions { low: self.low.max(other.low), high: self.high.min(other.high) }
     }
 
-    /// Whether every version of `other` is one of these.
+    /// Returns whether this range contains every version of `other`.
     pub(super) fn covers(self, other: Versions) -> bool {
         other.is_empty() || (self.low <= other.low && other.high <= self.high)
     }
@@ -57,7 +57,7 @@ pub(super) struct Field {
 }
 
 impl Field {
-    /// Whether the field can be null in any version.
+    /// Returns whether the field is generated as an `Option`, because it is nullable in some version.
     pub(super) fn is_option(&self) -> bool {
         !self.nullable.is_empty() && self.kind != Type::Records
     }
@@ -104,7 +104,7 @@ impl Message {
         self.structs.iter().find(|s| s.name == name).unwrap_or_else(|| panic!("{}: no structure {name}", self.name))
     }
 
-    /// Whether a value of this type borrows from the frame.
+    /// Returns whether a value of this type borrows from the frame.
     pub(super) fn borrows(&self, kind: &Type) -> bool {
         match kind {
             Type::String | Type::Bytes | Type::Records => true,
@@ -114,7 +114,7 @@ impl Message {
         }
     }
 
-    /// Whether the structure borrows from the frame.
+    /// Returns whether the struct borrows from the frame.
     pub(super) fn struct_borrows(&self, name: &str) -> bool {
         self.borrows(&Type::Struct(name.to_owned()))
     }

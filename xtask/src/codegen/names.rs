@@ -1,6 +1,7 @@
-//! Kafka's names as Rust names.
+//! Converts Kafka's names to Rust identifiers.
 
-/// `ProducerIdLen` as `producer_id_len`; runs of capitals stay together (`IsKRaft` is `is_k_raft`).
+/// Converts a name to snake case: `ProducerIdLen` becomes `producer_id_len`. Runs of capitals stay together (`IsKRaft`
+/// becomes `is_k_raft`).
 pub(super) fn snake(name: &str) -> String {
     let chars: Vec<char> = name.chars().collect();
     let mut out = String::new();
@@ -17,7 +18,7 @@ pub(super) fn snake(name: &str) -> String {
     out
 }
 
-/// A field's name; a keyword gets a trailing underscore.
+/// Returns a field's Rust name. A keyword gets a trailing underscore.
 pub(super) fn field(name: &str) -> String {
     let snake = snake(name);
     match snake.as_str() {

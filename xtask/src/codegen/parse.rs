@@ -1,11 +1,11 @@
-//! Reads the notation of `wire-protocol/README.md`.
+//! Parses the schema notation described in `wire-protocol/README.md`.
 
 use super::model::{Field, Kind, Message, Struct, Type, Versions};
 
-/// All messages of one file, or the line that is wrong.
+/// Parses all messages in a file. The error names the invalid line.
 pub(super) fn parse(text: &str) -> Result<Vec<Message>, String> {
     let mut messages: Vec<Message> = Vec::new();
-    // Structures that are open: their index in the message and the indentation of their fields.
+    // The stack of open structs: each one's index in the message and the indentation of its fields.
     let mut open: Vec<(usize, usize)> = Vec::new();
     for (number, line) in text.lines().enumerate() {
         let wrong = |why: String| format!("line {}: {why}: `{line}`", number + 1);
@@ -146,7 +146,7 @@ fn field(message: &mut Message, owner: usize, words: &[&str]) -> Result<Option<u
     Ok(opened)
 }
 
-/// Opens the structure that a field defines in place, when it is not a shared one.
+/// Opens the struct that a field defines inline, unless it is a shared one.
 fn inline_struct(message: &mut Message, field: &Field) -> Option<usize> {
     let mut kind = &field.kind;
     while let Type::Array(element) = kind {

@@ -1,5 +1,6 @@
-//! Writes how a request is refused as a whole: once where its response has a place for an error, else for each thing
-//! that the request names. A part of a response answers the part of the request that names the same: see [`NAMES`].
+//! Generates the error response for a whole request: a single top-level error if the response has a field for it, and
+//! otherwise one for each resource that the request names. Response and request elements are matched by their
+//! identifying fields; see [`NAMES`].
 
 use super::emit::condition;
 use super::errors::{holds, inner, is_code};
@@ -7,7 +8,7 @@ use super::model::{Field, Message, Struct, Type, Versions};
 use super::names;
 use std::fmt::Write;
 
-/// Fields that name a thing; those of a line name the same in requests and responses.
+/// Identifying fields. The names in each row are equivalent across requests and responses.
 const NAMES: &[&[&str]] = &[
     &["Partition", "Partitions", "PartitionIndex", "PartitionIndexes", "PartitionId", "Index"],
     &["Name", "Topic", "TopicName", "TopicNames", "User"],
@@ -22,7 +23,7 @@ const NAMES: &[&[&str]] = &[
     &["Key", "CoordinatorKeys"],
 ];
 
-/// Offsets and ids that a refusal has none of: Kafka says -1, though that is not their default.
+/// Offsets and IDs that Kafka sets to -1 in an error response, although that is not their default.
 const NOWHERE: &[&str] = &[
     "BaseOffset",
     "CommittedOffset",
@@ -33,10 +34,10 @@ const NOWHERE: &[&str] = &[
     "ProducerEpoch",
 ];
 
-/// Partitions that a Fetch takes out of its session: they are not answered.
+/// The field that lists partitions to remove from a fetch session. They get no entry in the response.
 const UNANSWERED: &str = "ForgottenTopicsData";
 
-/// `Refusing` of a response that has a place for the error of the whole request in every version.
+/// Generates `Refusing` for a response that has a top-level error code in every version.
 pub(super) fn refusing(out: &mut String, response: &Message) {
     let top = response.find(&response.name);
     if !refuses_at_once(response) {
@@ -65,7 +66,7 @@ fn assigned(fields: Vec<(String, String)>) -> String {
     fields.into_iter().map(|(name, value)| format!("response.{name} = {value};\n")).collect()
 }
 
-/// `Request::refused` of one request.
+/// Generates `Request::refused` for one request.
 pub(super) fn method(request: &Message, response: &Message) -> String {
     let module = names::snake(&response.name);
     let top = response.find(&response.name);
@@ -91,7 +92,7 @@ pub(super) fn method(request: &Message, response: &Message) -> String {
     )
 }
 
-/// The fields of a structure that take the refusal, with their values.
+/// Returns the fields of a struct that carry the error, with their values.
 fn error(s: &Struct, known: Versions) -> Vec<(String, String)> {
     let known = known.and(s.versions);
     let code = s.fields.iter().filter(|field| is_code(field));
@@ -120,7 +121,8 @@ struct Answers<'m> {
 }
 
 impl Answers<'_> {
-    /// The arrays of a response's structure that tell of errors, filled with what a structure of the request names.
+    /// Returns the response struct's arrays that carry errors, filled with one element for each resource that the
+    /// request struct names.
     fn arrays(&self, s: &Struct, asked: &Struct, path: &str) -> Vec<(String, String)> {
         let arrays = s.fields.iter().filter_map(|field| {
             let element = inner(&field.kind).filter(|_| matches!(field.kind, Type::Array(_)))?;
@@ -134,12 +136,12 @@ impl Answers<'_> {
         arrays.collect()
     }
 
-    /// An array of `element`, one for each thing that `asked` names; `None` when it names none.
+    /// Returns an array with one `element` for each resource that `asked` names, or `None` if it names none.
     fn array(&self, element: &Struct, asked: &Struct, path: &str) -> Option<String> {
         let arrays = || asked.fields.iter().filter(|field| field.name != UNANSWERED);
         let mut sources: Vec<_> = arrays().filter_map(|source| self.items(element, source, path)).collect();
         if sources.is_empty() {
-            // One level further down, as the topics of each log dir.
+            // Look one level deeper, as for the topics of each log directory.
             sources = arrays().filter_map(|source| self.items_below(element, source, path)).collect();
         }
         let (first, more) = sources.split_first()?;
@@ -147,7 +149,8 @@ impl Answers<'_> {
         Some(format!("{first}{more}.collect()"))
     }
 
-    /// An iterator over what answers for each element of `source`; `None` when that names other things than `element`.
+    /// Returns an iterator with one response element for each element of `source`, or `None` if `source` names a
+    /// different kind of resource.
     fn items(&self, element: &Struct, source: &Field, path: &str) -> Option<String> {
         let Type::Array(kind) = &source.kind else { return None };
         let value = match &**kind {
@@ -168,7 +171,7 @@ impl Answers<'_> {
         Some(format!("{}.flat_map(|asked| {below})", iterated(source, path)))
     }
 
-    /// The answer for one `asked`; `None` when they name different things.
+    /// Returns the response element for one request element, or `None` if they name different kinds of resources.
     fn element(&self, element: &Struct, asked: &Struct) -> Option<String> {
         let names_of = |field: &&Field| !is_code(field) && field.name != "ErrorMessage";
         let is_plain = |field: &&Field| !matches!(field.kind, Type::Array(_) | Type::Struct(_));
@@ -191,7 +194,7 @@ impl Answers<'_> {
         Some(self.literal(element, fields))
     }
 
-    /// Names of several parts, such as the user and client of a quota.
+    /// Copies compound identifiers, such as the user and client of a quota entity.
     fn names_within(&self, element: &Struct, asked: &Struct) -> Vec<(String, String)> {
         let arrays = element.fields.iter().filter_map(|field| {
             let to = self.response.find(inner(&field.kind)?);
@@ -205,7 +208,7 @@ impl Answers<'_> {
         arrays.collect()
     }
 
-    /// The structure with these fields, its error when it has one, and defaults for the rest.
+    /// Returns a struct literal with these fields, the error if the struct has one, and defaults for the rest.
     fn literal(&self, s: &Struct, mut fields: Vec<(String, String)>) -> String {
         fields.extend(error(s, self.response.versions));
         let all = s.fields.len() + usize::from(!self.response.flexible.is_empty());
@@ -220,7 +223,7 @@ fn iterated(source: &Field, path: &str) -> String {
     format!("{path}.{}.iter(){flat}", names::field(&source.name))
 }
 
-/// Whether a field of a response names what this one of a request does.
+/// Returns whether a response field identifies the same thing as a request field.
 fn same(field: &Field, source: &Field) -> bool {
     let plain = match &source.kind {
         Type::Array(element) => element,
@@ -230,7 +233,7 @@ fn same(field: &Field, source: &Field) -> bool {
         && NAMES.iter().any(|names| [&field.name, &source.name].iter().all(|n| names.contains(&n.as_str())))
 }
 
-/// The value at `path` as one of `field`.
+/// Returns an expression that converts the value at `path` to the type of `field`.
 fn copied(field: &Field, path: &str, is_option: bool) -> String {
     match (field.kind == Type::String, is_option, field.is_option()) {
         (true, true, true) => format!("{path}.as_ref().map(|name| Cow::Owned(name.to_string()))"),

@@ -1,4 +1,4 @@
-//! The Debian package: the program, its unit, its configuration, the guide.
+//! Builds the Debian package: the executables, the systemd unit, the configuration and the guide.
 
 use super::{Built, EXECUTABLES, Release, on};
 use crate::process;
@@ -6,11 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 const SOURCES: &str = "packaging/debian";
-/// The program may be run by everybody, as scripts of the package are; nothing else is.
+/// The file mode of executables and maintainer scripts. No other file is executable.
 const PROGRAM: u32 = 0o755;
 const FILE: u32 = 0o644;
 
-/// Files of the package: from where, to where, and who may do what.
+/// The package's files: source, destination and mode.
 const FILES: [(&str, &str, u32); 4] = [
     ("packaging/debian/server.properties", "etc/thalweg/server.properties", FILE),
     ("packaging/debian/thalweg.service", "usr/lib/systemd/system/thalweg.service", FILE),
@@ -18,7 +18,7 @@ const FILES: [(&str, &str, u32); 4] = [
     ("CHANGELOG.md", "usr/share/doc/thalweg/CHANGELOG.md", FILE),
 ];
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
-/// The guide, for machines without a way out.
+/// The source and destination of the guide, for machines without internet access.
 const GUIDE: (&str, &str) = ("docs/book", "usr/share/doc/thalweg/guide");
 
 pub(super) fn make(root: &Path, out: &Path, release: &Release, built: &Built) -> Result<(), String> {
@@ -46,7 +46,7 @@ pub(super) fn make(root: &Path, out: &Path, release: &Release, built: &Built) ->
         .replace("@ARCHITECTURE@", built.architecture)
         .replace("@INSTALLED_KIB@", installed.split_whitespace().next().unwrap_or("0"));
     write(&control.join("control"), &text)?;
-    // A user's changes of the configuration outlive an upgrade.
+    // Preserve the user's configuration changes across upgrades.
     write(&control.join("conffiles"), "/etc/thalweg/server.properties\n")?;
     let package = out.join(format!("thalweg_{}_{}.deb", release.version, built.architecture)).display().to_string();
     let tree = tree.display().to_string();

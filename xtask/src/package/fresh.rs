@@ -1,32 +1,31 @@
-//! `cargo xtask package --try`: installs the package on a fresh Debian with systemd, in a container of its own, by
-//! copying the guide; reboots it, upgrades, restores a backup, removes the package. Needs root, debootstrap and
-//! systemd-nspawn.
+//! `cargo xtask package --try`: installs the package in a fresh Debian container with systemd by following the guide.
+//! It then reboots, upgrades, restores a backup and removes the package. Needs root, debootstrap and systemd-nspawn.
 //!
-//! The container has no network: what the package needs beyond Debian's base would be noticed.
+//! The container has no network, so any dependency beyond Debian's base system causes a failure.
 
 use super::{Release, on};
 use crate::process;
 use conformance::guide::{Block, blocks};
 use std::path::{Path, PathBuf};
 
-/// Debian's release, and what a machine has beyond the smallest system.
+/// The Debian release. The next constant lists the packages added to the minimal system.
 const SUITE: &str = "bookworm";
 const BASE: &str = "--include=systemd,systemd-sysv,dbus,curl";
-/// Where it stands, from the root.
+/// The container's directory, relative to the workspace root.
 const HOME: &str = "target/fresh-debian";
 
-/// The pages that are copied before the machine is rebooted.
+/// The guide pages that are run before the reboot.
 const PAGES: [&str; 4] = ["start.md", "service.md", "configure.md", "backup.md"];
-/// Commands that are for such a machine, or for any.
+/// The kinds of code blocks that apply to this machine.
 const KINDS: [&str; 2] = ["sh", "sh debian"];
 
-/// The status with which a container ends that wants to be started again.
+/// The exit status of a container that requests a reboot.
 const REBOOTS: i32 = 133;
 
-/// Lines of the guide that make the first record, timed.
+/// The guide page that produces the first record. Its duration is measured.
 const FIRST_PAGE: &str = "start.md";
 
-/// The unit that runs the script at each start: it does the part that is due, and then reboots or ends the machine.
+/// The systemd unit that runs the script on each boot. The script runs the next part, then reboots or powers off.
 const UNIT: &str = "[Unit]\nAfter=multi-user.target thalweg.service\n[Service]\nType=oneshot\nStandardOutput=append:/root/said\n\
                     StandardError=append:/root/said\nExecStart=/bin/bash /root/try.sh\n[Install]\nWantedBy=default.target\n";
 
@@ -80,7 +79,7 @@ pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), Stri
     std::fs::remove_dir_all(&machine).map_err(on(&machine))
 }
 
-/// A Debian that nothing was installed on. Made once, and copied.
+/// Sets up a clean Debian system. The base is created once and then copied.
 fn debian(root: &Path, home: &Path, machine: &Path) -> Result<(), String> {
     let base = home.join("base");
     std::fs::create_dir_all(home).map_err(on(home))?;
@@ -93,7 +92,7 @@ fn debian(root: &Path, home: &Path, machine: &Path) -> Result<(), String> {
     process::run(root, &["cp", "--archive", &base.display().to_string(), &machine.display().to_string()])
 }
 
-/// The same package under a newer version.
+/// Repackages the package with a newer version number.
 fn newer(root: &Path, home: &Path, files: &Path, version: &str, next: &str) -> Result<(), String> {
     let tree = home.join("next");
     if tree.exists() {
@@ -115,11 +114,11 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 fn of(page: &str, kinds: &[&str]) -> Result<String, String> {
     let blocks = blocks(page).map_err(|fault| format!("{fault:?}"))?;
     let wanted = blocks.into_iter().filter(|block| kinds.contains(&&*block.kind));
-    // A reader answers apt's question with yes.
+    // Answer apt's prompt with yes, as a reader would.
     Ok(wanted.map(|Block { text, .. }| text.replace("apt install", "apt install --yes")).collect())
 }
 
-/// Everything that the machine does, in two parts with a reboot between them.
+/// Returns the script for the container, in two parts with a reboot between them.
 fn script(next: &str) -> Result<String, String> {
     let mut first = String::new();
     for page in PAGES {
@@ -130,7 +129,7 @@ fn script(next: &str) -> Result<String, String> {
     }
     let last = LAST_PART.replace("@UPGRADE@", &of("upgrade.md", &["sh upgrade"])?).replace("@NEXT@", next);
     let says = "says() { what=$1; shift; \"$@\" && echo \"== $what\"; }";
-    // Whatever fails ends the machine, and leaves no /root/done.
+    // Any failure powers off the machine without creating `/root/done`.
     Ok(format!(
         "set -eEo pipefail\nexport DEBIAN_FRONTEND=noninteractive HOME=/root\ncd /root\ntrap 'systemctl poweroff' ERR\n{says}\n\
          if [ ! -e rebooted ]; then\nbegan=$(($(date +%s%N) / 1000000))\n{first}touch rebooted\nsystemctl reboot\nelse\n{last}\

@@ -1,5 +1,6 @@
-//! The container image, as an OCI image layout in one archive: `podman load`, `docker load` and `skopeo copy
-//! oci-archive:` read it. No container engine is needed to make it; what the Dockerfile says is read from there.
+//! Builds the container image as an archived OCI image layout, which `podman load`, `docker load` and
+//! `skopeo copy oci-archive:` can read. No container engine is needed; the image configuration is read from the
+//! Dockerfile.
 
 use super::{Built, EXECUTABLES, Release, on, sha256, tar};
 use crate::process;
@@ -8,11 +9,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 const DOCKERFILE: &str = "packaging/container/Dockerfile";
-/// The user that the Dockerfile names, and the folder that is theirs.
+/// The data directory, which is owned by the Dockerfile's user.
 const DATA: &str = "var/lib/thalweg";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
-/// Makes the archive of one image for all architectures, and the folders that the Dockerfile copies.
+/// Builds one image archive for all architectures, and the directories that the Dockerfile copies.
 pub(super) fn make(root: &Path, out: &Path, release: &Release, all: &[Built]) -> Result<(), String> {
     let dockerfile = root.join(DOCKERFILE);
     let config = config(&std::fs::read_to_string(&dockerfile).map_err(on(&dockerfile))?)?;
@@ -42,13 +43,13 @@ struct Layout<'a> {
     folder: PathBuf,
 }
 
-/// A file of the layout.
+/// A blob in the OCI layout.
 struct Blob {
     digest: String,
     bytes: u64,
 }
 
-/// The one layer of an image: packed, and the digest of what is in it.
+/// An image's only layer: the compressed blob and the digest of its uncompressed content.
 struct Layer {
     blob: Blob,
     diff_id: String,
@@ -65,14 +66,14 @@ impl Layout<'_> {
         Ok(path)
     }
 
-    /// Gives a file the name of its digest.
+    /// Moves a file into the blob store under its digest.
     fn keep(&self, file: &Path) -> Result<Blob, String> {
         let (sum, bytes) = (sha256(self.root, file)?, std::fs::metadata(file).map_err(on(file))?.len());
         std::fs::rename(file, self.blobs().join(&sum)).map_err(on(file))?;
         Ok(Blob { digest: format!("sha256:{sum}"), bytes })
     }
 
-    /// The data folder is the user's, everything else root's.
+    /// Builds the layer. The data directory is owned by the image's user and everything else by root.
     fn layer(&self, tree: &Path, config: &Value, release: &Release) -> Result<Layer, String> {
         let user = config["User"].as_str().and_then(|user| user.split(':').next()).unwrap_or("0");
         let (rest, layer) = (self.folder.join("data.tar"), self.folder.join("layer.tar"));
@@ -98,7 +99,7 @@ impl Layout<'_> {
         Ok(Layer { blob: self.keep(&layer.with_extension("tar.gz"))?, diff_id })
     }
 
-    /// Writes an image's configuration and manifest; returns the index's entry.
+    /// Writes an image's configuration and manifest. Returns its entry for the index.
     fn manifest(&self, built: &Built, config: &Value, layer: &Layer, release: &Release) -> Result<Value, String> {
         let image = json!({
             "architecture": built.architecture,
@@ -124,7 +125,7 @@ impl Layout<'_> {
     }
 }
 
-/// The first name that a list has twice.
+/// Returns the first duplicate line.
 fn first_twice(names: &str) -> Option<&str> {
     let mut seen = BTreeSet::new();
     names.lines().find(|name| !seen.insert(*name))
@@ -134,7 +135,8 @@ fn described(media_type: &str, blob: &Blob) -> Value {
     json!({"mediaType": media_type, "digest": blob.digest, "size": blob.bytes})
 }
 
-/// The configuration of an image out of a Dockerfile that only says what this one does.
+/// Derives the image configuration from a Dockerfile. Only supports the instructions that this project's Dockerfile
+/// uses.
 fn config(dockerfile: &str) -> Result<Value, String> {
     let mut config = Map::new();
     for line in dockerfile.replace("\\\n", " ").lines().filter(|line| !line.starts_with('#')) {
@@ -165,13 +167,13 @@ mod tests {
     use super::{config, first_twice};
 
     #[test]
-    fn a_name_that_a_layer_has_twice_is_found() {
+    fn duplicate_layer_entry_is_detected() {
         assert_eq!(first_twice("usr/\nvar/\nvar/lib/\nvar/\n"), Some("var/"));
         assert_eq!(first_twice("usr/\nvar/\nvar/lib/\n"), None);
     }
 
     #[test]
-    fn an_image_is_configured_as_its_dockerfile_says() {
+    fn image_config_is_derived_from_dockerfile() {
         let text = "# a\nFROM scratch\nUSER 1:1\nVOLUME /d\nEXPOSE 1 2\nCMD [\"a\", \\\n  \"b\"]\n";
         let config = config(text).expect("a Dockerfile");
         assert_eq!((config["User"].as_str(), config["Cmd"][1].as_str()), (Some("1:1"), Some("b")));

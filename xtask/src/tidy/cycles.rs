@@ -1,4 +1,4 @@
-//! Import cycles: the top-level modules of a crate must not import each other in a circle.
+//! Import cycles: the top-level modules of a crate must not import each other cyclically.
 //!
 //! An import is a path that starts at the crate root, with `crate::` or with enough `super::`. A name that the root
 //! re-exports counts for the module that defines it. Items that the root defines itself, and test code, do not count.
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn ignores_tests_comments_siblings_and_items_of_the_root() {
+    fn ignores_tests_comments_siblings_and_root_items() {
         let b = "// crate::a\nuse crate::Root;\n#[cfg(test)]\nmod tests {\n    use crate::a;\n}\n";
         let files =
             [("lib.rs", "struct Root(a::A);"), ("a.rs", "use crate::b;"), ("b.rs", b), ("b/c.rs", "use super::a;")];

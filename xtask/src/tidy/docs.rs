@@ -1,13 +1,13 @@
-//! Docs: a path that a page names exists.
+//! Docs: every path that a page mentions must exist.
 //!
-//! Looked at: links, and words in backticks that start with a folder or file of the root. Left alone: fenced blocks
-//! (they show commands and layouts of a user's machine), placeholders (`<name>`, `*`, `{a,b}`, `$X`) and anything under
+//! This checks links, and code spans that start with a top-level directory or file. It ignores fenced blocks, which
+//! show commands and layouts on a user's machine, placeholders (`<name>`, `*`, `{a,b}`, `$X`), and anything under
 //! `target/`.
 
 use super::{Finding, SourceFile};
 use std::collections::BTreeSet;
 
-/// Checks every page; `exists` answers for a path from the root.
+/// Checks every page. `exists` tests a path relative to the repository root.
 pub(super) fn check(files: &[SourceFile], exists: &dyn Fn(&str) -> bool) -> Vec<Finding> {
     let tops: BTreeSet<&str> = files.iter().filter_map(|file| file.path.split('/').next()).collect();
     let mut findings = Vec::new();
@@ -49,7 +49,7 @@ fn named_paths(text: &str, tops: &BTreeSet<&str>) -> Vec<(usize, Named)> {
     named
 }
 
-/// The path in a word in backticks, without `:line`, when it can only mean one of ours.
+/// Returns the path in a code span, without `:line`, if it unambiguously refers to this repository.
 fn repository_path(word: &str, tops: &BTreeSet<&str>) -> Option<String> {
     let path = word.trim_end_matches('/');
     let path = path.split("::").next().unwrap_or(path);
@@ -64,7 +64,7 @@ fn repository_path(word: &str, tops: &BTreeSet<&str>) -> Option<String> {
     (plain && is_path && tops.contains(top)).then(|| path.to_owned())
 }
 
-/// Relative targets of `[text](target)`, without their `#anchor`.
+/// Returns the relative targets of `[text](target)` links, without their `#anchor`.
 fn link_targets(line: &str) -> impl Iterator<Item = String> + '_ {
     line.split("](").skip(1).filter_map(|rest| {
         let target = rest.split(')').next()?.split('#').next()?;
@@ -72,7 +72,7 @@ fn link_targets(line: &str) -> impl Iterator<Item = String> + '_ {
     })
 }
 
-/// `target` as seen from the folder of `page`.
+/// Resolves `target` relative to the directory of `page`.
 fn beside(page: &str, target: &str) -> String {
     let mut parts: Vec<&str> = page.split('/').collect();
     parts.pop();
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_path_of_ours_is_left_alone() {
+    fn non_repository_paths_are_ignored() {
         let text =
             "`crates/<name>` `crates/*` `a/b` `x.y` `cargo xtask tidy` `crates/{a,b}`\n```\n`crates/gone`\n```\n";
         assert_eq!(findings("README.md", text), Vec::<String>::new());

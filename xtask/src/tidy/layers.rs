@@ -1,8 +1,8 @@
-//! Layers: a crate imports only crates of strictly lower layers, and pure crates import neither a runtime nor system
-//! calls.
+//! Layers: a crate may only import crates in strictly lower layers, and pure crates may import neither a runtime nor
+//! system calls.
 //!
-//! Read from `cargo metadata`, so renamed, optional, build and target-specific dependencies all count. Dev-dependencies
-//! may not point upwards either, but may stay on their own layer, and a pure crate's tests may use what they like.
+//! Dependencies come from `cargo metadata`, so renamed, optional, build and target-specific ones all count.
+//! Dev-dependencies may be in the same layer but not a higher one, and a pure crate's tests may use impure crates.
 
 use super::Finding;
 use serde_json::Value;
@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 /// The `kind` of a crate outside the layers.
 const DEV: &str = "dev";
 
-/// Runtimes, sockets, system calls, ambient randomness and logging set-up: what makes a core impossible to replay.
+/// Crates for runtimes, sockets, system calls, ambient randomness and logging setup, which would prevent deterministic
+/// replay.
 const IMPURE: &[&str] = &[
     "async-std",
     "getrandom",
@@ -31,14 +32,14 @@ const IMPURE: &[&str] = &[
     "tracing-subscriber",
 ];
 
-/// `kind`s that may be written in `[package.metadata.thalweg]`.
+/// The valid `kind` values in `[package.metadata.thalweg]`.
 const KINDS: &[&str] = &["pure", "disk", "edge", "bin", DEV];
 
 struct Crate<'a> {
     name: &'a str,
     layer: Option<u64>,
     kind: &'a str,
-    /// (package, is it only a dev-dependency).
+    /// Each dependency's package name, and whether it is only a dev-dependency.
     dependencies: Vec<(&'a str, bool)>,
 }
 
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dev_dependency_may_stay_on_its_layer_but_not_point_up() {
+    fn dev_dependency_may_be_in_same_layer_but_not_higher() {
         let side = vec![package("record", 1, "pure", &[("config", Some("dev"))]), package("config", 1, "pure", &[])];
         assert_eq!(findings(side), Vec::<String>::new());
         let up = vec![package("record", 1, "pure", &[("raft", Some("dev"))]), package("raft", 2, "pure", &[])];
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pure_crate_with_a_runtime_is_caught_but_its_tests_may_have_one() {
+    fn pure_crate_may_use_runtime_only_in_tests() {
         let found = findings(vec![package("raft", 2, "pure", &[("tokio", None), ("rustix", Some("build"))])]);
         assert_eq!(found.len(), 2, "{found:?}");
         assert_eq!(findings(vec![package("raft", 2, "pure", &[("tokio", Some("dev"))])]), Vec::<String>::new());
@@ -169,14 +170,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pure_crate_over_an_edge_is_caught() {
+    fn pure_crate_importing_edge_crate_is_caught() {
         let found =
             findings(vec![package("telemetry", 1, "edge", &[]), package("raft", 2, "pure", &[("telemetry", None)])]);
         assert_eq!(found, ["a pure crate must not import `telemetry`, which is `edge`"]);
     }
 
     #[test]
-    fn a_crate_that_states_no_layer_or_an_unknown_kind_is_caught() {
+    fn missing_layer_or_unknown_kind_is_caught() {
         let bare =
             json!({"name": "x", "manifest_path": "/r/crates/x/Cargo.toml", "metadata": null, "dependencies": []});
         assert_eq!(findings(vec![bare]).len(), 1);

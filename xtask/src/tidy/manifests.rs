@@ -1,11 +1,12 @@
-//! Manifests: every dependency of a crate says why it is there, and versions stand in the root alone, without default
-//! features.
+//! Manifests: every dependency needs a comment that explains it, and versions are declared only in the workspace root,
+//! without default features.
 //!
-//! Reads lines, not TOML: a dependency is one line, and its reason is a comment at its end or right above it.
+//! This parses lines, not TOML: a dependency is one line, and its reason is a comment at the end of that line or
+//! directly above it.
 
 use super::{Finding, SourceFile, rust};
 
-/// Checks one file; anything but a Cargo.toml of the workspace passes.
+/// Checks one file. Anything other than a workspace `Cargo.toml` always passes.
 pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
     if file.path == "Cargo.toml" {
         return root(file);
@@ -16,7 +17,7 @@ pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
     if ours { member(file) } else { Vec::new() }
 }
 
-/// Tests in the sources of a crate that says `test = false` of its library: they would never run.
+/// Finds unit tests in a crate whose library sets `test = false`. They would never run.
 pub(super) fn silent_tests(files: &[SourceFile]) -> Vec<Finding> {
     let says_so = |file: &&SourceFile| {
         let lib = entries(&file.text, |table| table == "lib");
@@ -31,7 +32,7 @@ pub(super) fn silent_tests(files: &[SourceFile]) -> Vec<Finding> {
     files.iter().filter(is_silent).map(|file| Finding::new(&file.path, what)).collect()
 }
 
-/// The lines of the tables whose name `wanted` takes: (line number, line, the line above).
+/// Returns the entries of the tables whose name satisfies `wanted`, as (line number, line, previous line).
 fn entries(text: &str, wanted: impl Fn(&str) -> bool) -> Vec<(usize, &str, &str)> {
     let (mut inside, mut above, mut found) = (false, "", Vec::new());
     for (index, line) in text.lines().enumerate() {
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_may_stand_behind_or_above() {
+    fn reason_may_be_trailing_or_on_previous_line() {
         let text = "[dependencies]\nbase.workspace = true # ids\n# frames\nlz4_flex.workspace = true\n[lints]\nworkspace = true\n";
         assert_eq!(count("crates/a/Cargo.toml", text), 0);
     }
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_root_takes_no_default_features() {
+    fn root_dependencies_must_disable_default_features() {
         let good = "[workspace.dependencies]\nbase = { path = \"crates/common/types\" }\nsnap = { version = \"1\", default-features = false }\n";
         assert_eq!(count("Cargo.toml", good), 0);
         assert_eq!(count("Cargo.toml", "[workspace.dependencies]\nsnap = \"1\"\n"), 1);

@@ -1,16 +1,18 @@
-//! Manners of single files: no placeholder, no test that sleeps or is ignored, a header that says what the file is, and
-//! nothing that only one machine has.
+//! Per-file conventions: no placeholders, no sleeping or ignored tests, a module header in each file, and no
+//! machine-specific paths or hosts.
 
 use super::lengths::{is_generated, is_test};
 use super::{Finding, SourceFile, rust};
 
-/// Never, in any Rust file.
+/// Placeholders that are forbidden in any Rust file.
 const PLACEHOLDERS: &[&str] = &["todo!(", "unimplemented!(", "#[ignore]", "#[ignore =", "dbg!("];
 
-/// Never in test code: a test waits for a condition with a deadline, or moves the clock itself.
+/// Calls that are forbidden in test code. A test must wait for a condition with a deadline, or advance the clock
+/// itself.
 const SLEEPS: &[&str] = &["thread::sleep(", "time::sleep(", " sleep(", "sleep_ms("];
 
-/// Paths and hosts of one machine or one registry mirror. Split, so that this list does not catch itself.
+/// Paths and hosts that are specific to one machine or registry mirror. They are split so that this list does not match
+/// itself.
 const MACHINE_MARKS: &[&str] = &[
     concat!("/wo", "rk/"),
     concat!("/far", "m/"),
@@ -83,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_are_caught_in_code_and_let_pass_in_text() {
+    fn placeholders_are_caught_in_code_but_not_in_text() {
         assert_eq!(count("crates/a/src/b.rs", "//! B.\nfn f() { todo!() }\n"), 1);
         assert_eq!(count("crates/a/src/b.rs", "//! B.\n#[ignore]\nfn f() {}\n"), 1);
         assert_eq!(count("crates/a/src/b.rs", "//! B.\n// no todo!() here\nconst A: &str = \"todo!()\";\n"), 0);
@@ -107,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machines_paths_and_hosts_are_caught_outside_lock_files() {
+    fn machine_specific_paths_and_hosts_are_caught_outside_lock_files() {
         let path = ["see /wo", "rk/x"].concat();
         let host = ["https://registry.", "npmjs.example"].concat();
         assert_eq!(count("README.md", &path), 1);

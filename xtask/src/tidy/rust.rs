@@ -4,8 +4,7 @@
 //! Not a parser: it knows strings, raw strings, chars against lifetimes, nested comments and braces, which is all that
 //! the rules need, and costs no dependency.
 
-/// The text with every comment, string and char literal turned into spaces; line breaks stay, so lines keep their
-/// numbers.
+/// Replaces every comment, string and char literal with spaces. Line breaks are kept, so line numbers do not change.
 pub(super) fn blank(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());
@@ -23,7 +22,7 @@ pub(super) fn blank(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// Where the comment or literal that starts at `at` ends, or `at` when none starts there.
+/// Returns the end of the comment or literal that starts at `at`, or `at` if none starts there.
 fn literal_end(bytes: &[u8], at: usize) -> usize {
     let rest = &bytes[at..];
     let in_word = at > 0 && (bytes[at - 1].is_ascii_alphanumeric() || bytes[at - 1] == b'_');
@@ -81,7 +80,7 @@ fn raw_string_end(bytes: &[u8], start: usize) -> usize {
     found.map_or(bytes.len(), |position| open + 1 + position + close.len())
 }
 
-/// A char literal's end; a lifetime is none.
+/// Returns the end of a char literal, or `start` for a lifetime.
 fn char_end(bytes: &[u8], start: usize) -> usize {
     if bytes.get(start + 1) == Some(&b'\\') {
         let close = bytes[start + 3..].iter().position(|&byte| byte == b'\'');
@@ -101,13 +100,13 @@ fn char_end(bytes: &[u8], start: usize) -> usize {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Function {
     pub(super) name: String,
-    /// Line of `fn`, from 1.
+    /// The 1-based line of the `fn` keyword.
     pub(super) line: usize,
-    /// Lines from `fn` to the closing brace, both counted.
+    /// The number of lines from `fn` to the closing brace, inclusive.
     pub(super) lines: usize,
 }
 
-/// The functions of a blanked text; a nested one is listed too.
+/// Returns the functions in blanked source, including nested ones.
 pub(super) fn functions(blanked: &str) -> Vec<Function> {
     let bytes = blanked.as_bytes();
     let mut found = Vec::new();
@@ -127,7 +126,7 @@ fn newlines(bytes: &[u8]) -> usize {
     bytes.iter().filter(|&&byte| byte == b'\n').count()
 }
 
-/// The end of the body of the item at `start`; `None` when a `;` outside brackets comes first, as in a trait.
+/// Returns the end of the body of the item at `start`, or `None` if a `;` outside brackets comes first, as in a trait.
 fn body_end(bytes: &[u8], start: usize) -> Option<usize> {
     let (mut braces, mut brackets) = (0_usize, 0_usize);
     for (at, &byte) in bytes.iter().enumerate().skip(start) {
@@ -148,7 +147,7 @@ fn body_end(bytes: &[u8], start: usize) -> Option<usize> {
     None
 }
 
-/// The lines (from 1, inclusive) of modules and functions under `#[cfg(test)]`, from a blanked text.
+/// Returns the 1-based, inclusive line ranges of the `#[cfg(test)]` modules and functions in blanked source.
 pub(super) fn test_regions(blanked: &str) -> Vec<(usize, usize)> {
     let bytes = blanked.as_bytes();
     let starts = blanked.match_indices("#[cfg(test)]");
@@ -175,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn functions_have_their_lines_and_declarations_have_none() {
+    fn function_lines_are_counted_and_declarations_skipped() {
         let found = functions(&blank(
             "trait T { fn a(&self, x: [u8; 3]); }\nimpl X {\n  fn b(x: [u8; 3]) -> u8 {\n    1\n  }\n}\n",
         ));

@@ -1,4 +1,4 @@
-//! The targets of three nodes. Pauses are judged by their median or their worst round, never by the best.
+//! The targets for three-node clusters. Unavailability is judged by the median or worst round, never by the best.
 
 use super::Bound::{AtLeast, AtMost};
 use super::{Target, ours, ratio, target};
@@ -64,7 +64,7 @@ pub(super) const TARGETS: &[Target] = &[
     }),
 ];
 
-/// The longer one of the gaps where the struck node led and where it followed.
+/// Returns the longer of the gaps on partitions that the failed node led and on those that it followed.
 fn gap(run: &Report, case: &str, pick: fn(&Series) -> f64) -> Option<f64> {
     Some(pick(ours(run, case, GAP_LED)?).max(pick(ours(run, case, GAP_OTHERS)?)))
 }

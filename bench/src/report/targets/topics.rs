@@ -1,4 +1,4 @@
-//! The targets for making and deleting topics. They are judged by the worst round.
+//! The targets for creating and deleting topics. They are judged by the worst round.
 
 use super::Bound::AtMost;
 use super::{Target, ours, target};
@@ -39,13 +39,13 @@ pub(super) const TARGETS: &[Target] = &[
     target(FETCHES, "the same with franz-go", AtMost(2.0), |run| factor(run, FETCHES_GO)),
 ];
 
-/// The slowest answer to any bystander, in microseconds.
+/// Returns the maximum latency of any bystander, in microseconds.
 fn slowest(run: &Report, case: &str) -> Option<f64> {
     let figures = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
     figures.into_iter().try_fold(0.0, |slowest, figure| Some(ours(run, case, figure)?.worst().max(slowest)))
 }
 
-/// The larger one of our median and Kafka's, divided by the smaller one. A count of 0 is taken as 1.
+/// Returns the larger of Thalweg's and Kafka's medians divided by the smaller. A count of 0 is treated as 1.
 fn factor(run: &Report, figure: Figure) -> Option<f64> {
     let kafkas = run.row(FETCHES)?.contest(KAFKA)?.figure(figure.name)?.median().max(1.0);
     let ratio = ours(run, FETCHES, figure)?.median().max(1.0) / kafkas;

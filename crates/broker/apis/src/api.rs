@@ -1,5 +1,5 @@
-//! The APIs, a folder for each subject and a file for each API: it takes what it needs of the node and a decoded
-//! request, and gives a reply.
+//! The API handlers, with one directory per area and one file per API. A handler takes the parts of the node that it
+//! needs and a decoded request, and returns a reply.
 
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
@@ -8,14 +8,14 @@ use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;
 
-/// Topics or partitions that one request may name. No client of a broker has as many; an answer of that size takes some
-/// hundred bytes for each (S08).
+/// The maximum number of topics or partitions in one request. No real client has that many, and the response takes a
+/// few hundred bytes for each (S08).
 pub(crate) const NAMED_MAX: usize = 200_000;
 
-/// The request closes its connection when it names more than [`NAMED_MAX`].
+/// Checks that a request lists at most [`NAMED_MAX`] topics or partitions.
 ///
 /// # Errors
-/// The reason, for the log.
+/// Returns the reason to log. The connection is then closed.
 pub(crate) fn check_named(named: usize) -> Result<(), ProtocolError> {
     if named <= NAMED_MAX {
         return Ok(());
@@ -23,7 +23,7 @@ pub(crate) fn check_named(named: usize) -> Result<(), ProtocolError> {
     Err(format!("request contains {named} topics or partitions; the limit is {NAMED_MAX}").into())
 }
 
-/// Lets the controller decide on a request, and answers with what it says.
+/// Sends a request to the controller and replies with its response.
 fn ask_controller<R>(context: &Arc<NodeContext>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
 where
     R: ControllerRequest + Encode + 'static,
@@ -37,8 +37,8 @@ where
     }))
 }
 
-/// As [`ask_controller`], for a request of which parts were refused before: `finish` adds them to the answer. When
-/// nothing `is_left` of it, the controller is not asked.
+/// Works like [`ask_controller`] for a request that was already partly rejected; `finish` adds those errors to the
+/// response. If `is_left` is false, nothing is sent to the controller.
 fn ask_controller_for_rest<R>(
     context: &Arc<NodeContext>,
     caller: &Caller,
@@ -87,7 +87,7 @@ mod tests {
     use super::check_named;
 
     #[test]
-    fn s08_a_request_names_no_more_than_a_broker_has() {
+    fn s08_topics_and_partitions_per_request_are_bounded() {
         assert_eq!(check_named(NAMED_MAX), Ok(()));
         assert!(check_named(NAMED_MAX + 1).is_err());
     }

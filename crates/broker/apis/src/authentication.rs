@@ -1,7 +1,7 @@
-//! The user of a connection: what each listener asks its clients for, and the users that it knows.
+//! Authentication: the credentials that each listener requires from its clients, and the users that it knows.
 //!
-//! Everything that is wrong in the configuration is found when the node starts. The exchanges themselves are those of
-//! `security`; a connection's own state is in [`login`].
+//! All configuration errors are detected at startup. The SASL exchanges themselves are implemented in `security`;
+//! per-connection state is in [`login`].
 
 pub(crate) mod login;
 mod tokens;
@@ -23,50 +23,50 @@ use std::time::Duration;
 use tokens::Provider;
 use types::ConfigError;
 
-/// The node's demands on clients, and its own papers for other nodes.
+/// The node's authentication settings for clients, and its own credentials for other nodes.
 #[derive(Debug)]
 pub struct Authentication {
-    /// By the names of their listeners. They follow what is changed while the node runs.
+    /// The settings per listener name. They are updated by dynamic config changes.
     listeners: ArcSwap<Logins>,
-    /// The sockets of the listeners hold on to these.
+    /// The TLS server of each listener, shared with its sockets.
     tls: BTreeMap<String, Arc<TlsServer>>,
     config: Arc<NodeConfig>,
     following: Mutex<Following>,
-    /// The node has started with settings that were changed before, and cannot follow them: what its file says may let
-    /// in whom they keep out.
+    /// Set if the node started with dynamic settings that it cannot apply. Secured listeners then reject everyone,
+    /// because the static config may admit clients that the dynamic settings exclude.
     is_closed: AtomicBool,
-    /// Protects the connections to other brokers, and to controllers.
+    /// The TLS and SASL settings for connections to other brokers.
     pub to_brokers: Option<Arc<ClientSecurity>>,
     /// The TLS and SASL settings for connections to controllers.
     pub to_controllers: Option<Arc<ClientSecurity>>,
-    /// `connection.failed.authentication.delay.ms`: guesses are slow (KIP-306).
+    /// `connection.failed.authentication.delay.ms`, which slows down password guessing (KIP-306).
     pub(crate) failure_delay: Duration,
-    /// `sasl.server.max.receive.size`: what a stranger may send at once.
+    /// `sasl.server.max.receive.size`: the maximum request size for an unauthenticated client.
     pub(crate) stranger_bytes_max: usize,
-    /// `delegation.token.secret.key`, where it is set.
+    /// `delegation.token.secret.key`, if set.
     pub token_key: Option<TokenKey>,
-    /// Makes salts for users that do not exist.
+    /// The secret used to derive salts for nonexistent users.
     secret: String,
 }
 
-/// The changed settings of connections.
+/// The dynamic TLS and SASL settings.
 #[derive(Debug, Default)]
 struct Following {
     wanted: BTreeMap<String, String>,
-    /// Whether they are in force.
+    /// Whether the settings have been applied.
     is_done: bool,
-    /// Whether any ever were.
+    /// Whether any dynamic settings have ever been applied.
     has_begun: bool,
 }
 
 type Logins = BTreeMap<String, Arc<ListenerLogin>>;
 
-/// The demands of one listener.
+/// The authentication settings of one listener.
 #[derive(Debug)]
 struct ListenerLogin {
     tls: Option<Arc<TlsServer>>,
     rules: MappingRules,
-    /// The mechanisms that clients may use; none where they do not log in.
+    /// The enabled SASL mechanisms; empty if the listener does not use SASL.
     mechanisms: BTreeMap<Mechanism, Users>,
 }
 
@@ -76,22 +76,22 @@ impl ListenerLogin {
     }
 }
 
-/// The part of the configuration about one mechanism.
+/// The configuration of one SASL mechanism.
 #[derive(Debug)]
 struct Users {
-    /// Of PLAIN.
+    /// The passwords for PLAIN.
     passwords: BTreeMap<String, Secret>,
-    /// Of OAUTHBEARER.
+    /// The identity provider for OAUTHBEARER.
     provider: Option<Provider>,
-    /// `connections.max.reauth.ms`, when it is more than 0.
+    /// `connections.max.reauth.ms`, if it is greater than 0.
     session_ms: Option<i64>,
 }
 
 impl Authentication {
-    /// Reads what the configuration says, and the files that it names.
+    /// Loads the configuration and the files that it refers to.
     ///
     /// # Errors
-    /// The listener, the config and what is wrong with it.
+    /// Returns an error that names the listener, the config and the problem.
     pub fn new(config: &Arc<NodeConfig>) -> Result<Arc<Authentication>, ConfigError> {
         let Papers { listeners, to_brokers, to_controllers } = Papers::read(config)?;
         let tls = listeners.iter().filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?))).collect();
@@ -112,8 +112,8 @@ impl Authentication {
         }))
     }
 
-    /// Follows the configs of connections that are set for this broker. When they cannot be followed, the log says why,
-    /// and everything stays as it was; they are tried again, since a file may be what is missing.
+    /// Applies this broker's dynamic TLS and SASL configs. If they cannot be applied, logs the reason and keeps the
+    /// current settings. They are retried later, since the cause may be a missing file.
     pub fn publish(&self, image: &MetadataImage) {
         let wanted = dynamic_configs(&self.config, image);
         let mut following = self.following.lock();
@@ -135,17 +135,17 @@ impl Authentication {
         Ok(())
     }
 
-    /// Why nobody is let in on a listener, if so.
+    /// Returns the reason a listener rejects all connections, if it does.
     pub fn closed(&self, listener: &str) -> Option<&'static str> {
         let is_open = || self.config.protocol_of(listener) == SecurityProtocol::Plaintext;
         (self.is_closed.load(Ordering::Acquire) && !is_open())
             .then_some("failed to apply the dynamically updated TLS and authentication settings; see the node's log")
     }
 
-    /// Whether changed configs of this broker could be followed.
+    /// Checks that changed configs for this broker could be applied.
     ///
     /// # Errors
-    /// The config that is wrong, and why.
+    /// Returns an error that names the invalid config and the problem.
     pub fn check(&self, changed: &BTreeMap<String, String>) -> Result<(), ConfigError> {
         let listeners = Papers::read_with(&self.config, changed)?.listeners;
         let is_locked = |name: &&String| listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty();
@@ -154,7 +154,8 @@ impl Authentication {
         })
     }
 
-    /// Others hold on to the listeners' TLS and to the node's own papers, so those are filled anew.
+    /// Installs new settings. The listeners' TLS servers and the node's own credentials are shared, so they are updated
+    /// in place.
     fn take(&self, papers: Papers) {
         for (name, tls) in &self.tls {
             papers.listeners.get(name).and_then(|login| login.tls.as_ref()).iter().for_each(|new| tls.become_like(new));
@@ -171,7 +172,7 @@ impl Authentication {
         self.listeners.store(Arc::new(papers.listeners));
     }
 
-    /// TLS of a listener, if its connections have it.
+    /// Returns a listener's TLS server, if it uses TLS.
     pub fn tls(&self, listener: &str) -> Option<Arc<TlsServer>> {
         self.tls.get(listener).cloned()
     }
@@ -189,21 +190,21 @@ impl Authentication {
         self.to_brokers.iter().chain(&self.to_controllers).for_each(|security| security.refresh());
         let mut following = self.following.lock();
         if !following.is_done && !following.wanted.is_empty() {
-            // It was told when they were changed, and success is.
+            // The error was logged when the settings changed, and success is logged by `follow`.
             let _still_wrong = self.follow(&mut following);
         }
     }
 
-    /// The mechanisms of a listener; none where clients do not log in.
+    /// Returns a listener's SASL mechanisms; empty if it does not use SASL.
     pub(crate) fn mechanisms(&self, listener: &str) -> Vec<Mechanism> {
         let listeners = self.listeners.load();
         listeners.get(listener).map(|login| login.mechanisms.keys().copied().collect()).unwrap_or_default()
     }
 
-    /// The user that a client's certificate names; `None` when it has shown none.
+    /// Returns the user that a client's certificate maps to, or `None` if it presented no certificate.
     ///
     /// # Errors
-    /// When the listener's rules have no user for it.
+    /// Fails if the listener's mapping rules yield no user for the certificate.
     pub(crate) fn user_of_certificate(&self, peer: &Peer) -> Result<Option<String>, AuthError> {
         let Some(certificate) = &peer.certificate else { return Ok(None) };
         let listeners = self.listeners.load();
@@ -214,7 +215,7 @@ impl Authentication {
             .ok_or_else(|| format!("no rule of ssl.principal.mapping.rules fits its certificate, `{name}`").into())
     }
 
-    /// The users of a mechanism, as they are now.
+    /// Returns a snapshot of the users of a mechanism.
     fn accounts<'b>(
         &'b self,
         context: &'b NodeContext,
@@ -232,7 +233,7 @@ impl Authentication {
     }
 }
 
-/// Everything that a configuration says about connections, with the files that it names.
+/// All connection security settings from a configuration, with the files that it refers to loaded.
 struct Papers {
     listeners: Logins,
     to_brokers: Option<Arc<ClientSecurity>>,
@@ -248,7 +249,7 @@ impl Papers {
             listeners.insert(name.clone(), Arc::new(login));
         }
         let among_brokers = (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol");
-        // A node without others speaks to nobody, and may have a mechanism that it cannot use itself.
+        // A single node connects to no other node, and may enable a mechanism that it cannot use as a client.
         let is_alone = config.roles.broker && config.roles.controller && config.controller_listener().is_none();
         let to_brokers = if is_alone { None } else { to_others(config, among_brokers)? };
         let to_controllers = match config.controller_listener() {
@@ -264,19 +265,19 @@ impl Papers {
     }
 }
 
-/// The configs that are set for this broker alone, whatever they are about.
+/// Returns the dynamic TLS, SASL and listener configs that are set for this specific broker.
 pub fn dynamic_configs(config: &NodeConfig, image: &MetadataImage) -> BTreeMap<String, String> {
     let broker = config.node_id.to_string();
     let set = image.configs(BROKER_CONFIGS, &broker).filter(|(name, _)| is_of_connections(name));
     set.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Whether a config is one that [`Authentication`] follows.
+/// Returns whether [`Authentication`] applies this config.
 pub(crate) fn is_of_connections(name: &str) -> bool {
     name.starts_with("ssl.") || name.starts_with("sasl.") || config::is_of_listener(name)
 }
 
-/// The key of delegation tokens.
+/// Returns the key for delegation tokens, if one is configured.
 pub fn token_key(config: &NodeConfig) -> Option<TokenKey> {
     let key = config.value("delegation.token.secret.key").filter(|key| !key.is_empty())?;
     Some(TokenKey::new(&Secret::new(key)))
@@ -321,7 +322,7 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Us
             .into());
         }
         passwords = module.users().map(|(user, password)| (user.to_owned(), Secret::new(password))).collect();
-        // S37: as such a user somebody would be taken for everybody.
+        // S37: a user with such a name would be treated as everyone.
         if let Some(odd) = passwords.keys().find(|user| ["", "*", "ANONYMOUS"].contains(&user.as_str())) {
             return Err(format!("sasl.jaas.config defines user `{odd}`, which is a reserved name").into());
         }
@@ -334,15 +335,15 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Us
     Ok(Users { passwords, provider, session_ms: session_ms.filter(|millis| *millis > 0) })
 }
 
-/// How clients in this node's own process connect to the listener of brokers.
+/// Returns the security settings with which in-process clients connect to the inter-broker listener.
 ///
 /// # Errors
-/// The config that is wrong or missing.
+/// Returns an error that names the invalid or missing config.
 pub fn of_own_clients(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
     to_others(config, (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol"))
 }
 
-/// How this node protects its connections to a listener of others.
+/// Returns the security settings for this node's connections to a listener on other nodes.
 fn to_others(
     config: &NodeConfig,
     (listener, mechanism): (String, &str),
@@ -366,7 +367,7 @@ fn to_others(
     })
 }
 
-/// The users of one mechanism at one moment.
+/// A snapshot of the users of one mechanism.
 struct KnownUsers<'b> {
     login: Arc<ListenerLogin>,
     mechanism: Mechanism,
@@ -376,7 +377,7 @@ struct KnownUsers<'b> {
 }
 
 impl Authentication {
-    /// Text that only this node knows.
+    /// Returns a secret that only this node knows.
     pub(crate) fn secret(&self) -> &[u8] {
         self.secret.as_bytes()
     }
@@ -388,7 +389,7 @@ impl KnownUsers<'_> {
     }
 }
 
-/// The part of a user's password that the cluster keeps.
+/// Returns the SCRAM credential that the cluster stores for a user.
 pub fn scram_credential(image: &MetadataImage, hash: ScramHash, user: &str) -> Option<ScramCredential> {
     let record = image.scram_credential(hash.code(), user)?;
     Some(ScramCredential {
@@ -402,7 +403,7 @@ pub fn scram_credential(image: &MetadataImage, hash: ScramHash, user: &str) -> O
 impl Accounts for KnownUsers<'_> {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
         let known = self.users().passwords.get(user);
-        // Compared in any case, so that a user who does not exist takes as long (S26).
+        // Always compare, so that a nonexistent user takes the same time (S26).
         let nobody = Secret::new(&*self.authentication.secret);
         let is_same = known.unwrap_or(&nobody) == password;
         is_same && known.is_some()
@@ -416,7 +417,7 @@ impl Accounts for KnownUsers<'_> {
         let token = self.image.delegation_token(token_id)?;
         let ends_ms = token.expiration_timestamp.min(token.max_timestamp);
         let key = self.authentication.token_key.as_ref().filter(|_| ends_ms > self.now_ms)?;
-        // Tokens are made for users only.
+        // Tokens are issued only for principals of type User.
         let owner = token.owner.strip_prefix("User:")?;
         Some((owner.to_owned(), key.credential(hash, token_id), ends_ms))
     }

@@ -1,6 +1,6 @@
 //! The Kafka APIs of a node: dispatch, authentication, authorization, quotas, and one module for each API.
 //!
-//! Handlers do I/O and decide nothing: what may be appended, read or changed is decided by the pure crates below. Each
+//! Handlers perform I/O and make no decisions: the pure crates below decide what may be appended, read or changed. Each
 //! handler takes the narrowest subsystem that it needs (see `node-context`). Only a few need the whole [`Broker`].
 
 pub mod api;
@@ -29,11 +29,11 @@ use std::sync::{Arc, OnceLock};
 pub struct Broker {
     /// The node's identity and its view of the cluster.
     pub context: Arc<NodeContext>,
-    /// Its partitions and log directories.
+    /// The node's partitions and log directories.
     pub manager: Arc<ReplicaManager>,
-    /// Its group, transaction and share coordinators.
+    /// The group, transaction and share coordinators.
     pub coordinators: Arc<Coordinators>,
-    /// Its replica fetchers and ISR changes.
+    /// The replica fetchers and pending ISR changes.
     pub replicas: Arc<Replicas>,
     /// Tiered storage, if it is enabled.
     pub tiers: Option<Arc<RemoteLogManager>>,

@@ -1,5 +1,5 @@
-//! Everything that a request carries beside its body: its caller and connection, the way of its answer, the changes
-//! that the log tells of, timers and pace while it waits.
+//! The context of a request apart from its body: its caller and connection, response encoding, change logging, and
+//! timers and throttling while it waits.
 
 pub mod answer;
 pub mod audit;

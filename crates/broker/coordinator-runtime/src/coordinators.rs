@@ -1,9 +1,9 @@
-//! The shell of the coordinators: hosts one [`Shard`](coordinator_core::Shard) for each partition of an internal topic
-//! that this node leads.
+//! The coordinator runtime: hosts one [`Shard`](coordinator_core::Shard) for each partition of an internal topic that
+//! this node leads.
 //!
-//! A request locks its shard, lets the machine decide, appends what is staged and goes; its reply comes through a
-//! channel when the partition's high watermark has passed. Nothing here waits for a disk but the coordinator's own
-//! thread, which loads shards and fires deadlines. Lock order: shard, then partition; a partition calls its observer
+//! A request locks its shard, runs the state machine, appends the staged records and returns. Its reply is delivered
+//! through a channel once the partition's high watermark has passed those records. Only the coordinator thread, which
+//! loads shards and fires timers, waits for disk I/O. Lock order: shard, then partition. A partition calls its observer
 //! with no lock held.
 
 mod driver;
@@ -40,34 +40,34 @@ use telemetry::{CoordinatorMetrics, Metrics};
 use tokio::sync::oneshot;
 use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, Uuid};
 
-/// A machine that can live on an internal topic.
+/// A state machine that is persisted in an internal topic.
 pub trait Hosted: Machine<Record: Send, Reply: Send, Timer: Send, Errand: Send> + Send + 'static {
-    /// The topic that its records are in.
+    /// The internal topic that stores the state machine's records.
     const TOPIC: &'static str;
 
-    /// Key and value of a record.
+    /// Encodes a record as key and value.
     fn encode(record: &Self::Record) -> (Vec<u8>, Option<Vec<u8>>);
 
-    /// The record of a key and value; `None` for one of another machine of the same topic.
+    /// Decodes a key and value. Returns `None` for a record of another state machine that shares the topic.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, InternalTopicError>;
 
-    /// Follows the metadata: `topics` were made, changed or removed.
+    /// Applies a metadata update in which `topics` were created, changed or deleted.
     fn on_metadata(&mut self, now: Now, image: &MetadataImage, topics: &[Uuid], effects: &mut Effects<Self>);
 
-    /// The metrics of the coordinator of such machines.
+    /// Returns the metrics of this type of coordinator.
     fn coordinator_metrics(metrics: &Metrics) -> &CoordinatorMetrics;
 
-    /// Adds what the machine has counted since it was asked last.
+    /// Adds the counts accumulated since the last call to `metrics`.
     fn tell(&mut self, metrics: &Metrics);
 }
 
-/// A reply that comes when what it rests on is committed.
+/// A reply that is delivered once the records it depends on are committed.
 pub type Answer<M> = oneshot::Receiver<Result<<M as Machine>::Reply, Refusal>>;
 
-/// Makes a machine for a shard.
+/// Creates the state machine for a shard.
 type MakeMachine<M> = Box<dyn Fn(&MetadataImage) -> M + Send + Sync>;
 
-/// All shards of one kind of machine on this node.
+/// All shards of one type of state machine on this node.
 pub struct Coordinator<M: Hosted> {
     clock: Arc<dyn Clock>,
     partitions: Arc<Partitions>,
@@ -95,15 +95,15 @@ impl<M: Hosted> Coordinator<M> {
         })
     }
 
-    /// The errands that its shards have left since the last call.
+    /// Takes the post-commit actions that the shards have queued since the last call.
     pub(crate) fn take_errands(&self) -> Vec<Errand<M>> {
         self.outbox.take()
     }
 
-    /// The shard that a key belongs to: Java's hash of it, as Kafka has it.
+    /// Returns the shard for `key`, using Java's string hash as Kafka does.
     ///
     /// # Errors
-    /// NOT_COORDINATOR as long as there is no such topic.
+    /// Returns NOT_COORDINATOR if the internal topic does not exist yet.
     pub fn shard_of(image: &MetadataImage, key: &str) -> Result<i32, Refusal> {
         shard_of(image, M::TOPIC, key)
     }
@@ -112,10 +112,11 @@ impl<M: Hosted> Coordinator<M> {
         Now { mono: self.clock.monotonic(), wall: self.clock.wall() }
     }
 
-    /// Asks the shard `index`.
+    /// Submits a request to shard `index`.
     ///
     /// # Errors
-    /// NOT_COORDINATOR when the shard is not here, COORDINATOR_LOAD_IN_PROGRESS while it loads.
+    /// Returns NOT_COORDINATOR if this node does not host the shard, and COORDINATOR_LOAD_IN_PROGRESS while it is
+    /// loading.
     pub fn ask(
         &self,
         index: i32,
@@ -124,11 +125,12 @@ impl<M: Hosted> Coordinator<M> {
         self.ask_if(index, |_| Ok(()), |machine, now, ticket, effects, ()| decide(machine, now, ticket, effects), None)
     }
 
-    /// As [`Coordinator::ask`], if `check` finds nothing against it in the shard's partition. By then the partition
-    /// holds all that the shard has decided about transactions. `told` is told when the answer is there.
+    /// Submits a request like [`Coordinator::ask`], provided that `check` passes on the shard's partition. At that
+    /// point the partition contains all of the shard's decisions about transactions. `told` is notified when the reply
+    /// is ready.
     ///
     /// # Errors
-    /// As there, and those of `check`.
+    /// Returns the errors of `ask` and those of `check`.
     pub fn ask_if<T>(
         &self,
         index: i32,
@@ -145,7 +147,7 @@ impl<M: Hosted> Coordinator<M> {
         Ok(answer)
     }
 
-    /// Lets a shard decide on something that nobody waits for; one that is not here any more has nothing to decide.
+    /// Runs an operation that has no reply on a shard. Does nothing if this node no longer hosts the shard.
     pub fn step(&self, index: i32, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
         let host = self.hosts.read().get(&index).cloned();
         if let Some(host) = host {
@@ -154,12 +156,12 @@ impl<M: Hosted> Coordinator<M> {
         }
     }
 
-    /// The shards that are here.
+    /// Returns the indexes of the shards on this node.
     pub fn indexes(&self) -> Vec<i32> {
         self.hosts.read().keys().copied().collect()
     }
 
-    /// Follows a change of the metadata, after the partitions have.
+    /// Applies a metadata change. Call this after the partitions have applied it.
     pub fn publish(&self, image: &MetadataImage, changes: &Changes) {
         if is_of_interest(changes) {
             self.hosts.read().values().for_each(|host| host.note_metadata(image, changes.topics.iter().copied()));
@@ -167,7 +169,7 @@ impl<M: Hosted> Coordinator<M> {
         match image.topics().by_name(M::TOPIC) {
             Some(topic) if changes.topics.contains(&topic.id()) => {
                 for (index, registration) in topic.partitions_from(0) {
-                    // The partition knows whether this start of the node leads it.
+                    // The partition knows whether this incarnation of the node is its leader.
                     let partition = self.partitions.get(topic.id(), index).filter(|partition| partition.leads());
                     match partition {
                         Some(partition) => self.open(index, registration.leader_epoch, partition, image),
@@ -192,7 +194,7 @@ impl<M: Hosted> Coordinator<M> {
         let (clock, metrics) = (Arc::clone(&self.clock), Arc::clone(&self.metrics));
         let host = Host::new(Arc::clone(&partition), epoch, clock, metrics, Arc::clone(&self.outbox), image.clone());
         partition.observe(Arc::downgrade(&host) as std::sync::Weak<dyn partition::partition::Observer>);
-        // A new partition has nothing to load: its groups are served at once.
+        // A new partition has nothing to load, so its groups are served immediately.
         if partition.is_empty() {
             host.load(&self.make, self.now());
         }
@@ -206,8 +208,8 @@ impl<M: Hosted> Coordinator<M> {
         }
     }
 
-    /// One round of the coordinator's thread: tells of metadata, loads what has to be loaded, fires what is due.
-    /// Returns when the next round is due.
+    /// Runs one iteration of the coordinator thread: loads pending shards, applies metadata and fires expired timers.
+    /// Returns when the next iteration is due.
     pub fn drive(&self) -> Option<Monotonic> {
         let hosts: Vec<Arc<Host<M>>> = self.hosts.read().values().cloned().collect();
         let mut next: Option<Monotonic> = None;
@@ -222,14 +224,14 @@ impl<M: Hosted> Coordinator<M> {
         next
     }
 
-    /// Shows the machines that are loaded, each with its index.
+    /// Calls `see` with each loaded state machine and its index.
     pub(crate) fn see(&self, mut see: impl FnMut(i32, &M)) {
         let hosts: Vec<(i32, Arc<Host<M>>)> =
             self.hosts.read().iter().map(|(index, host)| (*index, Arc::clone(host))).collect();
         hosts.into_iter().for_each(|(index, host)| host.see(|machine| see(index, machine)));
     }
 
-    /// Shows one machine, if it is here and loaded.
+    /// Calls `see` with one state machine, if it is on this node and loaded.
     pub(crate) fn see_one(&self, index: i32, see: impl FnOnce(&M)) {
         let host = self.hosts.read().get(&index).cloned();
         if let Some(host) = host {
@@ -237,7 +239,7 @@ impl<M: Hosted> Coordinator<M> {
         }
     }
 
-    /// Brings the metrics up to date, and shows every machine.
+    /// Updates the metrics and calls `see` with every state machine.
     fn look(&self, mut see: impl FnMut(&M)) {
         let hosts: Vec<Arc<Host<M>>> = self.hosts.read().values().cloned().collect();
         let mut states = host::STATES.map(|state| (state, 0));
@@ -252,18 +254,20 @@ impl<M: Hosted> Coordinator<M> {
         metrics.waiting_requests.set(i64::try_from(waiting).unwrap_or(i64::MAX));
     }
 
-    /// Refuses all waiting requests: the node stops.
+    /// Closes all shards on shutdown, failing every pending request.
     pub fn shut_down(&self) {
         self.indexes().into_iter().for_each(|index| self.close(index));
     }
 }
 
-/// Whether machines are told of these changes. Groups have configs of their own, which they read in the image.
+/// Returns whether state machines must be notified of these changes. Configs are included because groups read their own
+/// configs from the image.
 fn is_of_interest(changes: &Changes) -> bool {
     !changes.topics.is_empty() || !changes.configs.is_empty() || changes.features
 }
 
-/// Whether another coordinator, or the same one a moment later, may say something else.
+/// Returns whether the error is transient: another coordinator, or the same one a moment later, may respond
+/// differently.
 pub fn is_moving(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -274,17 +278,17 @@ pub fn is_moving(code: ErrorCode) -> bool {
     )
 }
 
-/// The partition of an internal topic that a key belongs to.
+/// Returns the partition of an internal topic that `key` maps to.
 fn shard_of(image: &MetadataImage, topic: &str, key: &str) -> Result<i32, Refusal> {
     let found = image.topics().by_name(topic);
     let count = found.and_then(|topic| i32::try_from(topic.partition_count()).ok());
     let count = count.ok_or_else(|| Refusal::new(ErrorCode::NotCoordinator, format!("{topic} does not exist yet")))?;
-    // Java's abs, but for the one number that has none.
+    // Absolute value, with `i32::MIN`, which has none, mapped to 0.
     let hash = java_hash(key).checked_abs().unwrap_or(0);
     Ok(hash % count)
 }
 
-/// `String.hashCode`.
+/// Computes Java's `String.hashCode`.
 fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }

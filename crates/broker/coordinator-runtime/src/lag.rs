@@ -1,8 +1,8 @@
-//! How far the groups that this node coordinates are behind: counted now for those who ask, and sampled each minute for
-//! a history of a month.
+//! Consumer lag of the groups that this node coordinates: computed on request, and sampled every minute for a one-month
+//! history.
 //!
-//! The count is `lag`'s. Here are the ways to what it needs: the groups, which their shards know; the partitions' logs,
-//! which their leaders look at, on this node or another; and the topic that the history is in.
+//! The `lag` crate does the computation. This module supplies its inputs: the groups, from their shards; the
+//! partitions' logs, which their leaders scan on this or another node; and the topic that stores the history.
 
 mod answer;
 mod count;

@@ -39,7 +39,7 @@ pub struct GroupProtocols {
 pub struct Coordinators {
     /// The node.
     pub context: Arc<NodeContext>,
-    /// Its partitions, including those of the internal topics.
+    /// The node's partitions, including those of the internal topics.
     pub manager: Arc<ReplicaManager>,
     /// Wakes the coordinators' thread.
     pub driver: Arc<Driver>,
@@ -57,7 +57,7 @@ pub struct Coordinators {
     pub producer_ids: ProducerIds,
     /// The persisted state of share groups.
     pub share_states: Arc<ShareCoordinator>,
-    /// Deletes superseded records of that state.
+    /// Deletes superseded share group state records.
     pub share_pruning: StatePruning,
     /// The share partitions that this node leads.
     pub shares: Arc<Shares>,
@@ -75,12 +75,12 @@ impl Coordinators {
         next
     }
 
-    /// A producer id that was never given out.
+    /// Returns a producer ID that has never been assigned.
     ///
     /// # Errors
-    /// Always COORDINATOR_LOAD_IN_PROGRESS, as in Kafka: an idempotent producer asks again upon that. NOT_CONTROLLER is
-    /// for good to some clients, and COORDINATOR_NOT_AVAILABLE lets them look for a coordinator that they have no key
-    /// for.
+    /// Always fails with COORDINATOR_LOAD_IN_PROGRESS, as in Kafka, because an idempotent producer retries on it. Some
+    /// clients treat NOT_CONTROLLER as fatal, and COORDINATOR_NOT_AVAILABLE makes them look up a coordinator for which
+    /// they have no key.
     pub async fn next_producer_id(&self) -> Result<ProducerId, Refusal> {
         let request = AllocateProducerIdsRequest {
             broker_id: self.context.node_id.0,

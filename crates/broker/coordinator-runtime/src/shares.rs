@@ -1,9 +1,8 @@
-//! Share groups (KIP-932) on this node: the partitions that it leads, as each group reads them, and the members that
-//! fetch from it.
+//! Share groups (KIP-932) on this node: the share partitions that it leads and the members that fetch from it.
 //!
-//! A partition is read from the share coordinator when the first member of a group fetches it, and forgotten when the
-//! group has no member here any more, or this node does not lead it. Locks run out on the coordinators' thread.
-//! Lock order: sessions, partitions, one partition's state, then the partition itself.
+//! A share partition is loaded from the share coordinator when the first member of a group fetches it. It is evicted
+//! when the group has no more members on this node or the node loses leadership. Acquisition locks expire on the
+//! coordinator thread. Lock order: sessions, partitions, one share partition's state, then the underlying partition.
 
 mod connection;
 mod dead_letters;
@@ -26,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ErrorCode, Monotonic, NodeId, Refusal};
 
-/// The share groups of the partitions that this node leads.
+/// The share partitions and share sessions on this node.
 pub struct Shares {
     sessions: Mutex<Sessions>,
     partitions: Mutex<BTreeMap<Key, Arc<Held>>>,
@@ -55,21 +54,21 @@ impl Shares {
         self.sessions.lock()
     }
 
-    /// The settings in force of a group.
+    /// Returns a group's effective settings.
     pub fn settings(&self, image: &MetadataImage, group: &str) -> Settings {
         self.defaults.of_group(image, group)
     }
 
-    /// A partition as a group reads it, if it does.
+    /// Returns the share partition for `key`, if it is cached.
     pub fn known(&self, key: &Key) -> Option<Arc<Held>> {
         self.partitions.lock().get(key).cloned()
     }
 
-    /// A partition as a group reads it. The first to ask for it lets the share coordinator tell what it knows; call
-    /// this on an event loop.
+    /// Returns the share partition for `key`. The first call starts loading its state from the share coordinator. Must
+    /// be called on an event loop.
     ///
     /// # Errors
-    /// When this node does not lead the partition.
+    /// Fails if this node does not lead the partition.
     pub fn hold(&self, coordinators: &Arc<Coordinators>, key: &Key) -> Result<Arc<Held>, Refusal> {
         let partition = coordinators.manager.partition_by_id(key.topic, key.partition)?;
         let (leader, epoch) = partition.leader();
@@ -89,7 +88,7 @@ impl Shares {
         Ok(held)
     }
 
-    /// Forgets a partition, so that it is read anew.
+    /// Evicts a share partition, so that it is reloaded on next use.
     pub fn forget(&self, held: &Arc<Held>, why: &Refusal) {
         let mut partitions = self.partitions.lock();
         if partitions.get(&held.key).is_some_and(|known| Arc::ptr_eq(known, held)) {
@@ -99,7 +98,7 @@ impl Shares {
         held.close(why);
     }
 
-    /// Ends a member's session: others may have what it held. `connection` is the one that has ended, if any.
+    /// Ends a member's session and releases its acquired records. `connection` is the connection that closed, if any.
     pub fn leave(&self, coordinators: &Arc<Coordinators>, group: &Arc<str>, member: &str, connection: Option<u64>) {
         let mut sessions = self.sessions.lock();
         let ended = match connection {
@@ -124,8 +123,8 @@ impl Shares {
         }
     }
 
-    /// Forgets a partition of a group without members here: where it begins may be changed while nobody reads. One with
-    /// dead letters on their way stays until they are written.
+    /// Evicts a share partition whose group has no members on this node, because its start offset may be altered while
+    /// no one is consuming. A partition with pending dead-letter records stays until they are written.
     fn forget_unread(&self, coordinators: &Coordinators, held: &Arc<Held>) {
         let limits = self.settings(&coordinators.context.image(), &held.key.group).limits;
         let is_dying = held.with(coordinators, |share| (!share.dying(&limits).is_empty(), false));
@@ -137,8 +136,8 @@ impl Shares {
         }
     }
 
-    /// Follows a change of the metadata, after the partitions have: what this node does not lead any more is not its to
-    /// give out.
+    /// Applies a metadata change, evicting the share partitions that this node no longer leads. Call this after the
+    /// partitions have applied the change.
     pub fn publish(&self, image: &MetadataImage, changes: &Changes) {
         for (_, group) in changes.configs.iter().filter(|(kind, _)| *kind == settings::GROUP_CONFIGS) {
             if let Some(target) = self.settings(image, group).letters
@@ -159,7 +158,7 @@ impl Shares {
         }
     }
 
-    /// Ends the locks that have run out. The coordinators' thread calls this again at the time that it returns.
+    /// Releases expired acquisition locks. Returns when the coordinator thread should call this again.
     pub fn drive(&self, coordinators: &Arc<Coordinators>) -> Option<Monotonic> {
         let now = coordinators.context.clock.monotonic();
         let due: Vec<Arc<Held>> = {
@@ -171,7 +170,7 @@ impl Shares {
         self.partitions.lock().values().filter_map(|held| held.deadline()).chain(letters).min()
     }
 
-    /// The number of a connection that a session begins on.
+    /// Allocates an ID for a connection on which a share session starts.
     fn next_connection(&self) -> u64 {
         self.connections.fetch_add(1, Ordering::Relaxed)
     }

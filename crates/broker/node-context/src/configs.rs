@@ -1,4 +1,4 @@
-//! The values of configs, from the node's file and from the cluster's metadata.
+//! Resolves config values from the node's properties file and the cluster metadata.
 
 use crate::NodeContext;
 use config::{
@@ -8,12 +8,13 @@ use metadata::MetadataImage;
 use quota::Window;
 use std::collections::BTreeMap;
 
-/// The type of a broker's configs among all that have some.
+/// The config resource type for brokers.
 pub const BROKER_CONFIGS: i8 = 4;
 /// The resource type of client metrics subscriptions.
 const CLIENT_METRICS: i8 = 16;
 
-/// The value in force of a broker's config: set for this broker, for all of them, in its file, or the default.
+/// Returns the effective value of a broker config. In order of precedence: per-broker, cluster-wide, properties file,
+/// default.
 pub fn broker_config(config: &NodeConfig, image: &MetadataImage, name: &str) -> Option<String> {
     let set = |of: &str| {
         image.configs(BROKER_CONFIGS, of).find(|(key, _)| *key == name).map(|(_, value)| value.trim().to_owned())
@@ -21,7 +22,7 @@ pub fn broker_config(config: &NodeConfig, image: &MetadataImage, name: &str) -> 
     set(&config.node_id.to_string()).or_else(|| set("")).or_else(|| config.value(name).map(str::to_owned))
 }
 
-/// The time that quotas look at: a `prefix` of the configs' names says which.
+/// Returns the quota measurement window from the configs whose names start with `prefix`.
 pub fn quota_window(config: &NodeConfig, prefix: &str) -> Window {
     let number = |name: &str| config.number(&format!("{prefix}quota.window.{name}"));
     let seconds = u32::try_from(number("size.seconds")).unwrap_or(1);
@@ -39,29 +40,29 @@ impl NodeContext {
         describe(Overrides { broker: &broker, default_broker: &default_broker, file: &self.config.set })
     }
 
-    /// All configs of a topic.
+    /// Returns all configs of a topic.
     pub fn topic_config_entries(&self, image: &MetadataImage, topic: &str) -> Vec<ConfigEntry> {
         let own = Self::configs(image, 2, topic);
         self.with_overrides(image, |node| describe_topic(&own, node))
     }
 
-    /// All configs of this broker.
+    /// Returns all configs of this broker.
     pub fn broker_config_entries(&self, image: &MetadataImage) -> Vec<ConfigEntry> {
         self.with_overrides(image, describe_broker)
     }
 
-    /// All configs of a group, whether there is such a group or not.
+    /// Returns all configs of a group, whether or not the group exists.
     pub fn group_config_entries(&self, image: &MetadataImage, group: &str) -> Vec<ConfigEntry> {
         let own = Self::configs(image, 32, group);
         self.with_overrides(image, |node| describe_group(&own, node))
     }
 
-    /// All configs of a subscription to clients' metrics, whether there is such a one or not.
+    /// Returns all configs of a client metrics subscription, whether or not it exists.
     pub fn client_metrics_entries(&self, image: &MetadataImage, name: &str) -> Vec<ConfigEntry> {
         describe_client_metrics(&Self::configs(image, CLIENT_METRICS, name))
     }
 
-    /// The configs that are set for all brokers.
+    /// Returns the cluster-wide default broker configs that are set.
     pub fn default_broker_config_entries(&self, image: &MetadataImage) -> Vec<ConfigEntry> {
         let none = BTreeMap::new();
         let all = Self::configs(image, 4, "");

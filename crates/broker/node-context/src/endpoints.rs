@@ -31,7 +31,7 @@ impl NodeContext {
         Some(Address { host: host.to_owned(), port })
     }
 
-    /// The brokers that have a listener of this name.
+    /// Returns the endpoints of the brokers that have a listener with this name.
     pub fn endpoints(&self, image: &MetadataImage, listener: &str, fenced_too: bool) -> Vec<NodeEndpoint> {
         let brokers = image.brokers().filter(|broker| fenced_too || !broker.is_fenced());
         brokers
@@ -49,15 +49,15 @@ impl NodeContext {
             .collect()
     }
 
-    /// The leader of a partition that another node may have. The topic is known by its id, or by name where that is
-    /// zero.
+    /// Returns the leader and leader epoch of a partition from the metadata. The topic is looked up by `id`, or by
+    /// `name` if `id` is zero.
     pub fn leader_of(&self, id: Uuid, name: &str, index: i32) -> Option<(NodeId, LeaderEpoch)> {
         let image = self.quorum.borrowed_image();
         let topic = if id == Uuid::ZERO { image.topics().by_name(name) } else { image.topics().by_id(id) };
         topic?.partition(index).map(|partition| (partition.leader, partition.leader_epoch))
     }
 
-    /// Where clients of a listener reach these brokers, for answers that name other leaders (KIP-951).
+    /// Returns these brokers' endpoints on a listener, for responses that name other leaders (KIP-951).
     pub fn endpoints_of(&self, listener: &str, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint> {
         if leaders.is_empty() {
             return Vec::new();
@@ -66,11 +66,11 @@ impl NodeContext {
         all.into_iter().filter(|endpoint| leaders.contains(&endpoint.node.0)).collect()
     }
 
-    /// The controllers, as far as they can be reached: those that have registered, voters or not, and the voters.
+    /// Returns the endpoints of all reachable controllers: the registered ones, voters or not, and the voters.
     pub fn controller_endpoints(&self) -> Vec<NodeEndpoint> {
         let named = self.config.value("controller.listener.names").unwrap_or_default();
         let Some(listener) = config::words(named).next().map(str::to_uppercase) else {
-            // A node that is alone and has one port cannot be reached as a controller.
+            // A single node with only one port has no controller listener.
             return self.controllers.clone();
         };
         let endpoint = |node: NodeId, host: String, port: u16| {
@@ -91,7 +91,7 @@ impl NodeContext {
         all.into_values().collect()
     }
 
-    /// A broker that lives: clients send it what is for the controller, and it forwards.
+    /// Returns a live broker. Clients send it their controller requests, which it forwards.
     pub fn any_alive_broker(&self, image: &MetadataImage) -> NodeId {
         if image.is_alive(self.node_id) {
             return self.node_id;
@@ -99,7 +99,7 @@ impl NodeContext {
         image.brokers().find(|broker| !broker.is_fenced()).map_or(NodeId::NONE, metadata::BrokerRegistration::node)
     }
 
-    /// The leader of the metadata quorum.
+    /// Returns the leader of the metadata quorum.
     pub fn leader_of_quorum(&self) -> NodeId {
         self.quorum.status().leader
     }

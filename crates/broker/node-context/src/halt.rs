@@ -1,12 +1,13 @@
-//! Halting: a node that cannot do its work any more ends as after a crash, so that other nodes take over.
+//! Halting: a node that can no longer do its work exits as if it had crashed, so that other nodes take over.
 //!
-//! A panic ends only its own thread or task. Without a halt the node would go on answering and sending heartbeats
-//! while, for example, its metadata stand still. A connection, the cleaner, moves between log dirs, tiered storage and
-//! the lag sampler do not halt a node: it keeps records without them, and one input could halt every replica in turn.
+//! A panic ends only its own thread or task. Without a halt, the node would keep serving requests and sending
+//! heartbeats while, for example, its metadata stops updating. A panic in a connection, the log cleaner, a move between
+//! log directories, tiered storage or the lag sampler does not halt the node: it can store records without them, and
+//! one bad input could halt every replica in turn.
 
 use std::sync::OnceLock;
 
-/// The reason why a node has to end, once there is one.
+/// The reason the node must exit, once there is one.
 #[derive(Default)]
 pub struct Halt(OnceLock<String>);
 
@@ -28,7 +29,7 @@ impl Halt {
         self.0.get().cloned()
     }
 
-    /// Guards a thread or task that the node cannot do without. `part` names it in the reason.
+    /// Returns a guard for a critical thread or task. `part` names it in the halt reason.
     pub fn on_panic<'h>(&'h self, part: &'h str) -> Vital<'h> {
         Vital { halt: self, part }
     }
@@ -51,7 +52,7 @@ mod tests {
     use std::sync::Arc;
 
     #[tokio::test]
-    async fn a_task_halts_the_node_by_a_panic_and_not_by_its_end() {
+    async fn task_halts_node_on_panic_but_not_on_completion() {
         let halt = Arc::new(Halt::default());
         for holds in [true, false] {
             let shared = Arc::clone(&halt);

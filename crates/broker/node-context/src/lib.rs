@@ -30,15 +30,15 @@ pub const GROUP_LAG_TOPIC: &str = "__thalweg_group_lag";
 /// The version of the CreateTopics requests that a node sends for its internal topics.
 pub const CREATE_TOPICS_VERSION: i16 = 7;
 
-/// How far a node is in its life, as all of its parts see it.
+/// The lifecycle stages of a node, shared by all its components.
 pub mod stage {
-    /// The controller has not let the broker serve yet: clients are sent away.
+    /// The controller has not unfenced the broker yet; clients are rejected.
     pub const STARTING: u8 = 0;
     /// The broker serves clients.
     pub const SERVING: u8 = 1;
-    /// The broker wants to stop, and serves until its partitions have other leaders.
+    /// The broker is in controlled shutdown and serves clients until its partitions have new leaders.
     pub const LEAVING: u8 = 2;
-    /// The controller lets it go.
+    /// The controller has allowed the broker to shut down.
     pub const FREE: u8 = 3;
 }
 
@@ -79,18 +79,18 @@ pub struct NodeContext {
 }
 
 impl NodeContext {
-    /// A secret that was never used.
+    /// Returns a new random secret.
     pub fn secret(&self) -> (u64, u64) {
         let mut secrets = self.secrets.lock();
         (secrets.next_u64(), secrets.next_u64())
     }
 
-    /// The newest committed metadata.
+    /// Returns the latest committed metadata.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.quorum.image()
     }
 
-    /// A partition's topic id and index.
+    /// Returns a partition's topic ID and index.
     pub fn key_of(&self, tp: &TopicPartition) -> Result<(Uuid, i32), Refusal> {
         let image = self.quorum.borrowed_image();
         let topic = image.topics().by_name(&tp.topic);
@@ -98,22 +98,23 @@ impl NodeContext {
         Ok((topic.ok_or_else(gone)?.id(), tp.partition.0))
     }
 
-    /// Whether clients that subscribe to patterns are to leave the topic out.
+    /// Returns whether the topic is reported to clients as internal, so that pattern subscriptions exclude it.
     pub fn is_told_internal(&self, topic: &str) -> bool {
         self.is_internal(topic) || topic == GROUP_LAG_TOPIC
     }
 
-    /// Whether only brokers write to the topic.
+    /// Returns whether only brokers may write to the topic.
     pub fn is_internal(&self, topic: &str) -> bool {
         metadata::is_internal_topic(topic)
     }
 
-    /// Whether the broker has ever been let serve. Before, what it knows of partitions may be long over.
+    /// Returns whether the broker has been unfenced since it started. Until then, its partition state may be very
+    /// stale.
     pub fn has_begun(&self) -> bool {
         self.stage.load(Ordering::Relaxed) != stage::STARTING
     }
 
-    /// Whether clients are served.
+    /// Returns whether clients are served.
     pub fn is_ready(&self) -> bool {
         self.ready.load(Ordering::Acquire)
     }

@@ -3,31 +3,31 @@
 use network::Peers;
 use std::sync::Arc;
 
-/// The connections of a node to the others. A node answers the requests of one connection in their order, so requests
-/// that may wait there have a connection apart from those that must not.
+/// A node's connections to other nodes. A node responds to the requests on a connection in order, so requests that may
+/// wait use separate connections from those that must not.
 #[derive(Clone, Debug)]
 pub struct PeerConnections {
-    /// For the quorum's votes and records.
+    /// Raft votes and metadata log replication.
     pub quorum: Arc<dyn Peers>,
-    /// For signs of life of brokers. Their timeout is short, and ends the connection.
+    /// Broker liveness probes. Their timeout is short and closes the connection.
     pub signs: Arc<dyn Peers>,
-    /// For asking replicas which leader epoch they know.
+    /// Queries for the leader epoch that a replica knows.
     pub epochs: Arc<dyn Peers>,
-    /// For heartbeats to the controller.
+    /// Heartbeats to the controller.
     pub heartbeats: Arc<dyn Peers>,
-    /// For the node's other requests to the controller.
+    /// The node's other requests to the controller.
     pub controller: Arc<dyn Peers>,
-    /// For requests of clients that are forwarded to the controller.
+    /// Client requests forwarded to the controller.
     pub forwarded: Arc<dyn Peers>,
-    /// For the records of partitions.
+    /// Partition replication.
     pub replicas: Arc<dyn Peers>,
-    /// For questions to the coordinators of transactions.
+    /// Requests to transaction coordinators.
     pub transactions: Arc<dyn Peers>,
-    /// For the markers that end transactions, which wait for all replicas.
+    /// Transaction markers, which wait for all replicas.
     pub markers: Arc<dyn Peers>,
-    /// For questions to the share coordinators.
+    /// Requests to share coordinators.
     pub shares: Arc<dyn Peers>,
-    /// For what metrics tell of other nodes' logs.
+    /// Queries of other nodes' logs for metrics.
     pub observation: Arc<dyn Peers>,
 }
 

@@ -1,25 +1,25 @@
-//! Long work in turns: a request that may name a thousand partitions, each with a batch that takes a tenth of a second
-//! to look through, lets the others of its loop run in between (S16).
+//! Time slicing for long-running work. A request may name a thousand partitions, each with a batch that takes 100 ms to
+//! scan, so it yields to the other tasks on its event loop in between (S16).
 
 use std::sync::Arc;
 use types::{Clock, Monotonic};
 
-/// A turn of such work, ms: most requests are done long before.
+/// The length of a time slice, in ms. Most requests finish well within it.
 const TURN_MS_MAX: i64 = 1;
 
-/// When the turn began.
+/// Tracks the current time slice.
 pub struct YieldBudget {
     clock: Arc<dyn Clock>,
     until: Monotonic,
 }
 
 impl YieldBudget {
-    /// A turn begins now.
+    /// Starts a time slice.
     pub fn new(clock: &Arc<dyn Clock>) -> YieldBudget {
         YieldBudget { clock: Arc::clone(clock), until: clock.monotonic().plus_millis(TURN_MS_MAX) }
     }
 
-    /// After each piece of the work: lets others run when the turn is over.
+    /// Yields to other tasks if the time slice is used up. Call this after each unit of work.
     pub async fn give_way(&mut self) {
         if self.until.since(self.clock.monotonic()).is_zero() {
             tokio::task::yield_now().await;

@@ -1,5 +1,5 @@
-//! The log dirs of replicas that the controller has yet to note (KIP-858). Each is told again until it has: a replica
-//! whose dir is wrong in the metadata may not lead.
+//! Replica-to-log-directory assignments that the controller has not recorded yet (KIP-858). Each is resent until it is
+//! recorded, because a replica whose directory is wrong in the metadata may not lead.
 
 use parking_lot::Mutex;
 use protocol::messages::assign_replicas_to_dirs_request::{
@@ -8,23 +8,23 @@ use protocol::messages::assign_replicas_to_dirs_request::{
 use std::collections::BTreeMap;
 use types::{NodeId, Uuid};
 
-/// Replicas that the controller is told the log dirs of at once: their records share a batch.
+/// The maximum number of replicas per AssignReplicasToDirs request. Their metadata records share one batch.
 const ASSIGNED_AT_ONCE: usize = 4_096;
 
-/// A log dir, with the topic and the index of a replica in it.
+/// A directory ID, with the topic ID and partition index of a replica in it.
 type Assignment = (Uuid, Uuid, i32);
 
-/// The newest log dir of each such replica, by its topic and index.
+/// The latest log directory of each pending replica, by topic ID and partition index.
 #[derive(Default)]
 pub struct Assignments(Mutex<BTreeMap<(Uuid, i32), Uuid>>);
 
 impl Assignments {
-    /// `directory` is [`Uuid::LOST_DIR`] when it is not known, and not here.
+    /// Queues an assignment. `directory` is [`Uuid::LOST_DIR`] if the replica's directory is unknown and not present.
     pub(super) fn add(&self, replica: (Uuid, i32), directory: Uuid) {
         self.0.lock().insert(replica, directory);
     }
 
-    /// Requests that tell of all of them.
+    /// Builds the requests for all pending assignments.
     pub fn requests(&self, node: NodeId, broker_epoch: i64) -> Vec<AssignReplicasToDirsRequest> {
         let mut all: Vec<Assignment> = self.0.lock().iter().map(|(key, dir)| (*dir, key.0, key.1)).collect();
         all.sort_unstable();
@@ -37,7 +37,8 @@ impl Assignments {
         requests.collect()
     }
 
-    /// The controller has decided on a request. Replicas that have moved on meanwhile are told of again.
+    /// Removes the assignments of a request that the controller has processed. Replicas that have moved again in the
+    /// meantime stay pending.
     pub fn settle(&self, request: &AssignReplicasToDirsRequest) {
         let mut open = self.0.lock();
         for (directory, topic) in request.directories.iter().flat_map(|dir| dir.topics.iter().map(|of| (dir.id, of))) {
@@ -67,7 +68,7 @@ mod tests {
     use super::Uuid;
 
     #[test]
-    fn the_newest_log_dir_of_a_replica_is_told_until_the_controller_has_decided_on_it() {
+    fn latest_assignment_is_resent_until_controller_processes_it() {
         let (assignments, topic) = (Assignments::default(), Uuid(7));
         let told = || assignments.requests(NodeId(1), 5);
         assignments.add((topic, 0), Uuid(1_000));

@@ -1,5 +1,5 @@
-//! The cleaner of a log dir: compacts the log that needs it most, and then the next. It shares the disk with producers,
-//! so it holds a partition's lock only to plan and to exchange names.
+//! The log cleaner of a log directory: repeatedly compacts the dirtiest log. It shares the disk with producers, so it
+//! holds a partition's lock only to plan and to swap segments.
 
 mod pace;
 
@@ -15,13 +15,13 @@ use std::time::Duration;
 /// The thread that a cleaner runs on.
 #[derive(Clone, Copy)]
 pub struct Thread<'a> {
-    /// Waits that long; false when the node stops. Then nothing waits any longer.
+    /// Sleeps for the given duration. Returns false, without further sleeping, once the node is shutting down.
     pub pause: &'a dyn Fn(Duration) -> bool,
-    /// Whether to run only while no other thread wants the core.
+    /// Sets whether the thread runs at idle priority, that is, only while no other thread needs the core.
     pub in_spare_time: &'a dyn Fn(bool),
 }
 
-/// Compacts one log of a log dir, until the node stops; false when none needs it.
+/// Compacts one log in a log directory, stopping early on shutdown. Returns false if no log needs compaction.
 pub fn clean_one(manager: &ReplicaManager, at: usize, thread: Thread<'_>) -> bool {
     let handle = &manager.log_dirs[at];
     if handle.is_offline() || manager.context.config.value("log.cleaner.enable") == Some("false") {
@@ -49,7 +49,7 @@ pub fn clean_one(manager: &ReplicaManager, at: usize, thread: Thread<'_>) -> boo
     }
 }
 
-/// The log with the largest part that was never cleaned; before all others one whose records have waited for too long.
+/// Returns the log with the highest dirty ratio. Logs that exceed their maximum compaction lag come first.
 fn dirtiest(manager: &ReplicaManager, at: usize) -> Option<Arc<Partition>> {
     let now = manager.context.clock.wall();
     let all = manager.partitions.in_dir(at).into_iter();
@@ -76,7 +76,7 @@ fn clean(
     }
 }
 
-/// Whether an error is what a cleaning meets when its files go meanwhile, and no fault of the disk.
+/// Returns whether an error can result from files being deleted during compaction, rather than from a disk failure.
 fn may_come_of_leaving(error: &ReadError) -> bool {
     match error {
         ReadError::Disk(error) => error.source.kind() == ErrorKind::NotFound,
@@ -93,14 +93,14 @@ fn carry_out(
 ) -> Result<CleaningTally, ReadError> {
     let (began, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
     let pace = Paced::new(manager, thread);
-    // After a crash, records that the write-ahead file holds of these segments would be put back into the new ones.
+    // Otherwise crash recovery would replay these segments' records from the write-ahead file into the new segments.
     handle.write_ahead.retire()?;
     let limits = CleanLimits { map_bytes_max: map_bytes_max(manager), secret: manager.context.secret() };
     let mut cleaning = Cleaning::begin(Arc::clone(handle.dir.disk()), plan.clone(), limits, &pace)?;
     while let Some(segment) = cleaning.next_segment()? {
         match partition.take_cleaned(plan, segment)? {
             Some(old) => handle.deletions.add(old),
-            // Retention has taken some of it, or the log was cut: it is looked at anew.
+            // Retention deleted part of the log, or it was truncated. It will be planned again.
             None => return Ok(cleaning.tally()),
         }
         if !(thread.pause)(Duration::ZERO) {
@@ -118,7 +118,7 @@ fn carry_out(
     Ok(tally)
 }
 
-/// The memory of one cleaner's map of keys: all share what is configured.
+/// Returns the memory limit for one cleaner's offset map. All cleaners share the configured amount.
 fn map_bytes_max(manager: &ReplicaManager) -> usize {
     let all = usize::try_from(manager.context.config.number("log.cleaner.dedupe.buffer.size")).unwrap_or(usize::MAX);
     all / manager.log_dirs.len().max(1)
@@ -131,7 +131,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn r25_a_fault_of_the_disk_is_not_taken_for_a_file_that_went() {
+    fn disk_failure_is_not_mistaken_for_deleted_file() {
         let fault = |kind: ErrorKind| ReadError::Disk(DiskError::on("write", Path::new("log"))(kind.into()));
         assert!(may_come_of_leaving(&fault(ErrorKind::NotFound)));
         assert!(!may_come_of_leaving(&fault(ErrorKind::StorageFull)));

@@ -1,6 +1,6 @@
-//! The flusher's work: it syncs segments whose bytes are so far only durable in the write-ahead file, and flushes whole
-//! logs before their recovery points are written down. It also writes the checkpoints, which tell a start what it need
-//! not read again.
+//! The flusher's work: it fsyncs segments whose data is so far durable only in the write-ahead file, and flushes entire
+//! logs before their recovery points are checkpointed. It also writes the checkpoint files, which tell startup what it
+//! does not need to reread.
 
 use crate::ReplicaManager;
 use crate::partition::Partition;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use telemetry::Metrics;
 use types::{Clock, Offset, TopicPartition};
 
-/// Makes one round of a log dir's committer durable.
+/// Makes one group commit of a log directory durable.
 pub fn sync_round(
     handle: &LogDirHandle,
     metrics: &Metrics,
@@ -35,13 +35,14 @@ pub fn sync_round(
     Ok(())
 }
 
-/// Does what is wanted of the log dir at `at`, which fails with what of it fails; whether it was done.
+/// Performs the requested flush work for log directory `at` and returns whether it succeeded. Any failure takes the
+/// directory offline.
 pub fn carry_out(manager: &ReplicaManager, at: usize, wanted: Wanted) -> bool {
     let handle = &manager.log_dirs[at];
     if handle.is_offline() {
         return false;
     }
-    // R25: what failed to reach the disk is lost, and a second attempt would say otherwise.
+    // Never retry a failed sync: the data is lost, but a second attempt would report success.
     try_to(manager, at, handle, wanted).inspect_err(|error| handle.fail(error)).is_ok()
 }
 
@@ -73,11 +74,11 @@ fn move_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirHand
     Ok(())
 }
 
-/// Logs that are flushed with the same two syncs. A ticket names its files and holds none of them open, but ten
-/// thousand tickets are megabytes.
+/// The number of logs flushed with the same two syncs. A ticket only names its files and keeps none open, but ten
+/// thousand tickets take megabytes.
 const FLUSHED_AT_ONCE: usize = 1_024;
 
-/// Flushes the logs of one log dir, a group of them with the same syncs; `closes` readies them for a clean start.
+/// Flushes the logs of one log directory, in groups that share syncs. `closes` prepares them for a clean restart.
 pub fn flush_logs(manager: &ReplicaManager, at: usize, closes: bool) -> Result<(), DiskError> {
     let all: Vec<_> = manager.partitions.in_dir(at).into_iter().collect();
     all.chunks(FLUSHED_AT_ONCE).try_for_each(|group| flush_group(manager, at, group, closes))
@@ -97,7 +98,7 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
     let flushed = partitions.iter().zip(&tickets);
     flushed.clone().try_for_each(|(partition, ticket)| partition.name_flushed(ticket))?;
     partition_log::flush_names(disk, root, &tickets)?;
-    // A round beside this may have met an error first, which these syncs were then not told of.
+    // A concurrent group commit may have received an I/O error first, in which case these syncs did not report it.
     handle.write_ahead.settle()?;
     flushed.clone().try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
 }
@@ -105,7 +106,8 @@ fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], cl
 /// Writes one of the offset checkpoints of a log dir.
 pub fn checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
-    // Asked before the checkpoint's lock is taken: the publisher holds the quorum, and may wait for that lock.
+    // Read this before taking the checkpoint lock: the metadata publisher holds the quorum and may be waiting for that
+    // lock.
     let is_metadata_dir = handle.dir.path() == manager.context.config.metadata_log_dir;
     let metadata =
         (name == checkpoint_name::RECOVERY_POINT && is_metadata_dir).then(|| manager.context.quorum.recovery_point());
@@ -119,8 +121,8 @@ pub fn checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(),
         checkpoint
     })?;
     if name == checkpoint_name::LOG_START {
-        // Those that were asked, not those of their names by now: a new topic's log does not start where an older one's
-        // did (R30).
+        // Use the partitions that were checkpointed, not those that now have their names: a re-created topic must not
+        // inherit the old topic's log start offset.
         let dropped = partitions.iter().filter_map(|partition| partition.log_start_kept(at, &checkpoint));
         dropped.for_each(|deletion| handle.deletions.add(deletion));
     }
@@ -135,13 +137,13 @@ fn partitions_checkpoint(
 ) -> OffsetCheckpoint {
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
     let open = partitions.iter().map(|partition| (partition.tp.clone(), partition.checkpoints()));
-    // A partition whose log is being opened is in both lists: the open log knows better.
+    // A partition whose log is being opened is in both lists; the open log takes precedence.
     for (tp, told) in manager.partitions.unopened_in(at).into_iter().chain(open) {
         let offset = match name {
             checkpoint_name::RECOVERY_POINT => told.recovery_point,
             checkpoint_name::HIGH_WATERMARK => told.high_watermark,
-            // Kafka notes a log start only where the first segment's name does not tell it, and nothing of a log that
-            // was never cleaned.
+            // Kafka records a log start offset only if the first segment's name does not imply it, and no cleaner
+            // offset for a log that was never compacted.
             checkpoint_name::CLEANER if told.compacted_to == Offset::ZERO => continue,
             checkpoint_name::CLEANER => told.compacted_to,
             _ if told.log_start == Offset::ZERO => continue,

@@ -1,4 +1,5 @@
-//! The partitions of this node, and how they follow the metadata: made, elected, reconfigured, removed.
+//! The partitions on this node, and how they are created, assigned leaders, reconfigured and deleted as the metadata
+//! changes.
 
 mod assignments;
 pub mod cleaner;
@@ -46,18 +47,19 @@ pub struct ReplicaManager {
     pub cold_reads: log_dirs::ColdReads,
 }
 
-/// Measures that a node leaves out, so that a test can show that it would notice.
+/// Safety checks that tests can disable, to show that they would detect the resulting failure.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DisabledSafetyChecks {
-    /// Of its logs.
+    /// The checks disabled in logs.
     pub logs: partition_log::DisabledSafetyChecks,
-    /// Of its replicas.
+    /// The checks disabled in replicas.
     pub replicas: replication::DisabledSafetyChecks,
-    /// A replica whose log dir is gone is not made anew while the partition counts on it (R47).
+    /// Disables the rule that a replica whose log directory is missing is not re-created while the partition depends on
+    /// it.
     pub skip_lost_replica_wait: types::NegativeControl,
 }
 
-/// A partition's folder that was found at start.
+/// A partition directory found at startup.
 #[derive(Clone, Debug)]
 pub struct Found {
     /// The index of the log directory.
@@ -74,51 +76,51 @@ pub struct Found {
     pub clean: bool,
 }
 
-/// A topic's effective settings, and its logs'.
+/// A topic's effective config and the log config derived from it.
 type Settings = (Arc<TopicConfig>, Arc<LogConfig>);
 
 /// All partitions of this node.
 pub struct Partitions {
     node: NodeId,
     clock: Arc<dyn Clock>,
-    /// This start of the node, in a cluster: it leads nothing before the metadata knows of it. `None` for a node that
-    /// nobody could take over from.
+    /// This process's incarnation ID in a cluster. The node leads nothing until the metadata contains it. `None` for a
+    /// node that no other node can take over from.
     incarnation: OnceLock<Uuid>,
-    /// Whether the metadata knows of this start.
+    /// Whether the metadata contains this incarnation.
     is_registered: AtomicBool,
-    /// Measures that logs and replicas leave out, in negative controls.
+    /// The safety checks that logs and replicas skip in negative-control tests.
     disabled_checks: DisabledSafetyChecks,
     dirs: Arc<Vec<LogDirHandle>>,
-    /// One for each dir, which its partitions share.
+    /// One handle per log directory, shared by its partitions.
     homes: Vec<Arc<Home>>,
-    /// Whether each dir is one of log.dirs: new partitions are made in no other, as in Kafka, which looks for them in
-    /// no other.
+    /// Whether each directory is listed in `log.dirs`. New partitions are created only there, because Kafka looks for
+    /// them nowhere else.
     for_logs: Vec<bool>,
     by_id: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
-    /// Counts of each topic's records that clients write and read here, also of partitions that have left: a count that
-    /// went down when a partition leaves would look like a restart.
+    /// Per-topic produce and fetch counters, including partitions that have left this node. A counter that dropped when
+    /// a partition leaves would look like a restart.
     traffic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
-    /// Folders that no partition has been opened from yet.
+    /// Partition directories that have not been opened yet.
     found: Mutex<BTreeMap<TopicPartition, Found>>,
-    /// Of folders of one name in several log dirs, those that are not in `found`.
+    /// Duplicate partition directories in other log directories, in addition to the one in `found`.
     twins: Mutex<Vec<(TopicPartition, Found)>>,
-    /// While a start opens what it finds: whether a log dir of the last start is not here, or has failed.
+    /// Set while startup opens partitions if a log directory from the previous run is missing or has failed.
     dirs_gone: AtomicBool,
-    /// Partitions in log dirs that are not here, with their topics.
+    /// The partitions in missing log directories, with their topic IDs.
     away: Mutex<BTreeMap<TopicPartition, Uuid>>,
-    /// The log dirs that get no new replicas, as the metadata has them.
+    /// The log directories that get no new replicas, according to the metadata.
     cordoned: Mutex<Vec<Uuid>>,
-    /// Whether tiered storage is on.
+    /// Whether tiered storage is enabled.
     has_tiers: bool,
-    /// Where partitions are that the metadata does not have there, for the controller.
+    /// Replica locations that differ from the metadata and must be sent to the controller.
     pub assignments: Assignments,
-    /// Whether the records of any topic have had to name schemas since the start: most nodes need not look.
+    /// Whether any topic has required schema validation since startup. Lets most nodes skip the check.
     want_schemas: AtomicBool,
-    /// Whether any topic has been a compacted one since the start.
+    /// Whether any topic has been compacted since startup.
     may_be_compacted: AtomicBool,
-    /// Logs that were opened ahead of their partitions.
+    /// Logs that were preloaded before their partitions were assigned.
     ahead: Preloader,
-    /// Folders whose logs could not be opened, with their topic and what the checkpoints say of them. They are not
+    /// Partition directories whose logs failed to open, with their topic ID and checkpointed offsets. They are not
     /// touched again.
     unopened: Mutex<BTreeMap<TopicPartition, (Uuid, Found)>>,
     moves: Moves,
@@ -164,56 +166,56 @@ impl Partitions {
         }
     }
 
-    /// One partition.
+    /// Returns a partition by topic ID and index.
     pub fn get(&self, topic: Uuid, index: i32) -> Option<Arc<Partition>> {
         self.by_id.read().get(&(topic, index)).cloned()
     }
 
-    /// Whether there may be topics whose records have to name schemas.
+    /// Returns whether any topic may require schema validation.
     pub fn want_schemas(&self) -> bool {
         self.want_schemas.load(Ordering::Relaxed)
     }
 
-    /// Whether there may be logs to compact.
+    /// Returns whether any log may need compaction.
     pub fn may_be_compacted(&self) -> bool {
         self.may_be_compacted.load(Ordering::Relaxed)
     }
 
-    /// Counts of a topic's records that clients have written and read here.
+    /// Returns a topic's produce and fetch counters on this node.
     pub fn traffic(&self, topic: Uuid) -> Option<Arc<TopicTraffic>> {
         self.traffic.lock().get(&topic).cloned()
     }
 
-    /// All partitions.
+    /// Returns all partitions.
     pub fn all(&self) -> Vec<Arc<Partition>> {
         self.by_id.read().values().cloned().collect()
     }
 
-    /// All partitions, each with its topic's id and its index.
+    /// Returns all partitions, each with its topic ID and index.
     pub fn with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
         self.by_id.read().iter().map(|(key, partition)| (*key, Arc::clone(partition))).collect()
     }
 
-    /// The partitions of a log dir.
+    /// Returns the partitions in a log directory.
     pub fn in_dir(&self, dir: usize) -> Vec<Arc<Partition>> {
         self.by_id.read().values().filter(|partition| partition.dir() == dir).cloned().collect()
     }
 
-    /// All partitions as an onlooker sees them, in order of topic id and index.
+    /// Returns a snapshot of every partition, ordered by topic ID and index.
     pub fn views(&self) -> Vec<PartitionView> {
         let by_id = self.by_id.read();
         by_id.iter().map(|((topic, _), partition)| partition.view(*topic)).collect()
     }
 
-    /// The log dir of a path that `log.dirs` names.
+    /// Returns the index of the log directory at `path`, if `log.dirs` lists it.
     pub fn dir_at(&self, path: &str) -> Option<usize> {
         let is_named = |at: &usize| self.for_logs[*at] && self.dirs[*at].dir.path() == std::path::Path::new(path);
         (0..self.dirs.len()).find(is_named)
     }
 
-    /// Partitions of a log dir whose logs are not open, with what the checkpoints say of them, which stays: those that
-    /// could not be opened, and those that the metadata has not named since the start. A node of a cluster hears of the
-    /// metadata only when it has found the others.
+    /// Returns the unopened partitions of a log directory with their checkpointed offsets, which must be preserved.
+    /// These are the logs that failed to open and those that the metadata has not mentioned since startup. A cluster
+    /// node receives metadata only after it has reached the other nodes.
     pub(crate) fn unopened_in(&self, dir: usize) -> Vec<(TopicPartition, Checkpoints)> {
         let told = |(tp, found): (&TopicPartition, &Found)| {
             let checkpoints = Checkpoints {
@@ -231,7 +233,8 @@ impl Partitions {
         all
     }
 
-    /// Whether a partition that could not be opened before is left as it is. Made anew, it would lose what is there.
+    /// Returns whether a partition that previously failed to open must be left alone. Re-creating it would lose its
+    /// data.
     fn stays_unopened(&self, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
         let mut away = self.away.lock();
         if away.contains_key(tp) && self.may_copy_anew(registration) {
@@ -240,19 +243,19 @@ impl Partitions {
         away.contains_key(tp) || self.unopened.lock().contains_key(tp)
     }
 
-    /// Whether a log dir has a log that a crash left and that was not opened since.
+    /// Returns whether a log directory contains a log that has not been recovered since an unclean shutdown.
     pub fn has_unrecovered(&self, dir: usize) -> bool {
         let is_here = |found: &Found| found.dir == dir && !found.clean;
         self.found.lock().values().any(is_here) || self.unopened.lock().values().any(|(_, found)| is_here(found))
     }
 
-    /// The changes that partitions and their copiers are to follow. These are all topics when the metadata come to know
-    /// of this start of the node: before, it has led nothing and made no lost replica anew.
+    /// Returns the changes that partitions and replica fetchers must apply. When this incarnation first appears in the
+    /// metadata, that is all topics: until then the node has led nothing and has re-created no lost replica.
     pub fn to_follow<'c>(&self, image: &MetadataImage, changes: &'c Changes) -> Cow<'c, Changes> {
         if self.becomes_registered(image) { Cow::Owned(changes.with_all_topics(image)) } else { Cow::Borrowed(changes) }
     }
 
-    /// Follows a change of the metadata; says how many partitions were to be opened.
+    /// Applies a metadata change and returns the number of partitions that had to be opened.
     pub fn publish(&self, config: &NodeConfig, image: &MetadataImage, changes: &Changes) -> usize {
         self.open_ahead(config, image);
         if let Some(own) = image.broker(self.node) {
@@ -265,7 +268,7 @@ impl Partitions {
                 None => self.remove_topic(*id, config, image, &mut renamed),
             }
         }
-        // Before a new topic of an old one's name gets its folders.
+        // This must happen before a re-created topic gets its directories.
         self.sync_renamed(renamed);
         let count = missing.len();
         self.open_all(missing);
@@ -289,7 +292,7 @@ impl Partitions {
         }
     }
 
-    /// Elects the leaders of a topic's partitions that are open, and adds those that are not to `missing`.
+    /// Applies leadership changes to a topic's open partitions, and adds the unopened ones to `missing`.
     fn follow<'i>(
         &self,
         config: &NodeConfig,
@@ -302,7 +305,7 @@ impl Partitions {
         for (index, registration) in topic.partitions_from(0) {
             let open = self.get(topic.id(), index);
             if !registration.replicas.contains(&self.node) {
-                // Reassigned: others have it now.
+                // The replica was reassigned to another node.
                 if open.is_some() {
                     self.remove_partition(topic.id(), index, renamed);
                 }
@@ -321,20 +324,20 @@ impl Partitions {
         }
     }
 
-    /// From now on this is a node of a cluster, in this start of it.
+    /// Marks this node as a cluster member with the given incarnation ID.
     pub fn join_cluster(&self, incarnation: Uuid) {
         self.incarnation.get_or_init(|| incarnation);
     }
 
-    /// Whether the metadata has come to know of this start of the node.
+    /// Returns true once, when this incarnation first appears in the metadata.
     fn becomes_registered(&self, image: &MetadataImage) -> bool {
         let Some(incarnation) = self.incarnation.get() else { return false };
         let is_known = image.broker(self.node).is_some_and(|broker| broker.record.incarnation_id == *incarnation);
         is_known && !self.is_registered.swap(true, Ordering::AcqRel)
     }
 
-    /// Takes over what the controller has decided about a partition. One that an earlier start of this node led is not
-    /// led before the controller knows of this one: another node may lead it by now.
+    /// Applies the controller's leader and ISR state to a partition. A partition that a previous incarnation led is not
+    /// led until the controller has registered this one, because another node may be the leader by now.
     fn elect(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
         let is_known = self.incarnation.get().is_none() || self.is_registered.load(Ordering::Acquire);
         if registration.leader == self.node && !is_known {
@@ -345,7 +348,7 @@ impl Partitions {
         partition.follow(self.clock.monotonic(), &decision, &self.ahead.metrics().replicas);
     }
 
-    /// A topic's effective settings, which all of its partitions share.
+    /// Returns a topic's effective settings, which all of its partitions share.
     fn resolve(&self, config: &NodeConfig, image: &MetadataImage, topic: &str) -> Settings {
         let (of_topic, log) = resolve(config, image, topic);
         if of_topic.keys_have_schemas || of_topic.values_have_schemas {
@@ -356,7 +359,7 @@ impl Partitions {
     }
 }
 
-/// A topic's effective settings, and what follows for its logs.
+/// Returns a topic's effective config and the log config derived from it.
 fn resolve(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (TopicConfig, LogConfig) {
     let set = |kind: i8, name: &str| -> BTreeMap<String, String> {
         image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
@@ -364,13 +367,13 @@ fn resolve(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (TopicCon
     let (own, manager, all) = (set(2, topic), set(4, &config.node_id.to_string()), set(4, ""));
     let node = |name: &str| manager.get(name).or_else(|| all.get(name)).or_else(|| config.set.get(name)).cloned();
     let mut resolved = TopicConfig::resolve(&node, &own).unwrap_or_else(|why| {
-        // Values are checked before they are accepted, so this can only be a value of another version of Kafka.
+        // Values are validated before they are accepted, so this can only be a value written by another Kafka version.
         tracing::error!(topic, %why, "topic configs cannot be read: using the defaults");
         TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs are valid")
     });
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
-        // Clients build on the offsets that a group has committed, so a crash must not take them back. Segments are
-        // removed from the disk once the metadata of tiered storage say that they are copied.
+        // Clients rely on committed offsets, so a crash must not roll them back. Likewise, local segments are deleted
+        // once the remote log metadata says that they are uploaded.
         (resolved.durability, resolved.tiers) = (Durability::Fsync, None);
     }
     let expiration_ms = node("producer.id.expiration.ms").and_then(|value| value.parse().ok()).unwrap_or(86_400_000);

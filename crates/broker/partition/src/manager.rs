@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use types::{ErrorCode, Monotonic, Refusal, Uuid};
 
 impl ReplicaManager {
-    /// A partition that this node should have, by its topic's name.
+    /// Looks up a partition that this node should host, by topic name.
     pub fn partition_by_name(&self, topic: &str, index: i32) -> Result<Arc<Partition>, Refusal> {
         let image = self.context.quorum.borrowed_image();
         let found = image.topics().by_name(topic);
@@ -23,7 +23,7 @@ impl ReplicaManager {
         self.hosted(id, index)
     }
 
-    /// A partition that this node should have, by its topic's id.
+    /// Looks up a partition that this node should host, by topic ID.
     pub fn partition_by_id(&self, id: Uuid, index: i32) -> Result<Arc<Partition>, Refusal> {
         if let Some(partition) = self.partitions.get(id, index) {
             return Ok(partition);
@@ -51,7 +51,7 @@ impl ReplicaManager {
         Err(Refusal::new(ErrorCode::KafkaStorageError, "failed to open the partition's log; see the node's log"))
     }
 
-    /// Waits for `signal` until `deadline`; false when the deadline came first.
+    /// Waits for `signal` until `deadline`. Returns false on timeout.
     pub async fn wait(&self, timers: &Timers, signal: &Signal, deadline: Monotonic) -> bool {
         let left = deadline.since(self.context.clock.monotonic());
         if left.is_zero() {
@@ -60,7 +60,7 @@ impl ReplicaManager {
         timers.within(left, signal.notified()).await.is_some()
     }
 
-    /// The heartbeat that this broker sends to the controller again and again.
+    /// Builds the periodic heartbeat that this broker sends to the controller.
     pub fn heartbeat(&self, offline: &[Uuid]) -> BrokerHeartbeatRequest {
         BrokerHeartbeatRequest {
             broker_id: self.context.node_id.0,
@@ -72,7 +72,7 @@ impl ReplicaManager {
         }
     }
 
-    /// The ids of the log dirs that get no new replicas, in their order: those that `cordoned.log.dirs` names.
+    /// Returns the IDs of the log directories listed in `cordoned.log.dirs`, in order. They get no new replicas.
     pub fn cordoned_dirs(&self) -> Vec<Uuid> {
         let named = broker_config(&self.context.config, &self.context.quorum.borrowed_image(), "cordoned.log.dirs")
             .unwrap_or_default();
@@ -84,13 +84,13 @@ impl ReplicaManager {
         cordoned.filter_map(|dir| dir.dir.meta().directory_id).collect()
     }
 
-    /// The ids of the log dirs that have failed, as far as they are known.
+    /// Returns the IDs of the offline log directories, where known.
     pub fn offline_dirs(&self) -> Vec<Uuid> {
         let offline = self.log_dirs.iter().filter(|dir| dir.is_offline());
         offline.filter_map(|dir| dir.dir.meta().directory_id).collect()
     }
 
-    /// The reason why the node is unhealthy, if it is.
+    /// Returns the reason the node is unhealthy, if it is.
     pub fn unhealthy(&self) -> Option<String> {
         let offline: Vec<_> = self
             .log_dirs

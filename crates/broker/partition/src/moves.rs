@@ -1,4 +1,4 @@
-//! Moves of replicas between the log dirs of this node (AlterReplicaLogDirs, KIP-113).
+//! Moves replicas between the log directories of this node (AlterReplicaLogDirs, KIP-113).
 //!
 //! ```text
 //! 1. A copy grows in a folder `TOPIC-N.ID-future` of the other log dir, as in Kafka, up to the high watermark.
@@ -7,9 +7,10 @@
 //!    the old folder is renamed for removal.
 //! ```
 //!
-//! Records are confirmed from one folder at a time. A crash within 3 may leave two folders of the name, both with all
-//! records, which a mark tells: the metadata say which one counts. While a `-future` folder is there, a partition
-//! without one of its name is in a log dir that is missing. It is made anew only to copy another node.
+//! Records are acknowledged from only one directory at a time. A crash during step 3 may leave two complete directories
+//! with the partition's name. A marker identifies this case, and the metadata decides which one is used. While a
+//! `-future` directory exists, a partition without a directory of its own is in a missing log directory. It is
+//! re-created only to replicate from another node.
 
 use super::Partitions;
 use super::partition::{Checkpoints, NotMoved, Partition, REST_BYTES_MAX, append_piece};
@@ -27,22 +28,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{Monotonic, Offset, TopicPartition, Uuid};
 
-/// Bytes that are copied at once.
+/// The number of bytes copied per step.
 const PIECE_BYTES: usize = 1 << 20;
-/// A copy that has everything looks again after this time.
+/// The poll interval of a future log that has caught up.
 const PAUSE_MS: i64 = 20;
-/// The controller is asked again when the metadata have not followed within this time.
+/// The assignment is resent to the controller if the metadata does not reflect it within this time.
 const ASSIGN_AGAIN_MS: i64 = 5_000;
-/// The settings of the window over which the rate of all moves is measured begin with this.
+/// The prefix of the quota window configs used to measure the combined rate of all moves.
 const WINDOW_PREFIX: &str = "alter.log.dirs.replication.";
-/// Log dirs that are remembered for partitions which this node does not have yet.
+/// The maximum number of preferred log directories remembered for partitions that this node does not host yet.
 const PREFERRED_MAX: usize = 10_000;
-/// The longest name of a folder that file systems take.
+/// The maximum directory name length that file systems support.
 const NAME_BYTES_MAX: usize = 255;
 
 type Key = (Uuid, i32);
 
-/// A folder of a copy that the last start of the node, or Kafka, has left.
+/// A future log directory left by a previous run of the node, or by Kafka.
 #[derive(Clone, Debug)]
 pub struct Left {
     /// The topic and partition.
@@ -53,24 +54,24 @@ pub struct Left {
     pub path: PathBuf,
 }
 
-/// A move that was asked for.
+/// A requested move.
 struct Move {
     tp: TopicPartition,
     to: usize,
     copy: Option<Log>,
-    /// The end and the size of the copy.
+    /// The end offset of the future log. The next field is its size.
     end: Offset,
     bytes: u64,
-    /// When the controller was asked to note the new log dir.
+    /// When the new assignment was last sent to the controller.
     asked: Option<Monotonic>,
     paused_until: Monotonic,
 }
 
-/// A copy as DescribeLogDirs tells of it.
+/// A future log as reported by DescribeLogDirs.
 pub struct Future {
     pub tp: TopicPartition,
     pub bytes: u64,
-    /// Records that it lacks.
+    /// The number of offsets by which it trails the current log.
     pub lag: i64,
 }
 
@@ -78,12 +79,12 @@ pub struct Future {
 #[derive(Default)]
 pub(super) struct Moves {
     wanted: Mutex<BTreeMap<Key, Move>>,
-    /// The one that went on last: they take turns.
+    /// The move that ran last. Moves are served round-robin.
     last: Mutex<Key>,
-    /// Bytes that all moves have copied lately.
+    /// The recent combined copy rate of all moves.
     copied: Mutex<Rate>,
     left: Mutex<Vec<Left>>,
-    /// Partitions that are about to be in a log dir, which its checkpoints have to tell of before.
+    /// Partitions being moved into a log directory. Its checkpoint files must list them before the move completes.
     pub(super) arriving: Mutex<BTreeMap<TopicPartition, (usize, Checkpoints)>>,
     preferred: Mutex<BTreeMap<TopicPartition, usize>>,
 }
@@ -93,12 +94,12 @@ impl Moves {
         Moves { left: Mutex::new(left), ..Moves::default() }
     }
 
-    /// The log dir that a partition was asked to be in before this node had it.
+    /// Takes the log directory that was requested for a partition before this node hosted it.
     pub(super) fn take_preferred(&self, tp: &TopicPartition) -> Option<usize> {
         self.preferred.lock().remove(tp)
     }
 
-    /// Whether the moves together are above `replica.alter.log.dirs.io.max.bytes.per.second`, as it is set now.
+    /// Returns whether the moves together exceed the current `replica.alter.log.dirs.io.max.bytes.per.second`.
     fn is_throttled(&self, manager: &ReplicaManager, now: Monotonic) -> bool {
         if self.wanted.lock().is_empty() {
             return false;
@@ -112,7 +113,7 @@ impl Moves {
         !self.copied.lock().excess(now, quota_window(&manager.context.config, WINDOW_PREFIX), limit as f64).is_zero()
     }
 
-    /// The move whose turn it is, with its copy.
+    /// Returns the next move that is due, and takes its future log.
     fn next(&self, now: Monotonic) -> Option<(Key, usize, Option<Log>, Option<Monotonic>)> {
         let (mut wanted, mut last) = (self.wanted.lock(), self.last.lock());
         let is_due = |(_, one): &(&Key, &Move)| one.paused_until <= now;
@@ -123,7 +124,8 @@ impl Moves {
         Some((key, one.to, one.copy.take(), one.asked))
     }
 
-    /// Ends a move to `to`, and no other that was asked for meanwhile. False when it was taken back meanwhile.
+    /// Removes the move to `to`, but not a different one requested in the meantime. Returns false if the move was
+    /// canceled in the meantime.
     fn end(&self, key: Key, to: usize) -> bool {
         let mut wanted = self.wanted.lock();
         let is_known = wanted.contains_key(&key);
@@ -135,7 +137,7 @@ impl Moves {
 }
 
 impl Partitions {
-    /// Moves a partition to another log dir, instead of where it was to move before.
+    /// Starts moving a partition to another log directory, replacing any previous move.
     pub fn want_move(&self, key: Key, partition: &Partition, to: usize) {
         let mut wanted = self.moves.wanted.lock();
         if wanted.get(&key).is_some_and(|known| known.to == to) {
@@ -156,13 +158,14 @@ impl Partitions {
         }
     }
 
-    /// A move was given up: the metadata may name its log dir, and would count the replica as lost with it.
+    /// Reassigns the current directory after an abandoned move. The metadata may name the destination, and would treat
+    /// the replica as lost if that directory failed.
     fn stays(&self, key: Key, partition: &Partition) {
         let Some(directory) = self.dirs[partition.dir()].dir.meta().directory_id else { return };
         self.assignments.add(key, directory);
     }
 
-    /// Makes a partition in this log dir when this node gets it.
+    /// Records the log directory in which to create a partition once it is assigned to this node.
     pub fn prefer(&self, tp: TopicPartition, dir: usize) {
         let mut preferred = self.moves.preferred.lock();
         if preferred.len() < PREFERRED_MAX {
@@ -170,8 +173,9 @@ impl Partitions {
         }
     }
 
-    /// Whether a copy of the partition is there, so that its log has to be somewhere. A copy without a topic id does
-    /// not count: it was cut short before the metadata heard of it, and may be of an earlier topic of the name.
+    /// Returns whether the partition has a future log, which implies that its current log exists somewhere. A future
+    /// log without a topic ID is ignored: it was interrupted before the metadata learned of it, and may belong to an
+    /// earlier topic with the same name.
     pub(super) fn has_future(&self, tp: &TopicPartition, id: Uuid) -> bool {
         let is_its = |left: &Left| {
             let disk = self.dirs[left.dir].dir.disk();
@@ -180,7 +184,7 @@ impl Partitions {
         self.moves.left.lock().iter().any(is_its)
     }
 
-    /// The copies that grow in a log dir.
+    /// Returns the future logs in a log directory.
     pub fn futures_in(&self, dir: usize) -> Vec<Future> {
         let wanted = self.moves.wanted.lock();
         let here = wanted.iter().filter(|(_, one)| one.to == dir);
@@ -191,7 +195,8 @@ impl Partitions {
         told.collect()
     }
 
-    /// Copies a piece for one of the moves, or ends it. False when there is nothing to do at the moment.
+    /// Copies one chunk for one of the moves, or completes that move. Returns false if there is currently nothing to
+    /// do.
     pub fn go_on_moving(&self, manager: &ReplicaManager) -> bool {
         self.take_up_left(manager);
         let now = manager.context.clock.monotonic();
@@ -208,7 +213,8 @@ impl Partitions {
         };
         let from = partition.dir();
         if self.dirs[from].is_offline() {
-            // The copy's folder stays. It keeps a start without the failed log dir from making an empty log.
+            // Keep the future log's directory. It prevents a restart without the failed log directory from creating an
+            // empty log.
             self.moves.end(key, to);
             self.stays(key, &partition);
             return true;
@@ -227,7 +233,7 @@ impl Partitions {
                 }
             }
             Ok(None) if self.moves.end(key, to) => {}
-            // It was to stay where it was, and that came too late.
+            // The move was canceled too late, so move the partition back.
             Ok(None) => self.want_move(key, &turn.partition, from),
             Err(error) => {
                 let partition = &turn.partition.tp;
@@ -241,7 +247,8 @@ impl Partitions {
         true
     }
 
-    /// Begins the moves anew that a stop or a crash has ended. Their copies may lack what was cut since.
+    /// Restarts from scratch the moves interrupted by a shutdown or crash. Their future logs may have missed a
+    /// truncation.
     fn take_up_left(&self, manager: &ReplicaManager) {
         if self.moves.left.lock().is_empty() {
             return;
@@ -273,7 +280,7 @@ fn discard(copy: Log) {
     }
 }
 
-/// A turn of one move.
+/// One step of one move.
 struct Turn<'a> {
     manager: &'a ReplicaManager,
     partitions: &'a Partitions,
@@ -283,7 +290,8 @@ struct Turn<'a> {
     asked: Option<Monotonic>,
 }
 
-/// The rest of the work: the copy, for how many milliseconds it rests, and when the controller was asked.
+/// The state of an unfinished move: the future log, the pause in milliseconds, and when the assignment was sent to the
+/// controller.
 type Rest = (Log, i64, Option<Monotonic>);
 
 impl Turn<'_> {
@@ -291,7 +299,7 @@ impl Turn<'_> {
         let (wall, now) = (self.manager.context.clock.wall(), self.manager.context.clock.monotonic());
         let from = copy.as_ref().map(Log::log_end);
         let Ok(piece) = self.partition.read_for_copy(from, PIECE_BYTES) else {
-            // Cut, or gone: the next turn begins anew, or ends it.
+            // The log was truncated or deleted. The next step restarts or ends the move.
             let anew = self.begin(self.partition.log_start_offset())?;
             copy.into_iter().for_each(discard);
             return Ok(Some((anew, PAUSE_MS, None)));
@@ -307,7 +315,8 @@ impl Turn<'_> {
             }
             let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);
             self.partitions.moves.copied.lock().record(now, window, piece.bytes.len() as f64);
-            // A log that is written to is never copied whole: the rest is small enough to be copied while it waits.
+            // A log that is being written is never fully copied. Proceed once the remainder is small enough to copy
+            // while writes are blocked.
             if !piece.is_last || piece.bytes.len() >= REST_BYTES_MAX {
                 return Ok(Some((copy, 0, self.asked)));
             }
@@ -326,7 +335,7 @@ impl Turn<'_> {
         &self.partitions.dirs[self.to]
     }
 
-    /// Makes the copy, which begins at `from`.
+    /// Creates the future log, starting at `from`.
     fn begin(&self, from: Offset) -> Result<Log, LogError> {
         let (handle, tp) = (self.handle(), &self.partition.tp);
         let name = future_name(tp, Uuid::random(&mut self.partitions.rng.lock()));
@@ -337,8 +346,8 @@ impl Turn<'_> {
         let mut copy = Log::create(Arc::clone(handle.dir.disk()), options)?;
         copy.write_topic_id(self.key.0)?;
         copy.inherit(self.partition.producers_before(from));
-        // The folder and its topic id are on disk before the metadata say that the replica is here. A start without
-        // the old log dir would else find nothing, and make an empty log.
+        // The directory and its topic ID must be on disk before the metadata says that the replica is here. Otherwise a
+        // restart without the old log directory would find nothing and create an empty log.
         copy.flush()?;
         handle.dir.sync_names()?;
         tracing::info!(partition = %tp, to = %handle.dir.path().display(), "the replica moves to another log dir");
@@ -360,12 +369,12 @@ impl Turn<'_> {
         self.partitions.assignments.add(self.key, directory);
     }
 
-    /// Lets the copy take the log's place, if it still can.
+    /// Replaces the current log with the future log, if that is still possible.
     fn finish(&self, mut copy: Log) -> Result<Option<Rest>, LogError> {
         let (tp, to, handle) = (&self.partition.tp, self.to, self.handle());
         copy.flush()?;
         let (_, log_start) = self.partition.for_copy();
-        // Of a partition that was here before, nothing may count for this one.
+        // No state from a previous partition with this name in this directory may apply to this one.
         handle.forget_gone(tp)?;
         handle.forget_written_ahead(tp, self.key.0)?;
         let checkpoints =
@@ -380,7 +389,7 @@ impl Turn<'_> {
         self.partitions.moves.arriving.lock().remove(tp);
         let (why, copy) = match moved? {
             Ok(()) => {
-                // DeleteRecords may have asked for another start meanwhile.
+                // DeleteRecords may have changed the log start offset in the meantime.
                 drop(handle.flusher.want_log_starts());
                 return Ok(None);
             }
@@ -411,7 +420,7 @@ impl Turn<'_> {
             let (from, folder) = (copy.folder().path(), handle.dir.folder(tp));
             handle.dir.disk().rename(&from, &folder.path()).map_err(DiskError::on("rename", &from))?;
             handle.dir.sync_names()?;
-            // From here on the copy counts, whatever becomes of the old folder.
+            // From here on the future log is authoritative, whatever happens to the old directory.
             let renamed = old.dir.rename_aside(tp, unique, "delete");
             match renamed.and_then(|path| old.dir.sync_names().map(|()| path)) {
                 Ok(path) => put_away = Some(path),
@@ -434,17 +443,17 @@ impl Turn<'_> {
     }
 }
 
-/// The name of a copy's folder, as Kafka calls it.
+/// Returns the name of a future log's directory, in Kafka's format.
 fn future_name(tp: &TopicPartition, unique: Uuid) -> String {
     format!("{tp}.{:032x}-future", unique.0)
 }
 
-/// Whether a file system takes the name of a copy's folder.
+/// Returns whether the name of the future log's directory fits the file system's limit.
 pub fn has_short_name(tp: &TopicPartition) -> bool {
     future_name(tp, Uuid::ZERO).len() <= NAME_BYTES_MAX
 }
 
-/// How long the thread that moves replicas rests when there is nothing to do.
+/// How long the replica mover thread sleeps when idle.
 pub const REST: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
@@ -454,7 +463,7 @@ mod tests {
     use types::{Monotonic, Offset, TopicPartition, Uuid};
 
     #[test]
-    fn the_end_of_a_move_ends_no_other_that_was_asked_for_meanwhile() {
+    fn ending_a_move_keeps_a_newer_move_of_the_partition() {
         let (moves, key) = (Moves::default(), (Uuid(1), 0));
         let to = |to: usize| {
             let (tp, paused_until) = (TopicPartition::new("t", 0), Monotonic(0));

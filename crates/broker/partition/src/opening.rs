@@ -1,7 +1,7 @@
-//! Opens the logs of partitions, or makes them, and takes the partitions into service.
+//! Opens or creates partition logs and brings the partitions online.
 //!
-//! New ones are made a group at a time, on the thread that publishes the metadata. It syncs once for the whole group:
-//! no commit of another topic has to, and the file system never has much to write down at once.
+//! New logs are created in groups on the metadata publisher thread, which syncs once per group. No other topic's commit
+//! has to sync them, and the file system never has much to write back at once.
 
 use super::Partitions;
 use super::partition::Partition;
@@ -14,32 +14,32 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, TopicPartition};
 
-/// Partitions that are opened before the first of them is served: new ones share their syncs. Each costs some hundred
-/// bytes meanwhile, and what the file system writes down for it, which others wait for.
+/// The number of partitions opened before the first of them is served, so that new ones share their syncs. Each costs a
+/// few hundred bytes in the meantime, plus file system writeback that other writers wait for.
 const OPENED_AT_ONCE: usize = 512;
 
 /// A partition's log, before it is served.
 struct Opened {
     dir: usize,
     log: Log,
-    /// The topic's id is not in its folder yet, but beside its place.
+    /// Whether the topic ID file still has its temporary name.
     is_new: bool,
-    /// Of its checkpoint.
+    /// The checkpointed high watermark.
     high_watermark: Offset,
 }
 
-/// New partitions of one group that are in the same log dir, and share its syncs.
+/// The new partitions of one group that are in the same log directory and share its syncs.
 struct NewIn {
-    /// Why none can be made: the dir is no longer there.
+    /// Set if no partition can be created because the log directory no longer exists.
     absent: Option<LogError>,
-    /// Files with the topics' ids, which are synced before they get their names.
+    /// The temporary topic ID files, which are synced before they are renamed.
     beside: Vec<PathBuf>,
-    /// The names of folders and files that they got.
+    /// Sync tickets for the new directory entries.
     names: Vec<SyncTicket>,
 }
 
 impl NewIn {
-    /// Looks whether the dir is there, once for all of them.
+    /// Checks that the log directory exists, once for the whole group.
     fn look(handle: &LogDirHandle) -> NewIn {
         let absent = if handle.is_offline() { None } else { handle.failing(handle.dir.check_present()).err() };
         NewIn { absent, beside: Vec::new(), names: Vec::new() }
@@ -47,7 +47,7 @@ impl NewIn {
 }
 
 impl Partitions {
-    /// Opens the logs of partitions, or makes them, and serves those that can be.
+    /// Opens or creates the partitions' logs and serves those that succeed.
     pub(super) fn open_all(&self, missing: Vec<Missing<'_>>) {
         if missing.is_empty() {
             return;
@@ -77,12 +77,12 @@ impl Partitions {
         names.sort_unstable();
         self.settle_new(&mut opened, &mut dirs);
         opened.into_iter().for_each(|(missing, log)| self.serve(missing, log));
-        // Only now: a checkpoint that is written meanwhile has to tell of them, too.
+        // Remove them only now, because a checkpoint written in the meantime must still list them.
         self.found.lock().retain(|tp, _| names.binary_search(tp).is_err());
     }
 
-    /// Makes what is new durable, with two syncs a log dir: the topics' ids, and then the names of all files and
-    /// folders. Takes those out that cannot be.
+    /// Makes the new partitions durable with two syncs per log directory: first the topic IDs, then all directory
+    /// entries. Removes the partitions that fail from `opened`.
     fn settle_new(&self, opened: &mut Vec<(Missing<'_>, Opened)>, dirs: &mut [NewIn]) {
         let written = self.each_dir(dirs, |handle, new| {
             partition_log::sync_files(handle.dir.disk().as_ref(), handle.dir.path(), &new.beside)
@@ -91,7 +91,7 @@ impl Partitions {
             let named = match is_new {
                 false => return true,
                 true if written[*dir] => self.dirs[*dir].failing(log.name_topic_id().and_then(|()| log.ticket())),
-                // Said once for all of them.
+                // The failure was logged once for the whole directory.
                 true => return false,
             };
             named
@@ -100,14 +100,14 @@ impl Partitions {
                 .is_ok()
         });
         let named = self.each_dir(dirs, |handle, new| {
-            // Not as a round of the committer's, which would have to wait for it.
+            // Sync outside the committer's group commit, which would otherwise have to wait for this.
             partition_log::commit(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
             handle.write_ahead.settle()
         });
         self.keep_made(opened, |_, log| !log.is_new || named[log.dir]);
     }
 
-    /// Does a step of their making with all, and takes those out for which it fails.
+    /// Runs one creation step on every partition and removes those for which it fails.
     fn keep_made(
         &self,
         opened: &mut Vec<(Missing<'_>, Opened)>,
@@ -118,7 +118,8 @@ impl Partitions {
         }
     }
 
-    /// Does `sync` in every log dir that has new partitions; says where it succeeded. A failure is the dir's end.
+    /// Runs `sync` in every log directory that has new partitions and returns where it succeeded. A failure takes the
+    /// directory offline.
     fn each_dir(
         &self,
         dirs: &[NewIn],
@@ -176,7 +177,7 @@ impl Partitions {
         Ok(Ok(Opened { dir: at, log, is_new, high_watermark }))
     }
 
-    /// How many partitions each log dir has.
+    /// Returns the number of partitions in each log directory.
     fn counts(&self) -> Vec<usize> {
         self.by_id.read().values().fold(vec![0; self.dirs.len()], |mut counts, partition| {
             counts[partition.dir()] += 1;
@@ -184,7 +185,7 @@ impl Partitions {
         })
     }
 
-    /// Makes a new log. R30: a folder of the same name that is there is an older topic's.
+    /// Creates a new log. An existing directory with the same name belongs to an older topic and is moved aside.
     fn make(&self, tp: &TopicPartition, dir: usize, config: Arc<LogConfig>) -> Result<Log, LogError> {
         let handle = &self.dirs[dir];
         if handle.dir.has_folder(tp)? {
@@ -197,14 +198,14 @@ impl Partitions {
         Log::create(Arc::clone(handle.dir.disk()), options)
     }
 
-    /// Takes a partition whose log is open into service.
+    /// Brings a partition whose log is open online.
     fn serve(&self, missing: Missing<'_>, opened: Opened) {
         let Opened { dir: at, mut log, is_new, high_watermark } = opened;
         self.note_place(&missing, at);
         let Missing { tp, id, registration, settings: (topic, _) } = missing;
         let handle = &self.dirs[at];
         log.attach(Arc::clone(&handle.write_ahead), id);
-        // Deleted records were committed, whatever the older checkpoint says (R13).
+        // Deleted records were committed, even if the checkpointed high watermark is older.
         let high_watermark = high_watermark.max(log.log_start());
         let replica =
             Replica::new(self.node, true, log.log_end(), high_watermark).without(self.disabled_checks.replicas);
@@ -212,13 +213,14 @@ impl Partitions {
         let index = tp.partition.0;
         let traffic = Arc::clone(self.traffic.lock().entry(id).or_default());
         let partition = Arc::new(Partition::new(tp, home, log, replica, topic, traffic));
-        // Also when the log was made before this start: the node may have died before it knew.
+        // This also applies to a log created before this startup: the node may have crashed before it learned the
+        // remote state.
         if self.has_tiers && partition.is_tiered() && registration.leader_epoch.0 > 0 {
             partition.await_tiers();
         }
         self.by_id.write().insert((id, index), Arc::clone(&partition));
         if !is_new {
-            // Bytes that a crash left in the log may not be on disk yet.
+            // Data that a crash left in the log may not be on disk yet.
             handle.committer.enqueue(Arc::clone(&partition) as Arc<dyn Commit>);
         }
         self.elect(&partition, registration);

@@ -1,7 +1,8 @@
-//! One partition of this node: its log, its replication core and the requests that wait on it, behind one lock.
+//! One partition on this node: its log, its replication state machine and its waiting requests, behind one lock.
 //!
-//! Invariants: every change of the log end goes through `Partition::append`; the high watermark never passes what the
-//! topic's durability promises; waiters are woken after the lock is released. It does not know requests or responses.
+//! Invariants: every change of the log end offset goes through `Partition::append`; the high watermark never exceeds
+//! what the topic's durability setting guarantees; waiters are woken after the lock is released. This module knows
+//! nothing about requests or responses.
 
 mod append;
 mod clean;
@@ -36,7 +37,7 @@ pub use waiters::{CommitGroup, Signal};
 
 #[cfg(debug_assertions)]
 thread_local! {
-    /// How often this thread has taken the lock of a partition: a request is to do so a few times only.
+    /// The number of partition locks this thread has taken. A request should take only a few.
     pub static LOCKED: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
@@ -44,26 +45,26 @@ thread_local! {
 pub struct Partition {
     /// The topic and partition.
     pub tp: TopicPartition,
-    /// The log dir that it is in. Changes with the log, while its lock is held.
+    /// The partition's log directory. Changes together with the log, under the state lock.
     home: ArcSwap<Home>,
-    /// Counts of the topic's records that clients write and read here.
+    /// The topic's produce and fetch counters on this node.
     pub traffic: Arc<TopicTraffic>,
-    /// The topic's, read without the lock.
+    /// The topic's config, readable without the lock.
     config: ArcSwap<TopicConfig>,
-    /// The cleaner has found damage in the log.
+    /// Whether the cleaner has found corruption in the log.
     is_uncleanable: AtomicBool,
     state: Mutex<State>,
 }
 
 /// The log dir that a partition is in.
 pub struct Home {
-    /// Which of the node's it is.
+    /// The index of the log directory on this node.
     pub dir: usize,
     /// The log directory's group commit.
     pub committer: Arc<Committer>,
     /// The log directory's flusher.
     pub flusher: Arc<Flusher>,
-    /// The room for producers on its disk.
+    /// The disk space available to producers.
     pub room: Arc<Room>,
 }
 
@@ -74,7 +75,7 @@ impl Home {
     }
 }
 
-/// A partition's row in each checkpoint file of its log dir.
+/// A partition's entry in each checkpoint file of its log directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Checkpoints {
     /// The offset below which the log is known to be on disk.
@@ -87,68 +88,68 @@ pub struct Checkpoints {
     pub compacted_to: Offset,
 }
 
-/// Is told when a partition's high watermark has moved. Called with no lock held.
+/// Receives a partition's high watermark updates. Called with no lock held.
 pub trait Observer: Send + Sync {
-    /// The high watermark is `offset` now, or more.
+    /// Reports that the high watermark is now at least `offset`.
     fn high_watermark(&self, offset: Offset);
-    /// The partition's log takes nothing more.
+    /// Reports that the partition's log accepts no more writes.
     fn failed(&self);
 }
 
-/// How a partition stands in its committer's queue.
+/// A partition's status in its committer's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Queued {
     No,
-    /// Within a bounded time, since no request waits.
+    /// To be committed within a bounded time, since no request is waiting.
     Later,
-    /// With the next round.
+    /// To be committed in the next group commit.
     Now,
 }
 
-/// An event that a request, or a follower's copying, waits for.
+/// An event that a request or a replica fetcher waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Consumers see more.
+    /// More records are visible to consumers.
     Visible,
-    /// There are more records: followers copy them before they are visible.
+    /// Records were appended. Followers replicate them before they are visible.
     Appended,
-    /// There is anything to tell this follower, in whose session the partition rests.
+    /// The partition changed while idle in this follower's fetch session.
     Changed(NodeId),
     /// More of the log is on disk.
     Durable,
-    /// A follower's log starts later.
+    /// A follower's log start offset advanced.
     Deleted,
 }
 
 struct State {
     log: Log,
     replica: Replica,
-    /// Up to where a copy for another log dir has the log; `None` when there is none, or the log was cut below.
-    /// Few partitions have one: the rest keeps room for a pointer only.
+    /// The offset up to which a future log has copied this log. `None` if there is no future log, or the log was
+    /// truncated below that offset. Boxed because few partitions have one.
     copied_to: Option<Box<Offset>>,
-    /// Where DeleteRecords wants the log to start.
+    /// The log start offset requested by DeleteRecords.
     wanted_start: Offset,
-    /// Whether it is known what tiered storage holds of the log.
+    /// Whether the log's remote segments in tiered storage are known.
     knows_tiers: bool,
     /// Whether this leader has found records without remote log metadata. Limits the error log to one line.
     has_tier_gap: bool,
-    /// The log is empty, and may have to begin after what tiered storage holds.
+    /// Whether the log is empty and may have to start after the records in tiered storage.
     awaits_tiers: bool,
     queued: Queued,
     deleted: bool,
     /// Requests that wait for records to be committed.
     commits: Vec<(Awaited, Arc<Signal>)>,
-    /// Made once several requests have waited at a time.
+    /// The commit batching state. Created once several requests have waited concurrently.
     gathering: Option<Box<Gathering>>,
-    /// Those that wait for anything new of a kind.
+    /// The waiters for each kind of event.
     readers: Vec<(Arc<Signal>, Event)>,
-    /// The coordinator's shard that writes here, if any.
+    /// The coordinator shard that writes to this partition, if any.
     observer: Option<Weak<dyn Observer>>,
 }
 
 impl State {
-    /// A request may still hold a partition whose topic was deleted. It is refused: the folder is renamed, and a new
-    /// topic of the name may stand in its place (R30).
+    /// Fails if the topic was deleted. A request may still hold such a partition, but its directory has been renamed
+    /// and a re-created topic may have taken its place.
     fn check_exists(&self) -> Result<(), Refusal> {
         if self.deleted {
             return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted"));
@@ -156,8 +157,8 @@ impl State {
         Ok(())
     }
 
-    /// How the partition is to be put into the committer's queue for `how` to hold; `No` when it does, or will
-    /// once it has gathered a round.
+    /// Returns how to enqueue the partition with the committer to reach status `how`. Returns `No` if it already has,
+    /// or will after the commit batching delay.
     fn queue(&mut self, how: Queued) -> Queued {
         if !self.replica.awaits_sync() || self.queued >= how || self.is_gathering() {
             return Queued::No;
@@ -166,18 +167,19 @@ impl State {
         how
     }
 
-    /// Takes those out that wait for an event.
+    /// Removes and returns the waiters for `event`.
     fn waiting_for(&mut self, event: Event) -> Vec<Arc<Signal>> {
         self.readers.extract_if(.., |(_, of)| *of == event).map(|(signal, _)| signal).collect()
     }
 
-    /// Takes the signals of followers out: of their waiting fetches, and of the sessions in which the partition rests.
+    /// Removes and returns the followers' signals: those of delayed fetches and of fetch sessions in which the
+    /// partition is idle.
     fn followers(&mut self) -> Vec<Arc<Signal>> {
         let is_follower = |(_, of): &mut (Arc<Signal>, Event)| matches!(of, Event::Appended | Event::Changed(_));
         self.readers.extract_if(.., is_follower).map(|(signal, _)| signal).collect()
     }
 
-    /// Tells the log of a moved high watermark. Returns those whom that wakes.
+    /// Passes the new high watermark to the log and returns the waiters to wake.
     fn woken(&mut self) -> Vec<Arc<Signal>> {
         let reached = self.replica.high_watermark();
         self.log.on_high_watermark(reached);
@@ -190,12 +192,13 @@ impl State {
             }
             waits
         });
-        // A connection sleeps on its oldest request. Told last, it finds all answers ready and sends them together.
+        // A connection waits on its oldest request. Waking that one last lets it find all responses ready and send them
+        // together.
         woken[readers..].reverse();
         woken
     }
 
-    /// Those who are told when the high watermark has moved on from `before`.
+    /// Returns the waiters and observer to notify if the high watermark has advanced past `before`.
     fn moved(&mut self, before: Offset) -> Moved {
         let now = self.replica.high_watermark();
         if now <= before {
@@ -204,7 +207,7 @@ impl State {
         Moved { woken: self.woken(), observer: self.observer.clone().map(|observer| (observer, now)) }
     }
 
-    /// Those who have to look again whether they can still get what they wait for.
+    /// Removes and returns all waiters, which must recheck whether their wait can still succeed.
     fn all_waiters(&mut self) -> Vec<Arc<Signal>> {
         let mut woken: Vec<Arc<Signal>> = std::mem::take(&mut self.readers).into_iter().map(|(one, _)| one).collect();
         woken.extend(self.commits.drain(..).map(|(_, signal)| signal));
@@ -212,13 +215,13 @@ impl State {
         woken
     }
 
-    /// Whether the records are committed.
+    /// Returns whether the records are committed.
     ///
     /// # Errors
-    /// When they never will be: another leader has written others there, or the partition takes nothing more.
+    /// Fails if they never will be: another leader has overwritten them, or the partition accepts no more writes.
     fn is_committed(&self, awaited: Awaited) -> Result<bool, Refusal> {
         let Awaited { end, epoch } = awaited;
-        // A log knows no epoch of records that retention has taken.
+        // The log has no epoch for records that retention has deleted.
         let epoch_there = self.log.epochs().epoch_of(Offset(end.0 - 1)).unwrap_or(epoch);
         if self.replica.leader().1 != epoch && (epoch_there != epoch || end > self.log.log_end()) {
             let why = format!(
@@ -238,7 +241,7 @@ impl State {
     }
 }
 
-/// Those who are told of a new high watermark, once no lock is held.
+/// The waiters and observer to notify of a new high watermark, once no lock is held.
 #[derive(Default)]
 struct Moved {
     woken: Vec<Arc<Signal>>,
@@ -300,7 +303,7 @@ impl Partition {
         }
     }
 
-    /// The log dir that it is in, as an index of the node's.
+    /// Returns the index of the partition's log directory.
     pub fn dir(&self) -> usize {
         self.home.load().dir
     }
@@ -319,36 +322,36 @@ impl Partition {
         }
     }
 
-    /// Tells `observer` from now on, instead of whom it told before.
+    /// Sets the observer, replacing any previous one.
     pub fn observe(&self, observer: Weak<dyn Observer>) {
         self.lock().observer = Some(observer);
     }
 
-    /// Up to where the log is committed.
+    /// Returns the offset below which records are committed.
     pub fn high_watermark(&self) -> Offset {
         self.lock().replica.high_watermark()
     }
 
-    /// The offset that the next record gets.
+    /// Returns the log end offset, which the next record gets.
     pub fn log_end(&self) -> Offset {
         self.lock().log.log_end()
     }
 
-    /// Whether the log holds no record.
+    /// Returns whether the log contains no records.
     pub fn is_empty(&self) -> bool {
         let state = self.lock();
         state.log.log_start() >= state.log.log_end()
     }
 
-    /// Whether the records are committed.
+    /// Returns whether the records are committed.
     ///
     /// # Errors
-    /// When they never will be.
+    /// Fails if they never will be.
     pub fn is_committed(&self, awaited: Awaited) -> Result<bool, Refusal> {
         self.lock().is_committed(awaited)
     }
 
-    /// Takes over what the controller has decided.
+    /// Applies the controller's leader and ISR state.
     pub fn follow(self: &Arc<Self>, now: Monotonic, decision: &Decision, metrics: &ReplicaMetrics) {
         let mut state = self.lock();
         let (known, before, in_sync) =
@@ -369,7 +372,7 @@ impl Partition {
         moved.woken.extend(state.waiting_for(Event::Deleted));
         moved.woken.extend(state.followers());
         if state.replica.leader() != known {
-            // Only a leader says where an epoch begins; a follower learns it from the batches.
+            // Only the leader records where an epoch starts; a follower learns it from the batches.
             if state.replica.leads() {
                 state.log.begin_epoch(decision.leader_epoch);
             } else {
@@ -377,15 +380,15 @@ impl Partition {
             }
             moved.woken.extend(state.all_waiters());
         }
-        // No copier asks for the commit of the last copied records any more.
+        // The replica fetcher no longer requests a commit for the last replicated records, so do it here.
         let enqueue = if is_elected { state.queue(Queued::Now) } else { Queued::No };
         drop(state);
         self.enqueue(enqueue);
         moved.tell();
     }
 
-    /// Whether it takes no acks=all, because too few replicas are in sync; and the records that its slowest follower
-    /// lacks.
+    /// Returns whether the partition is under min ISR and so rejects acks=all, and the lag of its slowest follower in
+    /// records.
     pub fn lag(&self) -> (bool, i64) {
         let state = self.lock();
         (state.replica.check_in_sync().is_err(), state.replica.lag())
@@ -399,17 +402,17 @@ impl Partition {
         self.lock().replica.check_in_sync()
     }
 
-    /// How many replicas have to be in sync for acks=all.
+    /// Returns the effective `min.insync.replicas`.
     pub fn in_sync_min(&self) -> usize {
         usize::try_from(self.config.load().min_insync_replicas).unwrap_or(1)
     }
 
-    /// Whether this node leads the partition.
+    /// Returns whether this node leads the partition.
     pub fn leads(&self) -> bool {
         self.lock().replica.leads()
     }
 
-    /// The change of the replicas in sync that is due, if this node leads.
+    /// Returns the ISR change to propose, if this node is the leader and one is due.
     pub fn isr_wish(&self, now: Monotonic, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrWish> {
         let serves = |follower: Follower| image.may_be_in_sync(follower.node, follower.broker_epoch);
         let mut state = self.lock();
@@ -418,7 +421,7 @@ impl Partition {
         state.replica.wish(now, lag_max_ms, serves)
     }
 
-    /// The controller has refused to change the replicas in sync.
+    /// Handles the controller's rejection of an ISR change.
     pub fn on_isr_refused(&self, wish: &IsrWish) {
         let mut state = self.lock();
         let before = state.replica.high_watermark();
@@ -428,10 +431,11 @@ impl Partition {
         moved.tell();
     }
 
-    /// Takes over new settings.
+    /// Applies new topic and log configs.
     pub(crate) fn reconfigure(self: &Arc<Self>, config: Arc<TopicConfig>, log: Arc<LogConfig>) {
         let mut state = self.lock();
-        // Under `pagecache` a record counts once it is written, so buffered ones have to be.
+        // With `pagecache` durability a record is committed once it is written, so buffered records must be written
+        // out.
         if config.durability != Durability::Fsync
             && let Err(error) = state.log.write_out()
         {
@@ -453,8 +457,8 @@ impl Partition {
         wake(woken);
     }
 
-    /// Marks the partition as removed, and tells the requests that wait for it. Returns the files that its log had
-    /// open, and for how long they are to be kept, in milliseconds.
+    /// Marks the partition as deleted and wakes its waiting requests. Returns the log's open files and how long to
+    /// retain them, in milliseconds.
     pub fn delete(&self) -> (GivenUp, i64) {
         let mut state = self.lock();
         state.deleted = true;
@@ -465,7 +469,7 @@ impl Partition {
         (files, delay_ms)
     }
 
-    /// Fails the partition with its log dir.
+    /// Takes the partition offline because its log directory failed.
     pub fn fail(&self, error: &DiskError) {
         let mut state = self.lock();
         state.log.fail(error.clone());
@@ -478,22 +482,23 @@ impl Partition {
         }
     }
 
-    /// The leader and its epoch, for clients that asked the wrong node (KIP-951).
+    /// Returns the leader and its epoch, for clients that contacted the wrong node (KIP-951).
     pub fn leader(&self) -> (NodeId, LeaderEpoch) {
         self.lock().replica.leader()
     }
 
-    /// The first offset that can be read.
+    /// Returns the first offset that can be read.
     pub fn log_start_offset(&self) -> Offset {
         self.lock().log.log_start()
     }
 
-    /// Bytes of the log.
+    /// Returns the size of the log in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.lock().log.size_bytes()
     }
 
-    /// Its row in each checkpoint file. The log start is the one that is wanted, which counts once it is written.
+    /// Returns the partition's entry for each checkpoint file. The log start offset is the requested one, which takes
+    /// effect once it is checkpointed.
     pub fn checkpoints(&self) -> Checkpoints {
         let state = self.lock();
         Checkpoints {
@@ -504,15 +509,15 @@ impl Partition {
         }
     }
 
-    /// Lets descriptors of clean segments go.
+    /// Closes the file descriptors of segments with no unsynced data.
     pub fn release_files(&self) {
         self.lock().log.release_files();
     }
 
-    /// The files that must be synced so that recovery need not read what is in the log by now; `closes` readies the log
-    /// for a clean start.
+    /// Returns the files to sync so that recovery need not read the log's current contents. `closes` prepares the log
+    /// for a clean restart.
     ///
-    /// `None` when nothing is to be synced, or the partition is not in the log dir `dir` any more.
+    /// Returns `None` if there is nothing to sync, or the partition is no longer in log directory `dir`.
     pub(crate) fn flush_ticket(&self, dir: usize, closes: bool) -> Result<Option<FlushTicket>, DiskError> {
         let mut state = self.lock();
         if state.deleted || self.dir() != dir {
@@ -521,19 +526,19 @@ impl Partition {
         if closes { state.log.close_ticket() } else { state.log.flush_ticket() }
     }
 
-    /// The files of `ticket` are synced.
+    /// Runs the flush step that follows syncing the files of `ticket`.
     pub(crate) fn name_flushed(&self, ticket: &FlushTicket) -> Result<(), DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(()) } else { state.log.name_flushed(ticket) }
     }
 
-    /// All of `ticket` is on disk.
+    /// Records that everything in `ticket` is on disk.
     pub(crate) fn on_flushed(&self, ticket: &FlushTicket) -> Result<(), DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(()) } else { state.log.on_flushed(ticket) }
     }
 
-    /// The producers that the log remembers.
+    /// Returns the state of the producers that the log tracks.
     pub fn active_producers(&self) -> Vec<ProducerState> {
         let state = self.lock();
         let producers = state.log.producers().iter().map(|(id, entry)| ProducerState {
@@ -549,11 +554,11 @@ impl Partition {
     }
 }
 
-/// The log's settings out of a topic's.
+/// Derives the log config from a topic config.
 pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -> LogConfig {
     LogConfig {
         segment_bytes: config.segment_bytes,
-        // So that no record waits for its cleaning for longer than it may.
+        // Roll early enough that no record exceeds the maximum compaction lag.
         segment_ms: if config.compact {
             config.segment_ms.min(config.max_compaction_lag_ms)
         } else {
@@ -561,7 +566,7 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         },
         segment_index_bytes: config.segment_index_bytes,
         index_interval_bytes: config.index_interval_bytes,
-        // The rest of a tiered topic's retention is up to its leader: see `tiers`.
+        // The leader enforces a tiered topic's remote retention: see `tiers`.
         retention_ms: config.tiers.map_or(config.retention_ms, |tiers| tiers.local_retention_ms),
         retention_bytes: config.tiers.map_or(config.retention_bytes, |tiers| tiers.local_retention_bytes),
         tiered: config.tiers.is_some(),

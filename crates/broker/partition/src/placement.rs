@@ -1,19 +1,20 @@
-//! Where the partitions of this node live: which of several folders of a name is a partition's own, which log dir a new
-//! one goes into, and which partitions are in a log dir that is not here.
+//! Replica placement on this node: which of several directories with the same name belongs to a partition, which log
+//! directory gets a new partition, and which partitions are in a missing log directory.
 //!
-//! A partition that the metadata has in a log dir (KIP-858) is opened or made there or nowhere: made anew beside it, it
-//! would lose what was confirmed without a word. One that is decided here is in a log dir from its first record on
-//! ([`Placement`]). So what a start does not find is in that dir or was never made, and however many starts the dir is
-//! missing for, once it is back the partition is opened or made.
+//! A partition that the metadata assigns to a log directory (KIP-858) is opened or created there or nowhere.
+//! Re-creating it elsewhere would silently lose acknowledged records. A partition that this node's controller creates
+//! has a log directory from its first metadata record ([`Placement`]). So a partition that startup does not find is
+//! either in that directory or was never created. It is opened or created once the directory is back, however many
+//! restarts later.
 //!
-//! Only another controller leaves a partition in no log dir: Kafka's does until the broker has said where it has put
-//! it. A start makes such a one when all log dirs are here that the node registered with last. When one is missing, the
-//! partition may be in it: it is LOST then, in the metadata too, for at the next start nobody knows which dirs there
-//! were. A lost one is opened where it is found, and made nowhere. Kafka makes it anew when no configured dir is
-//! offline, also if the dir that has it was taken out of log.dirs.
+//! Only another controller leaves a partition without a log directory: Kafka's does until the broker reports where it
+//! placed it. Startup creates such a partition if all log directories of the node's last registration are present. If
+//! one is missing, the partition may be in it, so it is marked LOST, in the metadata too, because the next startup will
+//! not know which directories existed. A lost partition is opened where it is found and never created. Kafka re-creates
+//! it if no configured directory is offline, even if the directory that has it was removed from `log.dirs`.
 //!
-//! There is one exception, for a disk that was replaced (R47). A replica that nobody counts on any more is made anew,
-//! and copies the records of its leader ([`Partitions::may_copy_anew`]).
+//! There is one exception, for a replaced disk. A replica that the partition no longer depends on is re-created and
+//! replicates from its leader ([`Partitions::may_copy_anew`]).
 
 use super::{Found, Left, Partitions};
 use crate::Settings;
@@ -26,19 +27,19 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use types::{NodeId, TopicPartition, Uuid};
 
-/// The partitions' folders that a start finds in the log dirs.
+/// The partition directories that startup finds in the log directories.
 #[derive(Default)]
 pub struct Folders {
-    /// The first of each name.
+    /// The first directory found for each partition.
     pub first: BTreeMap<TopicPartition, Found>,
-    /// Those of a name that another log dir has a folder of, too.
+    /// Further directories for the same partitions, in other log directories.
     pub(crate) more: Vec<(TopicPartition, Found)>,
-    /// Copies that were to take the place of a log in another log dir.
+    /// Future logs that were to replace a log in another log directory.
     pub futures: Vec<Left>,
 }
 
 impl Folders {
-    /// Adds the folder of a partition.
+    /// Adds a partition directory.
     pub fn add(&mut self, tp: TopicPartition, found: Found) {
         match self.first.entry(tp) {
             std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(found)),
@@ -47,18 +48,18 @@ impl Folders {
     }
 }
 
-/// The log dir that a partition is in, which this node does not have.
+/// The ID of a partition's log directory that is missing from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Away(Uuid);
 
 impl Partitions {
-    /// Before the first change is followed: of folders of one name, the one whose topic the metadata knows is the
-    /// partition's (R30).
+    /// Resolves duplicate partition directories in favor of the one whose topic ID is in the metadata. Call this before
+    /// applying the first metadata change.
     pub fn settle(&self, image: &MetadataImage) {
         let mut found = self.found.lock();
         for (tp, other) in self.twins.lock().iter_mut() {
             let Some((topic, first)) = image.topics().by_name(&tp.topic).zip(found.get_mut(tp)) else { continue };
-            // Two folders of one topic are of a move that a crash has ended: the metadata decide.
+            // Two directories with the same topic ID come from a move interrupted by a crash. The metadata decides.
             let registration = topic.partition(tp.partition.0);
             let assigned = registration.map(|registration| registration.directory_of(self.node));
             let is_elsewhere = |found: &Found| self.dirs[found.dir].dir.meta().directory_id != assigned;
@@ -73,12 +74,12 @@ impl Partitions {
         self.dirs_gone.store(is_gone || has_failed, Ordering::Relaxed);
     }
 
-    /// How much a folder is that of the topic `id`; the least is it most.
+    /// Ranks how well a directory matches topic `id`. Lower is better.
     fn rank(&self, tp: &TopicPartition, found: &Found, id: Uuid) -> u8 {
         let dir = &self.dirs[found.dir].dir;
         match owner(dir.disk().as_ref(), &dir.folder(tp).path(), id) {
             Ok(Owner::Asked) => 0,
-            // Told of when it is opened.
+            // The error is reported when the log is opened.
             Err(_) => 1,
             Ok(Owner::None) => 2,
             Ok(Owner::Other(_)) => 3,
@@ -89,8 +90,9 @@ impl Partitions {
         self.dirs.iter().position(|dir| dir.dir.meta().directory_id == Some(id))
     }
 
-    /// The log dirs that a new partition may be made in, with how many the metadata has there. If all are cordoned or
-    /// offline it gets one of those, cordoned before offline: a partition in no log dir is lost when one goes missing.
+    /// Returns the log directories eligible for a new partition, each with its partition count in the metadata. If all
+    /// are cordoned or offline, those are returned, preferring cordoned ones: a partition without a log directory is
+    /// lost when any directory goes missing.
     fn count_assigned(&self, image: &MetadataImage) -> Vec<(Uuid, usize)> {
         let own = image.broker(self.node);
         let dirs = self.dirs.iter().zip(&self.for_logs).filter(|(_, is_for_logs)| **is_for_logs);
@@ -115,9 +117,9 @@ impl Partitions {
         self.for_logs[at] && !self.dirs[at].is_offline()
     }
 
-    /// Whether a replica whose log dir is gone may begin empty in another one. Another node must lead. This start of
-    /// the node must be registered, and neither in sync nor eligible: then it cannot lead before it has copied
-    /// everything. While a log dir has failed, the replica waits for that one, as in Kafka.
+    /// Returns whether a replica whose log directory is missing may start empty in another one. Another node must be
+    /// the leader. This incarnation must be registered and in neither the ISR nor the ELR, so it cannot lead before it
+    /// has caught up. While a log directory is offline, the replica waits for it, as in Kafka.
     pub(super) fn may_copy_anew(&self, partition: &PartitionRegistration) -> bool {
         let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
         let is_spare = (partition.leader != NodeId::NONE && !is_counted_on)
@@ -125,12 +127,13 @@ impl Partitions {
         is_spare && self.is_registered.load(Ordering::Acquire) && !self.dirs.iter().any(LogDirHandle::is_offline)
     }
 
-    /// The log dir for a partition that has no folder.
+    /// Chooses the log directory for a partition that has no directory yet.
     pub(super) fn choose_dir(&self, missing: &Missing<'_>, counts: &[usize]) -> Result<usize, Away> {
         self.own_dir(missing, counts).or_else(|away| {
             let at = self.emptiest_dir(counts).filter(|_| self.may_copy_anew(missing.registration)).ok_or(away)?;
             tracing::info!(partition = %missing.tp, "the replica's log dir is gone; replicating it again from the leader");
-            // Also where the metadata names this one: they may be about to hear that the replica is lost.
+            // Assign it even if the metadata already names this directory: the controller may be about to learn that
+            // the replica is lost.
             self.dirs[at].dir.meta().directory_id.into_iter().for_each(|id| self.assign(missing, id));
             Ok(at)
         })
@@ -142,16 +145,16 @@ impl Partitions {
         (0..self.dirs.len()).filter(|at| self.is_usable(*at)).min_by_key(|at| (is_cordoned(*at), counts[*at]))
     }
 
-    /// The log dir that the metadata names, else the one with the fewest partitions.
+    /// Returns the log directory named in the metadata, or else the one with the fewest partitions.
     fn own_dir(&self, missing: &Missing<'_>, counts: &[usize]) -> Result<usize, Away> {
         let assigned = missing.registration.directory_of(self.node);
         let preferred = self.moves.take_preferred(&missing.tp).filter(|at| self.is_usable(*at));
         match assigned {
-            // It was being moved, so its log is somewhere.
+            // The partition was being moved, so its log exists somewhere.
             _ if self.has_future(&missing.tp, missing.id) => Err(Away(Uuid::LOST_DIR)),
             Uuid::LOST_DIR => Err(Away(assigned)),
-            // Some log dir that was here at the last start may have it. The metadata may name another one, if they tell
-            // of a move that was not over, or was taken back.
+            // A log directory from the previous run may have the partition. The metadata may name a different one if it
+            // reflects a move that was unfinished or canceled.
             id if (id.is_reserved_dir() || may_have_moved(missing.registration))
                 && self.dirs_gone.load(Ordering::Relaxed) =>
             {
@@ -163,8 +166,8 @@ impl Partitions {
         }
     }
 
-    /// Notes that a partition cannot be opened here. Where the metadata does not know yet which log dir it is in, it
-    /// shall know that this is lost: at the next start nobody remembers which dirs there were.
+    /// Records that a partition cannot be opened on this node. If its log directory is unknown, reports it to the
+    /// controller as lost, because the next startup will not know which directories existed.
     pub(super) fn note_away(&self, missing: &Missing<'_>, away: Away) {
         self.away.lock().insert(missing.tp.clone(), missing.id);
         if away.0 == Uuid::LOST_DIR && missing.registration.directory_of(self.node) != Uuid::LOST_DIR {
@@ -172,8 +175,8 @@ impl Partitions {
         }
     }
 
-    /// Keeps a partition in the log dir in which its making has failed. A folder may be left there, and a second one in
-    /// another log dir would keep the node from its next start.
+    /// Pins a partition to the log directory in which its creation failed. A partition directory may remain there, and
+    /// a second one in another log directory would prevent the node from starting.
     pub(super) fn note_half_made(&self, missing: &Missing<'_>, dir: usize) {
         self.note_place(missing, dir);
         if self.dirs[dir].is_offline() {
@@ -181,7 +184,7 @@ impl Partitions {
         }
     }
 
-    /// Says where a partition is, when the metadata has it elsewhere.
+    /// Reports a partition's log directory to the controller if the metadata names a different one.
     pub(super) fn note_place(&self, missing: &Missing<'_>, dir: usize) {
         if let Some(id) =
             self.dirs[dir].dir.meta().directory_id.filter(|id| *id != missing.registration.directory_of(self.node))
@@ -196,7 +199,8 @@ impl Partitions {
 }
 
 impl Placement for Partitions {
-    /// Into the log dirs with the fewest. One whose dir fails before it is made waits for that dir.
+    /// Assigns new replicas to the log directories with the fewest partitions. If a directory fails before a replica is
+    /// created, the replica waits for that directory.
     fn place(&self, image: &MetadataImage, records: &mut [VersionedRecord]) {
         let mut counts = None;
         controller::place_replicas(records, self.node, || {
@@ -208,13 +212,14 @@ impl Placement for Partitions {
     }
 }
 
-/// Whether the metadata may have named another log dir of the partition before. A new leader raises both epochs, a new
-/// log dir only the partition's: while they are equal, nothing but the leader has changed.
+/// Returns whether the metadata may previously have named another log directory for the partition. A leader change
+/// bumps both epochs and a directory change only the partition epoch, so while they are equal only the leader has
+/// changed.
 fn may_have_moved(partition: &PartitionRegistration) -> bool {
     partition.partition_epoch != partition.leader_epoch.0
 }
 
-/// Says once for each log dir which partitions are missing with it.
+/// Logs one error per missing log directory about the partitions in it.
 pub(super) fn tell_away(away: &[(TopicPartition, Away)]) {
     let mut by_dir: BTreeMap<Away, Vec<&TopicPartition>> = BTreeMap::new();
     away.iter().for_each(|(tp, dir)| by_dir.entry(*dir).or_default().push(tp));
@@ -230,7 +235,7 @@ pub(super) fn tell_away(away: &[(TopicPartition, Away)]) {
     }
 }
 
-/// A partition that the metadata gives this node, and that is not open yet.
+/// A partition that the metadata assigns to this node and that is not open yet.
 pub(crate) struct Missing<'i> {
     pub(crate) tp: TopicPartition,
     pub(crate) id: Uuid,

@@ -1,6 +1,6 @@
-//! Opens the logs that a node finds at its start, before their partitions are made: several of each log dir at a time
-//! (`num.recovery.threads.per.data.dir`), those that a crash left before the others. Which of them is opened when
-//! decides nothing.
+//! Opens the logs found at startup before their partitions are created. Several logs per log directory are opened
+//! concurrently (`num.recovery.threads.per.data.dir`), those that need recovery first. The order does not affect the
+//! result.
 
 use super::{Found, Partitions};
 use config::NodeConfig;
@@ -15,17 +15,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use telemetry::Metrics;
 use types::{TopicPartition, Uuid};
 
-/// Does work of a few pieces that the node waits for.
+/// Runs a small set of tasks that the node waits for.
 pub trait Workers: std::fmt::Debug + Send + Sync {
-    /// Calls `work` once with each number below `count`, at the same time or one after another, and returns when all
-    /// calls have.
+    /// Calls `work` once for each number below `count`, concurrently or sequentially, and returns when all calls have
+    /// returned.
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync));
 }
 
-/// The log of a folder, and whether the folder says whose it is; `None` for a folder of another topic.
+/// An opened log and whether its directory has a topic ID; `None` if the directory belongs to another topic.
 type Opened = Result<Option<(Log, bool)>, LogError>;
 
-/// The threads that open logs ahead, and the logs that they have opened.
+/// The threads that preload logs, and the logs they have opened.
 pub struct Preloader {
     workers: Arc<dyn Workers>,
     progress: Arc<RecoveryProgress>,
@@ -38,7 +38,7 @@ impl Preloader {
         Self { workers, progress, opened: Mutex::default() }
     }
 
-    /// The node's metrics.
+    /// Returns the node's metrics.
     pub(super) fn metrics(&self) -> &Metrics {
         self.progress.metrics()
     }
@@ -53,7 +53,7 @@ struct Left {
 }
 
 impl Partitions {
-    /// Opens what is there of the partitions that the metadata gives this node.
+    /// Opens the existing logs of the partitions that the metadata assigns to this node.
     pub(super) fn open_ahead(&self, config: &NodeConfig, image: &MetadataImage) {
         let lanes = self.logs_found(config, image);
         if lanes.iter().all(Vec::is_empty) {
@@ -90,7 +90,7 @@ impl Partitions {
         }
     }
 
-    /// By log dir, those that take long first.
+    /// Returns the logs to open per log directory, those that need recovery first.
     fn logs_found(&self, config: &NodeConfig, image: &MetadataImage) -> Vec<Vec<Left>> {
         let mut lanes: Vec<Vec<Left>> = self.dirs.iter().map(|_| Vec::new()).collect();
         let mut settings: BTreeMap<Uuid, Arc<LogConfig>> = BTreeMap::new();
@@ -108,7 +108,8 @@ impl Partitions {
         lanes
     }
 
-    /// The log of a folder that was found: opened ahead or now. `None` when it is another topic's (R30).
+    /// Returns the log of a directory found at startup, opening it unless it was preloaded. Returns `None` if the
+    /// directory belongs to another topic with the same name.
     pub(super) fn log_of(&self, tp: &TopicPartition, id: Uuid, found: &Found, config: &Arc<LogConfig>) -> Opened {
         let ahead = self.ahead.opened.lock().remove(tp);
         match ahead {

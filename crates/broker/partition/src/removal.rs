@@ -1,8 +1,8 @@
-//! Folders that leave their names: a deleted topic's, which are removed later, and those that no topic owns, which are
-//! kept.
+//! Renames partition directories: those of deleted topics, which are removed later, and stray ones that no topic owns,
+//! which are kept.
 //!
-//! A topic of ten thousand partitions has as many folders: they are renamed one by one, and their log dir is synced
-//! a few times meanwhile.
+//! A topic with ten thousand partitions has as many directories. They are renamed one by one, and their log directory
+//! is synced a few times along the way.
 
 use super::Partitions;
 use config::NodeConfig;
@@ -14,20 +14,20 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use types::{TopicPartition, Uuid};
 
-/// Folders that are renamed before their log dirs are synced. The file system writes all of them down at once, and
-/// producers wait for that.
+/// The number of directories renamed between syncs. The file system writes them all at once, and producers wait for
+/// that.
 const RENAMED_AT_ONCE: usize = 512;
 
-/// The folders that were renamed since the log dirs were synced.
+/// The directories renamed since the log directories were last synced.
 #[derive(Default)]
 pub(super) struct Renamed {
     folders: usize,
-    /// The log dirs that they are in, as indexes of the node's.
+    /// The indexes of the affected log directories.
     dirs: BTreeSet<usize>,
 }
 
 impl Partitions {
-    /// Lets a deleted topic's partitions go, and renames their folders for removal.
+    /// Removes a deleted topic's partitions and renames their directories for deletion.
     pub(super) fn remove_topic(&self, id: Uuid, config: &NodeConfig, image: &MetadataImage, renamed: &mut Renamed) {
         let removed: Vec<_> = self.by_id.write().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
         for (_, partition) in removed {
@@ -40,11 +40,11 @@ impl Partitions {
             self.put_away(&tp, found.dir, GivenUp::default(), delay_ms, renamed);
         }
         self.traffic.lock().remove(&id);
-        // Their folders are strays once their log dir is back.
+        // Their directories become strays once their log directory is back.
         self.away.lock().retain(|_, of| *of != id);
     }
 
-    /// Lets a partition go that others have now, and renames its folder for removal.
+    /// Removes a partition that was reassigned to other nodes and renames its directory for deletion.
     pub(super) fn remove_partition(&self, id: Uuid, index: i32, renamed: &mut Renamed) {
         let Some(partition) = self.by_id.write().remove(&(id, index)) else { return };
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
@@ -56,8 +56,8 @@ impl Partitions {
         }
     }
 
-    /// Renames the folder of a topic that is deleted, for removal. Where that fails, its log dir does: a folder that
-    /// keeps its name is taken for a live partition's. `files` are those that its log had open.
+    /// Renames a deleted partition's directory for deletion. A failure takes the log directory offline, because a
+    /// directory that keeps its name would be mistaken for a live partition. `files` are the log's open files.
     fn put_away(&self, tp: &TopicPartition, dir: usize, files: GivenUp, delay_ms: i64, renamed: &mut Renamed) {
         match self.rename(tp, dir, "delete", renamed) {
             Ok(path) => self.dirs[dir].deletions.add(Deletion::of_folder(path, files, delay_ms)),
@@ -79,7 +79,7 @@ impl Partitions {
         handle.failing(handle.dir.rename_aside(tp, unique, why))
     }
 
-    /// Makes the new names durable. Where that fails, the log dir does.
+    /// Makes the renames durable. A failure takes the log directory offline.
     pub(super) fn sync_renamed(&self, renamed: Renamed) {
         for handle in renamed.dirs.into_iter().map(|dir| &self.dirs[dir]) {
             if let Err(error) = sync_names(handle) {
@@ -88,7 +88,8 @@ impl Partitions {
         }
     }
 
-    /// Renames a folder that is not the partition's of its name. It is never removed (KIP-858).
+    /// Renames a directory that does not belong to the partition of that name as a stray. Strays are never deleted
+    /// (KIP-858).
     pub(super) fn put_aside(&self, tp: &TopicPartition, dir: usize, why: &str) -> Result<(), LogError> {
         self.rename_stray(tp, dir, why, &mut Renamed::default())?;
         sync_names(&self.dirs[dir])
@@ -100,7 +101,8 @@ impl Partitions {
         Ok(())
     }
 
-    /// The end of the start: folders that belong to no topic of the metadata are put aside, never removed (KIP-858).
+    /// Renames the directories that belong to no topic in the metadata as strays, at the end of startup. Strays are
+    /// never deleted (KIP-858).
     pub fn put_strays_aside(&self) {
         self.dirs_gone.store(false, Ordering::Relaxed);
         let mut renamed = Renamed::default();

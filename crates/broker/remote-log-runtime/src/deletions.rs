@@ -1,4 +1,4 @@
-//! Deletions in tiered storage: of single copies, of topics that are no more, and of what nobody knows of any more.
+//! Deletion from tiered storage: single remote segments, deleted topics and orphaned objects.
 
 use super::Key;
 use super::metadata_topic::leads;
@@ -16,14 +16,15 @@ use tokio::time::Instant;
 use types::{Timestamp, Uuid};
 
 const TOPIC: i8 = 2;
-/// How often the whole store is searched for objects that a deleted copy has left. Each search lists all objects, which
-/// costs a request for a thousand of them.
+/// The interval between scans of the entire store for objects left by deleted segments. Each scan lists all objects,
+/// which costs one request per thousand.
 const SEARCH_EVERY: Duration = Duration::from_hours(6);
-/// The first search, soon after a start: a node that was killed may be why there is something to find.
+/// The delay before the first scan. It is short because a killed node may have left orphans behind.
 const FIRST_SEARCH: Duration = Duration::from_mins(10);
 
 impl Work {
-    /// Deletes a copy, whole or half. Its deletion is on record before its objects go, and after.
+    /// Deletes a remote segment, complete or partial. The deletion is recorded both before and after its objects are
+    /// removed.
     pub(super) async fn delete(&self, place: &Place, id: Uuid) -> Result<(), TieringError> {
         let segment = {
             let known = self.tiers.known.lock();
@@ -41,12 +42,12 @@ impl Work {
 
     async fn change(&self, place: &Place, segment: &RemoteSegment, state: SegmentState) -> Result<(), TieringError> {
         let (id, broker, at) = (segment.id, self.manager.context.node_id, self.manager.context.clock.wall());
-        // Kafka forgets where the objects are when a record does not say it again.
+        // Kafka forgets the objects' location unless every record repeats it.
         let custom_metadata = segment.custom_metadata.clone();
         self.write(place, &[Event::Changed { id, broker, at, custom_metadata, state }], None).await
     }
 
-    /// Deletes all copies of a partition.
+    /// Deletes all remote segments of a partition.
     pub(super) async fn delete_all(&self, key: Key) -> Result<(), TieringError> {
         let all = self.tiers.known.lock().logs.get(&key).map(|(place, log)| {
             let ids: Vec<Uuid> = log.segments().map(|segment| segment.id).collect();
@@ -62,8 +63,9 @@ impl Work {
         Ok(())
     }
 
-    /// Deletes the copies of topics that are no more, once nobody can bring them back. That is up to the leader of the
-    /// metadata that tell of them, and goes on after any failure or restart: the records are the list of what must go.
+    /// Deletes the remote segments of deleted topics once they can no longer be restored. The leader of the
+    /// corresponding metadata partition does this. It resumes after any failure or restart, because the metadata
+    /// records list what must be deleted.
     pub(super) async fn forget_deleted_topics(&self) {
         let kept_ms = i64::try_from(self.number("thalweg.tiers.deleted.retention.ms")).unwrap_or(i64::MAX);
         for (key, deleted) in self.deleted_partitions() {
@@ -90,16 +92,16 @@ impl Work {
         }
     }
 
-    /// Puts on record when a topic's deletion was noticed: its copies are kept from then on.
+    /// Records when a topic's deletion was noticed. The retention of its remote segments starts then.
     async fn mark(&self, key: Key) -> Result<(), TieringError> {
         let place = self.tiers.known.lock().logs.get(&key).map(|(place, _)| Arc::clone(place));
         let Some(place) = place else { return Ok(()) };
         self.write(&place, &[self.deletion(DeletionState::Marked)], None).await
     }
 
-    /// The partitions with copies whose topics are no more, and since when that is on record.
+    /// Returns the partitions of deleted topics that still have remote segments, and when each deletion was recorded.
     fn deleted_partitions(&self) -> Vec<(Key, Option<Timestamp>)> {
-        // This node's metadata may be older than a topic whose first copies it sees.
+        // This node's cluster metadata may not yet include a topic whose first remote segments it already sees.
         let settled_ms = 2 * i64::try_from(self.number("remote.log.manager.task.interval.ms")).unwrap_or(i64::MAX / 2);
         let (now, image) = (self.manager.context.clock.wall(), self.manager.context.image());
         let origins = image.config_resources(TOPIC).filter_map(|topic| {
@@ -120,7 +122,7 @@ impl Work {
         gone.map(|(key, (_, log))| (*key, log.deleted())).collect()
     }
 
-    /// Searches the store now and then for objects that deleted copies have left. One node does it for all.
+    /// Periodically scans the store for objects left by deleted segments. One node does this for the cluster.
     pub(super) async fn search_for_orphans(self: Rc<Self>) {
         let mut pause = FIRST_SEARCH;
         loop {
@@ -145,7 +147,7 @@ impl Work {
             let listed = self.tiers.store.list().await.map_err(|fault| fault.to_string())?;
             listed.into_iter().map(|(name, _)| name).collect()
         };
-        // A copy may move to a topic that comes back while the records are read: who reads them twice finds it there.
+        // A segment may move to a restored topic while the records are being read. Reading them twice finds it there.
         for _ in 0..2 {
             if !names.is_empty() {
                 let census = self.take_census().await.map_err(|error| error.to_string())?;
@@ -157,7 +159,7 @@ impl Work {
         Ok(count)
     }
 
-    /// Reads all metadata from their beginning to their present end.
+    /// Reads all remote log metadata from the start to the current end.
     async fn take_census(&self) -> Result<Census, client::Error> {
         let mut census = Census::default();
         let count = self.client.refresh_topic(METADATA_TOPIC, false).await?.partitions.len();

@@ -1,9 +1,9 @@
-//! Tiered storage of a node (KIP-405): it copies closed segments of the partitions that it leads to an object store,
-//! and reads them there for consumers.
+//! Tiered storage on a node (KIP-405): uploads closed segments of the partitions that it leads to an object store, and
+//! reads them back for consumers.
 //!
-//! The state is a fold over `__remote_log_metadata`, which each node reads for the partitions that it has. `tiers`
-//! decides what is copied and deleted; an order of the leader's is carried out only once its record was read back.
-//! Copies and reads have a thread each, so that neither waits for the other, and no event loop waits for the store.
+//! The state is built by replaying `__remote_log_metadata`, which each node reads for the partitions that it hosts.
+//! `tiers` decides what is uploaded and deleted, and the leader acts on a decision only after reading its record back.
+//! Uploads and reads each have their own thread, so neither waits for the other and no event loop waits for the store.
 
 mod deletions;
 mod error;
@@ -31,7 +31,7 @@ pub use reads::{TieredRecords, Wanted, begin, pause_after_failure, to_send, wait
 pub use state::StateAfter;
 pub use work::{OwnCluster, run};
 
-/// A partition by its topic's id and its index.
+/// A partition, identified by topic ID and index.
 type Key = (Uuid, i32);
 
 /// Tiered storage of a node.
@@ -39,44 +39,45 @@ pub struct RemoteLogManager {
     store: Arc<Store>,
     reader: Arc<Reader>,
     known: Mutex<Known>,
-    /// Up to where each partition of the metadata was read.
+    /// The offset up to which each metadata partition has been read.
     read_to: watch::Sender<BTreeMap<i32, Offset>>,
-    /// The thread that reads for consumers, once it runs.
+    /// The runtime that serves remote reads, once it is running.
     reads: OnceLock<Handle>,
     /// `remote.log.reader.max.pending.tasks`.
     reads_max: Arc<Semaphore>,
-    /// Threads that send such records at the same time: one for each core.
+    /// Limits the threads that send remote records concurrently to one per core.
     senders_max: Arc<Semaphore>,
     /// The bytes that `remote.log.manager.fetch.max.bytes.per.second` still allows.
     read_budget: Mutex<Bucket>,
 }
 
-/// The metadata as far as they were read.
+/// The remote log metadata read so far.
 #[derive(Default)]
 struct Known {
     logs: BTreeMap<Key, (Arc<Place>, RemoteLog)>,
     /// The [`RemoteLog::deleted_end`] of each partition. It outlives the entry in `logs`.
     deleted_ends: BTreeMap<Key, Offset>,
-    /// The blueprints of topics, as the records have them.
+    /// The topic definitions from the metadata records.
     blueprints: BTreeMap<Key, Box<str>>,
-    /// Partitions of the metadata that were read up to the end that they had.
+    /// The metadata partitions that have been read up to their initial end offset.
     complete: BTreeSet<i32>,
-    /// How many partitions the metadata have; 0 before that is known.
+    /// The partition count of the metadata topic; 0 until it is known.
     partitions: i32,
 }
 
 impl Known {
-    /// Whether all is known that was written of a partition before this node began to read.
+    /// Returns whether all of a partition's metadata written before this node started reading has been loaded.
     fn is_complete(&self, key: Key) -> bool {
         self.partitions > 0 && self.complete.contains(&remote_log::metadata_partition(key.0, key.1, self.partitions))
     }
 }
 
 impl RemoteLogManager {
-    /// Opens the store that the node's file names, unless it is handed one; `None` where tiered storage is off.
+    /// Opens the object store configured in the node's properties file, unless `objects` provides one. Returns `None`
+    /// if tiered storage is disabled.
     ///
     /// # Errors
-    /// The config that is wrong.
+    /// Returns an error that describes the invalid config.
     pub fn open(
         config: &NodeConfig,
         objects: Option<Arc<dyn ObjectStore>>,
@@ -102,12 +103,12 @@ impl RemoteLogManager {
         })))
     }
 
-    /// Lets consumers be served by the runtime of the calling thread.
+    /// Serves remote reads on the calling thread's runtime.
     pub fn serve_reads(&self) {
         self.reads.get_or_init(Handle::current);
     }
 
-    /// Bytes of the copies of a partition.
+    /// Returns the total size of a partition's remote segments in bytes.
     pub fn size_bytes(&self, key: Key) -> u64 {
         let known = self.known.lock();
         let log = known.logs.get(&key).map(|(_, log)| log);
@@ -129,7 +130,7 @@ impl RemoteLogManager {
         }
     }
 
-    /// All copies that this node knows of, with their partitions.
+    /// Returns all remote segments known to this node, with their partitions.
     pub fn copies_known(&self) -> Vec<(Place, RemoteSegment)> {
         let known = self.known.lock();
         let all =
@@ -137,7 +138,7 @@ impl RemoteLogManager {
         all.collect()
     }
 
-    /// Tells a partition what is in the store of it, if that is known.
+    /// Passes a partition its remote segments, if they are known.
     fn tell(&self, key: Key, partition: &Partition) {
         let known = self.known.lock();
         if partition.is_tiered() && known.is_complete(key) {
@@ -147,7 +148,7 @@ impl RemoteLogManager {
         }
     }
 
-    /// Tells all partitions of this node of which a partition of the metadata speaks.
+    /// Updates all partitions on this node that map to `metadata_partition`.
     fn tell_all(&self, manager: &ReplicaManager, metadata_partition: i32) {
         let count = self.known.lock().partitions;
         for (key, partition) in manager.partitions.with_keys() {

@@ -1,4 +1,4 @@
-//! `__remote_log_metadata` as this node reads and writes it: over connections of its own, as any client.
+//! Reads and writes `__remote_log_metadata` as an ordinary client, over dedicated connections.
 
 use super::RemoteLogManager;
 use crate::error::TieringError;
@@ -16,24 +16,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{NodeId, Offset};
 
-/// How often the reader looks whether other partitions of the metadata are needed.
+/// How often the reader checks whether more metadata partitions are needed.
 const LOOK: Duration = Duration::from_millis(250);
-/// After an error.
+/// The backoff after an error.
 const REST: Duration = Duration::from_secs(1);
-/// How long a record may take until it was read back.
+/// The timeout for reading a written record back.
 const READ_BACK_MAX: Duration = Duration::from_secs(60);
 
-/// The writing side.
+/// The writer for the metadata topic.
 pub(super) struct MetadataTopic {
     client: Client,
-    /// None before the first record, and after an error: a producer that cannot say what has become of a record takes
-    /// no other.
+    /// The producer. `None` before the first record and after an error, because a producer that does not know a
+    /// record's outcome accepts no more.
     producer: RefCell<Option<Rc<Producer>>>,
     partitions: i32,
 }
 
 impl MetadataTopic {
-    /// Opens the topic, and makes it when there is none.
+    /// Opens the topic, creating it if it does not exist.
     pub(super) async fn open(manager: &ReplicaManager, client: &Client) -> Result<MetadataTopic, Error> {
         let partitions = match client.refresh_topic(METADATA_TOPIC, false).await {
             Ok(topic) => topic.partitions.len(),
@@ -61,8 +61,8 @@ impl MetadataTopic {
         self.partitions
     }
 
-    /// Writes events of a partition, and returns when this node has read them back: what follows may count on them.
-    /// With a blueprint each record says what the topic is made with.
+    /// Writes a partition's events and returns once this node has read them back, so later steps can rely on them. If
+    /// `blueprint` is given, each record carries that topic definition.
     pub(super) async fn write(
         &self,
         tiers: &RemoteLogManager,
@@ -116,17 +116,17 @@ async fn create(manager: &ReplicaManager, client: &Client) -> Result<(), Error> 
         configs: configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
     };
     match Admin::new(client.clone()).create_topic(&topic, false).await {
-        // Another node was faster.
+        // Another node created it first.
         Err(error) if error.code() == Some(types::ErrorCode::TopicAlreadyExists) => Ok(()),
         created => created.map(drop),
     }
 }
 
-/// Reads the partitions of the metadata that this node needs, from their beginning on, and folds them in.
+/// Reads the metadata partitions that this node needs from the beginning and applies their records.
 pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogManager>, client: Client, count: i32) {
     tiers.known.lock().partitions = count;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
-    // Where each partition ended when its reading began, until that is reached.
+    // Each partition's end offset when reading started, kept until that offset is reached.
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
     loop {
         if let Err(error) = assign(&manager, &tiers, &client, &mut consumer, count, &mut ends).await {
@@ -145,7 +145,7 @@ pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogMan
             }
             Err(_nothing_new) => {}
         }
-        // By what was folded in: the consumer's own position is ahead of the records that it has handed out.
+        // Use the applied offset: the consumer's own position is ahead of the records it has returned.
         let read_to = tiers.read_to.borrow().clone();
         let is_reached = |index: &i32, end: &mut i64| read_to.get(index).is_some_and(|at| at.0 >= *end);
         let reached: Vec<i32> = ends.extract_if(.., is_reached).map(|(index, _)| index).collect();
@@ -158,8 +158,8 @@ pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogMan
     }
 }
 
-/// Begins to read what is needed and not read yet. A partition that is needed no more is still read: it costs little,
-/// and would have to be read from its beginning again.
+/// Starts reading the partitions that are needed and not yet assigned. A partition that is no longer needed stays
+/// assigned: it costs little, and would otherwise have to be reread from the beginning.
 async fn assign(
     manager: &ReplicaManager,
     tiers: &RemoteLogManager,
@@ -172,11 +172,11 @@ async fn assign(
     let of_tiered = all.iter().filter(|(_, partition)| partition.is_tiered() || partition.gives_tiers_up());
     let mut needed: BTreeSet<i32> =
         of_tiered.map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count)).collect();
-    // A topic that is brought back begins with the copies of the deleted one.
+    // A restored topic starts with the remote segments of the deleted one.
     let coming_back = all.iter().filter(|(_, partition)| partition.is_tiered() && partition.awaits_tiers());
     let origins = coming_back.filter_map(|((_, index), partition)| Some((partition.origin()?.topic_id, *index)));
     needed.extend(origins.map(|(topic, index)| remote_log::metadata_partition(topic, index, count)));
-    // Copies of deleted topics are up to the leader of what tells of them.
+    // The leader of a metadata partition is responsible for the remote segments of its deleted topics.
     let of_metadata = all.iter().filter(|(_, partition)| *partition.tp.topic == *METADATA_TOPIC && partition.leads());
     needed.extend(of_metadata.map(|((_, index), _)| *index));
     for index in needed {
@@ -192,7 +192,7 @@ async fn assign(
     Ok(())
 }
 
-/// Folds records in, and tells the partitions that they are about.
+/// Applies metadata records and updates the affected partitions.
 fn take(manager: &ReplicaManager, tiers: &RemoteLogManager, records: &client::PartitionRecords) {
     let mut changed = BTreeSet::new();
     let read = records.for_each(&mut |record| {
@@ -226,7 +226,7 @@ fn take(manager: &ReplicaManager, tiers: &RemoteLogManager, records: &client::Pa
     });
 }
 
-/// Whether this node leads a partition of the metadata.
+/// Returns whether this node leads a partition of the metadata topic.
 pub(super) fn leads(manager: &ReplicaManager, index: i32) -> bool {
     let image = manager.context.quorum.borrowed_image();
     let partition = image.topics().by_name(METADATA_TOPIC).and_then(|topic| topic.partition(index));

@@ -1,4 +1,4 @@
-//! Reads of tiered storage for consumers: batches for a Fetch, and records by time for ListOffsets.
+//! Reads from tiered storage for consumers: batches for Fetch, and timestamp lookups for ListOffsets.
 
 use super::{Key, RemoteLogManager};
 use network::{FileRange, HeldSend, SendFile, Timers};
@@ -14,15 +14,15 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use types::{ErrorCode, Monotonic, Offset, Refusal, Timestamp};
 
-/// How long a read waits until it is known which copies there are.
+/// How long a read waits for the remote log metadata to load.
 const KNOWN_MAX: Duration = Duration::from_secs(10);
-/// How long a client waits for the answer that tells of an error.
+/// The maximum delay of an error response.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const READ_LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
-/// After a rest, the limit on reads lets the bytes of this much time pass at once.
+/// The burst allowance of the read rate limit after an idle period, as time at the full rate.
 const BURST: Duration = Duration::from_millis(50);
 
-/// Records that a consumer asks for, and that are in tiered storage only.
+/// A consumer's request for records that exist only in tiered storage.
 pub struct Wanted {
     /// The partition to read.
     pub partition: Arc<Partition>,
@@ -30,23 +30,23 @@ pub struct Wanted {
     pub offset: Offset,
     /// The maximum number of bytes to return.
     pub bytes_max: usize,
-    /// The first batch comes whole, whatever its size (KIP-74).
+    /// Whether the first batch is returned in full even if it exceeds the limit (KIP-74).
     pub at_least_one: bool,
     /// The offset that bounds the read: log end, high watermark or last stable offset.
     pub isolation: Isolation,
 }
 
-/// Batches of tiered storage. A clone shares their bytes.
+/// Batches read from tiered storage. Clones share the bytes.
 #[derive(Clone, Default)]
 pub struct TieredRecords {
     /// The batches.
     pub records: Records,
-    /// For readers of committed records.
+    /// The aborted transactions, for `read_committed` consumers.
     pub aborted: Option<Vec<TxnEntry>>,
 }
 
-/// Records from tiered storage as a part of an answer. The connection sends them from the cache, because copying
-/// them for each client would take as long as fetching them.
+/// Remote records as part of a response. The connection sends them directly from the cache, because copying them for
+/// each client would take as long as fetching them.
 #[derive(Debug)]
 struct Brought(Records);
 
@@ -64,7 +64,7 @@ impl SendFile for Brought {
     }
 }
 
-/// A part of the records, to be sent.
+/// Returns a range of `records` for sending.
 pub fn to_send(records: Records, from: usize, len: usize) -> FileRange {
     FileRange { file: Arc::new(Brought(records)), position: from as u64, len }
 }
@@ -75,10 +75,11 @@ fn refusal(fault: &Fault) -> Refusal {
     Refusal::new(ErrorCode::KafkaStorageError, format!("tiered storage cannot be read: {fault}"))
 }
 
-/// Begins to read. The reading goes on when nobody waits for it any more: what it brings is in the cache then.
+/// Starts a remote read. The read continues even if nothing waits for it anymore, and its result then stays in the
+/// cache.
 ///
-/// Reads keep to `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). A read that would have to wait for most of
-/// [`wait_max`] brings no records, so that the limit is not spent on answers that come too late.
+/// Reads are limited by `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). A read that would be throttled for
+/// most of [`wait_max`] returns no records, so that the quota is not spent on responses that arrive too late.
 pub fn begin(
     manager: &ReplicaManager,
     tiers: Option<&Arc<RemoteLogManager>>,
@@ -106,22 +107,23 @@ pub fn begin(
     })
 }
 
-/// How long a consumer waits for records from there (`remote.fetch.max.wait.ms`). Its next fetch finds them in the
-/// cache.
+/// Returns how long a fetch waits for remote records (`remote.fetch.max.wait.ms`). After a timeout, the next fetch
+/// finds them in the cache.
 pub fn wait_max(manager: &ReplicaManager) -> Duration {
     let wait =
         broker_config(&manager.context.config, &manager.context.quorum.borrowed_image(), "remote.fetch.max.wait.ms");
     Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(500))
 }
 
-/// Holds back an answer that tells of a failed read, up to the request's `deadline`: clients ask again at once.
+/// Delays the response to a failed read, at most until `deadline`, because clients retry immediately.
 pub async fn pause_after_failure(manager: &ReplicaManager, timers: &Timers, deadline: Monotonic) {
     let left = deadline.since(manager.context.clock.monotonic()).min(PAUSE_MAX);
     let _is_over: Option<()> = timers.within(left, std::future::pending()).await;
 }
 
 impl RemoteLogManager {
-    /// Begins to look for the first record at or after `time`; `None` when tiered storage has none.
+    /// Starts a search for the first record at or after `time`. Its result is `None` if tiered storage has no such
+    /// record.
     pub fn begin_search(
         self: &Arc<Self>,
         key: Key,
@@ -147,8 +149,9 @@ impl RemoteLogManager {
         }))
     }
 
-    /// Sends records on one of the threads that read the store. These give way to the loops, so that copying
-    /// megabytes into a socket holds up no hot consumer. `None` when all cores send already.
+    /// Sends records on one of the remote read threads. These have lower priority than the event loops, so copying
+    /// megabytes into a socket does not delay consumers at the log end. Returns `None` if all cores are already
+    /// sending.
     pub fn send_aside(&self, send: HeldSend) -> Option<JoinHandle<usize>> {
         let permit = Arc::clone(&self.senders_max).try_acquire_owned().ok()?;
         Some(self.reads.get()?.spawn_blocking(move || {
@@ -158,16 +161,16 @@ impl RemoteLogManager {
         }))
     }
 
-    /// Waits until it is known which copies a partition has.
+    /// Waits until a partition's remote segments are known.
     pub(super) async fn wait_for(&self, key: Key) -> Result<(), Refusal> {
         let mut read_to = self.read_to.subscribe();
-        // Each partition of the metadata that was read to its end is told of here, too.
+        // This channel is also notified whenever a metadata partition has been read to its end.
         let known = async { while !self.known.lock().is_complete(key) && read_to.changed().await.is_ok() {} };
         let waited = tokio::time::timeout(KNOWN_MAX, known).await;
         waited.map_err(|_| busy("it is not known yet what tiered storage has of this partition"))
     }
 
-    /// The copy that holds an offset, and those after it that may tell of transactions.
+    /// Returns the remote segment that contains `offset`, and the later ones, which may hold transaction markers.
     fn copies(&self, key: Key, partition: &Partition, offset: Offset) -> Vec<Copied> {
         let (lineage, _) = partition.lineage();
         let known = self.known.lock();
@@ -190,8 +193,8 @@ impl RemoteLogManager {
         Ok(TieredRecords { records, aborted })
     }
 
-    /// The aborted transactions that overlap the first copy from `offset` on. Each stands where its marker is, which
-    /// may be in a later copy, or only in the log here.
+    /// Returns the aborted transactions that overlap the first segment from `offset` on. Each is indexed where its
+    /// marker is, which may be in a later remote segment or only in the local log.
     async fn aborted(
         &self,
         partition: &Partition,
@@ -207,7 +210,7 @@ impl RemoteLogManager {
         }
         let here = partition.local_aborted(offset, upper);
         let here = here.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))?;
-        // A segment may be here and there.
+        // A segment may be both local and remote.
         found.extend(here);
         found.sort_unstable_by_key(|entry| (entry.last_offset, entry.producer_id));
         found.dedup();

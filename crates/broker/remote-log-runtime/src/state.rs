@@ -1,4 +1,4 @@
-//! The state of a log at the end of a copy: a replica that has none of the records before goes on from there.
+//! A log's state at the end of a remote segment. A replica that has none of the earlier records starts from there.
 
 use super::{Key, RemoteLogManager};
 use bytes::Bytes;
@@ -8,30 +8,30 @@ use remote_storage::{Copied, Fault};
 use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch, Offset, Refusal, Uuid};
 
-/// The knowledge that a log has of the records before its end.
+/// The state that a log derives from the records before its end.
 pub struct StateAfter {
-    /// Its `leader-epoch-checkpoint`.
+    /// The contents of `leader-epoch-checkpoint`.
     pub epochs: Bytes,
-    /// The snapshot of its producers.
+    /// The producer state snapshot.
     pub producers: Bytes,
 }
 
 impl RemoteLogManager {
-    /// The state at the end of a copy.
+    /// Reads the state at the end of a remote segment.
     pub(super) async fn state_after(&self, copied: &Copied) -> Result<StateAfter, Fault> {
         let epochs = self.reader.index(copied, IndexKind::Epochs).await?;
         let producers = self.reader.index(copied, IndexKind::Producers).await?;
         Ok(StateAfter { epochs, producers })
     }
 
-    /// Whether a finished copy is on record.
+    /// Returns whether the metadata lists the segment as fully uploaded.
     pub(super) fn has_copy(&self, place: &Place, id: Uuid) -> bool {
         let known = self.known.lock();
         let copy = known.logs.get(&(place.topic_id, place.partition)).and_then(|(_, log)| log.get(id));
         copy.is_some_and(|copy| copy.state == SegmentState::CopyFinished)
     }
 
-    /// The finished copies that hold an offset, whichever leader has made them: the newest epoch comes first.
+    /// Returns the fully uploaded segments that contain `offset`, from any leader, latest epoch first.
     pub fn holding(&self, key: Key, offset: Offset) -> Vec<(Copied, LeaderEpoch)> {
         let known = self.known.lock();
         let Some((place, log)) = known.logs.get(&key) else { return Vec::new() };
@@ -44,7 +44,7 @@ impl RemoteLogManager {
         found
     }
 
-    /// Reads the state at the end of a copy, away from the calling thread.
+    /// Reads the state at the end of a remote segment on the remote read thread.
     pub async fn fetch_state(self: &Arc<Self>, copied: Copied) -> Result<StateAfter, Refusal> {
         let tiers = Arc::clone(self);
         let reading = self.spawn(async move {
@@ -56,7 +56,7 @@ impl RemoteLogManager {
         })?
     }
 
-    /// Where a log begins that has these epochs, and whose records before `end` are all in tiered storage.
+    /// Returns the start offset of a log with these epochs whose records before `end` are all in tiered storage.
     pub(super) fn log_start_before(&self, key: Key, end: Offset, epochs: &[u8]) -> Offset {
         let lineage = lineage(epochs);
         let known = self.known.lock();
@@ -66,7 +66,7 @@ impl RemoteLogManager {
     }
 }
 
-/// The epochs of a `leader-epoch-checkpoint`: a version, a count, and a line for each.
+/// Parses a `leader-epoch-checkpoint` file: a version, a count, and one line per epoch.
 fn lineage(text: &[u8]) -> Lineage {
     let text = String::from_utf8_lossy(text);
     let entry = |line: &str| {

@@ -1,10 +1,10 @@
-//! Topics that come back after their deletion.
+//! Restoring deleted topics from tiered storage.
 //!
-//! A deleted topic's copies stay for `thalweg.tiers.deleted.retention.ms`, and records say what it was made with. The
-//! topic that brings it back is a new one, which names the old one in its configs. No partition of it serves before its
-//! leader has taken the old copies over. First they are on record as the new topic's, which goes on with the same
-//! objects, and then no longer as the old one's. A node that dies between the two leaves a copy with both, and the next
-//! leader ends it.
+//! A deleted topic's remote segments are retained for `thalweg.tiers.deleted.retention.ms`, and metadata records hold
+//! its definition. The restored topic is a new one that names the old one in its configs. Each of its partitions is
+//! offline until its leader has adopted the old segments. They are first recorded under the new topic, which keeps
+//! using the same objects, and then removed from the old one. If a node crashes between the two steps, a segment
+//! belongs to both topics until the next leader completes the transfer.
 
 use super::Key;
 use super::work::Work;
@@ -17,7 +17,7 @@ use remote_log::{Blueprint, DeletionState, Event, Place, RemoteSegment, SegmentS
 const TOPIC: i8 = 2;
 
 impl Work {
-    /// Takes the copies of the deleted topic over that this one brings back. False where it brings none back.
+    /// Adopts the remote segments of the deleted topic that this one restores. Returns false if it restores none.
     pub(super) async fn take_over(&self, key: Key, partition: &Partition) -> Result<bool, TieringError> {
         let Some(origin) = partition.origin() else { return Ok(false) };
         let from = (origin.topic_id, key.1);
@@ -40,8 +40,8 @@ impl Work {
             };
             if !self.tiers.has_copy(&new, copy.id) {
                 if copy.state != SegmentState::CopyFinished {
-                    // Half of a copy, which may still be under way, or one whose deletion had begun: it goes with what
-                    // is left of the old topic.
+                    // A partial upload, which may still be in progress, or a segment whose deletion had started. It is
+                    // deleted with the rest of the old topic.
                     continue;
                 }
                 let there = reference(&old, &copy);
@@ -62,7 +62,7 @@ impl Work {
         Event::Deleted { broker: self.manager.context.node_id, at: self.manager.context.clock.wall(), state }
     }
 
-    /// The topic's blueprint, if the records do not say it yet.
+    /// Returns the topic's definition if the metadata records do not contain it yet.
     pub(super) fn blueprint_to_tell(&self, place: &Place) -> Option<String> {
         let image = self.manager.context.quorum.borrowed_image();
         let topic = image.topics().by_id(place.topic_id)?;
@@ -79,14 +79,14 @@ impl Work {
         told.is_none_or(|told| **told != *now).then_some(now)
     }
 
-    /// Puts what the topic is made with on record, once there is a copy and when it has changed.
+    /// Records the topic's definition once it has a remote segment, and whenever the definition changes.
     pub(super) async fn tell_blueprint(&self, place: &Place) -> Result<(), TieringError> {
         let newest = {
             let known = self.tiers.known.lock();
             known.logs.get(&(place.topic_id, place.partition)).and_then(|(_, log)| log.newest().cloned())
         };
         let Some((newest, blueprint)) = newest.zip(self.blueprint_to_tell(place)) else { return Ok(()) };
-        // The same state once more: Kafka takes that for a retry.
+        // Write the same state again, which Kafka treats as a retry.
         let RemoteSegment { id, broker, changed: at, custom_metadata, state, .. } = newest;
         self.write(place, &[Event::Changed { id, broker, at, custom_metadata, state }], Some(&blueprint)).await
     }

@@ -1,4 +1,5 @@
-//! The leader's work: it copies closed segments, deletes copies that are not needed, and moves log starts up.
+//! The leader's tiering tasks: uploading closed segments, deleting unneeded remote segments and advancing log start
+//! offsets.
 
 use super::metadata_topic::{MetadataTopic, follow};
 use super::{Key, RemoteLogManager};
@@ -21,27 +22,27 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::Uuid;
 
-/// Partitions that are worked on at a time: each may hold a part of an upload in memory.
+/// The number of partitions processed concurrently. Each may hold part of an upload in memory.
 const AT_ONCE: usize = 2;
-/// Between two attempts to reach the node's own cluster.
+/// The backoff between attempts to connect to the node's own cluster.
 const RETRY: Duration = Duration::from_millis(250);
-/// The first pause of a partition after a failure; it doubles.
+/// A partition's initial backoff after a failure. It doubles with each failure.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(300);
-/// Requests of the node to its own cluster take no longer.
+/// The timeout for the node's requests to its own cluster.
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where the node's own cluster is reached, and how.
+/// The connection settings for the node's own cluster.
 pub struct OwnCluster {
     /// The address of the node's inter-broker listener.
     pub bootstrap: String,
     /// The TLS and SASL settings for that listener.
     pub security: Option<Arc<ClientSecurity>>,
-    /// The way there that is no socket, in a simulation.
+    /// In-memory transport used by the simulator. `None` in production.
     pub peers: Option<Arc<dyn Peers>>,
 }
 
-/// A partition that waits after a failure.
+/// A partition's backoff after a failure.
 pub(super) struct Paused {
     pub(super) until: Instant,
     pub(super) time: Duration,
@@ -55,11 +56,11 @@ pub(super) struct Work {
     pub(super) paused: RefCell<BTreeMap<Key, Paused>>,
 }
 
-/// Works until it is dropped. Has to run where local tasks can be spawned.
+/// Runs the tiering tasks until dropped. Must run where local tasks can be spawned.
 pub async fn run(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogManager>, cluster: OwnCluster) {
     let interval = manager.context.config.number("remote.log.manager.task.interval.ms");
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
-    // Most nodes that may tier topics have none at first.
+    // Most nodes with tiered storage enabled have no tiered topics at first.
     while !manager.partitions.all().iter().any(|partition| partition.is_tiered() || partition.gives_tiers_up())
         && manager.context.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
     {
@@ -105,7 +106,7 @@ async fn open(manager: &ReplicaManager, cluster: &OwnCluster) -> (Client, Metada
 }
 
 impl Work {
-    /// Looks at every partition once. Returns whether one of them has more to do at once.
+    /// Processes every due partition once. Returns whether any has more work to do immediately.
     async fn round(self: &Rc<Self>) -> bool {
         let all = self.manager.partitions.with_keys().into_iter();
         let due = all.filter(|(key, partition)| {
@@ -137,7 +138,7 @@ impl Work {
         self.paused.borrow().get(&key).is_none_or(|paused| paused.until <= Instant::now())
     }
 
-    /// Does one step for a partition, and lets it rest after a failure.
+    /// Runs one step for a partition, and backs off after a failure.
     async fn look(&self, key: Key, partition: &Arc<Partition>) -> bool {
         match self.step(key, partition).await {
             Ok(has_more) => {
@@ -177,8 +178,8 @@ impl Work {
         self.carry_out(&place, partition, &local, plan).await
     }
 
-    /// Lets a log whose disk was replaced go on after what tiered storage holds. Apache Kafka 4.4 deletes all copies
-    /// then.
+    /// Restarts a log whose disk was replaced after the records in tiered storage. Apache Kafka 4.4 deletes all remote
+    /// segments in this case.
     async fn restore(&self, key: Key, partition: &Partition) -> Result<(), TieringError> {
         let comes_back = self.take_over(key, partition).await?;
         let newest = {
@@ -224,7 +225,7 @@ impl Work {
     ) -> Result<bool, TieringError> {
         if plan.log_start > local.log_start {
             partition.want_start(plan.log_start);
-            // On disk first: after a crash the log must not begin with records that are gone.
+            // Persist the log start offset first: after a crash, the log must not start at records that are gone.
             let kept = self.manager.log_dirs[partition.dir()].flusher.want_log_starts().await;
             if kept != Ok(true) || partition.log_start_offset() < plan.log_start {
                 return Err(format!("failed to advance the log start offset to {}", plan.log_start).into());
@@ -239,7 +240,7 @@ impl Work {
         self.copy(place, partition, local, segment).await
     }
 
-    /// Copies a segment. Returns whether it was copied: it may have been deleted meanwhile.
+    /// Uploads a segment. Returns false if it was deleted in the meantime.
     async fn copy(
         &self,
         place: &Place,
@@ -270,7 +271,7 @@ impl Work {
         let pace = self.number("remote.log.manager.copy.max.bytes.per.second") / AT_ONCE as u64;
         let put = self.tiers.store.put((place, &copy), &LogFile(files.log), &indexes, pace).await;
         if let Err(fault) = put {
-            // The objects that it leaves go now, or with a later look.
+            // The partial upload's objects are deleted now or in a later pass.
             return Err(match self.delete(place, copy.id).await {
                 Ok(()) => fault.to_string().into(),
                 Err(also) => format!("{fault}; deleting the segment's objects also failed: {also}").into(),
@@ -286,7 +287,7 @@ impl Work {
         };
         self.write(place, &[finished], self.blueprint_to_tell(place).as_deref()).await?;
         if !self.tiers.has_copy(place, id) {
-            // Its objects would stay for good: the record of their deletion is there already.
+            // The deletion is already recorded, so these objects would otherwise remain forever.
             self.tiers.store.delete(place, &copy).await.map_err(|fault| fault.to_string())?;
             return Err("another node abandoned this segment upload while it was in progress".into());
         }
@@ -297,7 +298,7 @@ impl Work {
         Ok(true)
     }
 
-    /// Puts events of a partition on record.
+    /// Writes a partition's events to the metadata topic.
     pub(super) async fn write(
         &self,
         place: &Place,
@@ -326,7 +327,7 @@ impl Work {
     }
 }
 
-/// The file of a segment that is copied.
+/// The log file of a segment being uploaded.
 struct LogFile(SegmentReader);
 
 impl Source for LogFile {

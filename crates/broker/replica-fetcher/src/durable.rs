@@ -1,8 +1,8 @@
-//! How copiers wait for their records to be on disk.
+//! How replica fetchers wait for their records to reach the disk.
 //!
-//! A copier has nothing to do meanwhile, so it saves two changes of threads by making the sync itself. But all copiers
-//! share a thread. So it leaves the sync to the committer when others are busy too, or when the node has a second log
-//! dir, which a hanging disk must not stop.
+//! A fetcher is idle while it waits, so it saves two thread switches by performing the sync itself. However, all
+//! fetchers share one thread. So it leaves the sync to the committer when other fetchers are busy too, or when the node
+//! has a second log directory, which a hanging disk must not block.
 
 use crate::Dependencies;
 use log_dirs::Committer;
@@ -14,23 +14,24 @@ use std::sync::Arc;
 use tokio::time::Duration;
 use types::NodeId;
 
-/// How long a commit may take before the copier looks again whether the disk has failed.
+/// How long the fetcher waits for a commit before checking again whether the disk has failed.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
-/// A follower that catches up waits for its disk after this many bytes. Each such wait leaves the network idle.
+/// A follower that is catching up waits for its disk after this many bytes. Each wait leaves the network idle.
 const AHEAD_BYTES_MAX: usize = 12 << 20;
-/// The same while requests wait for a commit of this node, which cannot begin before the follower's has ended.
+/// The lower limit that applies while requests wait for a commit on this node, which cannot start until the follower's
+/// has finished.
 const AHEAD_OF_REQUESTS_BYTES_MAX: usize = 3 << 20;
 
-/// Which thread may sync copied records.
+/// Which threads may sync replicated records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Syncs {
-    /// The copiers' own, too.
+    /// The replica fetcher thread as well as the committers.
     MayBlock,
-    /// Only the committers. The simulator cuts their rounds into steps.
+    /// Only the committers. The simulator splits their group commits into steps.
     ByCommitters,
 }
 
-/// The commits of a node's copiers.
+/// The commit state shared by a node's replica fetchers.
 pub(super) struct Commits {
     syncs: Syncs,
     /// The leader whose records were committed last.
@@ -42,15 +43,15 @@ impl Commits {
         Self { syncs, last: Cell::new(NodeId::NONE) }
     }
 
-    /// Waits until partitions that are copied from `leader` have nothing left to sync, all in one round of their log
-    /// dirs.
+    /// Waits until the partitions replicated from `leader` have nothing left to sync, using one group commit per log
+    /// directory.
     pub(super) async fn wait(&self, deps: &Dependencies, leader: NodeId, partitions: &[Arc<Partition>]) {
         let is_alone = self.last.replace(leader) == leader;
         wait(deps, partitions, if is_alone { self.syncs } else { Syncs::ByCommitters }).await;
     }
 }
 
-/// Whether a copier has to wait for its disk. It has appended `ahead_bytes` since it last did.
+/// Returns whether a fetcher must wait for its disk, given that it has appended `ahead_bytes` since it last did.
 pub(super) fn is_too_far_ahead<'a>(ahead_bytes: usize, mut committers: impl Iterator<Item = &'a Committer>) -> bool {
     ahead_bytes > AHEAD_BYTES_MAX
         || (ahead_bytes > AHEAD_OF_REQUESTS_BYTES_MAX && committers.any(Committer::is_awaited))
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_catches_up_waits_for_its_disk_sooner_while_requests_wait_for_a_commit() {
+    fn catching_up_follower_waits_for_disk_sooner_if_requests_wait() {
         let committer = Committer::new(Arc::new(ManualClock::default()));
         let waits = || [3, 4, 13].map(|mebibytes| is_too_far_ahead(mebibytes << 20, [&committer].into_iter()));
         committer.enqueue_unawaited(Arc::new(Clean));

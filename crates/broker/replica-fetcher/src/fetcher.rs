@@ -1,12 +1,12 @@
-//! Copies partitions from one leader: one fetch after the other, in a session of which only changes are named.
+//! Replica fetcher: replicates partitions from one leader, one Fetch at a time, using an incremental fetch session.
 //!
-//! Under fsync a follower asks for what follows the records that are on its disk, so that the leader may count on them.
-//! So each round ends with one commit for all that it has brought. A follower that catches up leaves that commit to
-//! the background, and waits for it only when [`durable::is_too_far_ahead`] says so. Without that bound the rounds of
-//! its log dir would grow for as long as the network is faster than the disk.
+//! With fsync durability, a follower fetches from the end of what is on its disk, so the leader can treat the fetch
+//! offset as an acknowledgement. Each iteration therefore ends with one commit of everything it fetched. A follower
+//! that is catching up commits in the background and waits only when [`durable::is_too_far_ahead`] requires it. Without
+//! that bound, its log directory's group commits would keep growing as long as the network is faster than the disk.
 //!
-//! A fetch may wait at the leader for `replica.fetch.wait.max.ms`. When there is another partition to copy meanwhile,
-//! the copier ends that wait with a nudge (`crates/broker/apis/src/api/records/fetch/followers.rs`).
+//! A fetch may wait at the leader for `replica.fetch.wait.max.ms`. If another partition needs fetching in the meantime,
+//! the fetcher ends the wait with a nudge, an empty Fetch (`crates/broker/apis/src/api/records/fetch/followers.rs`).
 
 mod truncate;
 
@@ -28,19 +28,19 @@ use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
 
-/// The version that nodes of one release speak to each other.
+/// The Fetch version used between nodes of the same release.
 const FETCH_VERSION: i16 = 18;
-/// Beyond the time that the leader may wait for records.
+/// The request timeout, in addition to the time the leader may wait for records.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// After an error of the leader. Most of them are over with the next change of the metadata.
+/// The backoff after an error from the leader. Most errors clear with the next metadata change.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The pause after a partition's first error, which doubles up to [`PAUSE`]. A new leader hears of its election a few
-/// milliseconds before or after its followers.
+/// The backoff after a partition's first error, which doubles up to [`PAUSE`]. A new leader learns of its election a
+/// few milliseconds before or after its followers.
 const FIRST_PAUSE: Duration = Duration::from_millis(4);
-/// A throttle may be lifted meanwhile, so the copier looks again after this time.
+/// The maximum pause of a throttled partition before rechecking, since the throttle may be lifted.
 const THROTTLED_MAX: Duration = Duration::from_secs(1);
 
-/// The partitions to be copied from a leader, as they change.
+/// Pending changes to the set of partitions fetched from one leader.
 #[derive(Default)]
 pub(super) struct Line {
     changes: Mutex<BTreeMap<Key, Option<Arc<Partition>>>>,
@@ -48,7 +48,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// Copies a partition, or looks at it anew.
+    /// Adds a partition, or makes the fetcher re-evaluate it.
     pub(super) fn add(&self, key: Key, partition: Arc<Partition>) {
         self.changes.lock().insert(key, Some(partition));
         self.has_changed.notify_one();
@@ -59,7 +59,7 @@ impl Line {
         self.has_changed.notify_one();
     }
 
-    /// Waits until there are changes, or `until` has come.
+    /// Waits for a change, or until `until`.
     async fn wait(&self, until: Option<Instant>) {
         let changed = async {
             while self.changes.lock().is_empty() {
@@ -73,32 +73,32 @@ impl Line {
     }
 }
 
-/// A partition that is copied.
+/// The fetch state of one partition.
 struct Followed {
     partition: Arc<Partition>,
-    /// The place that the session has it at; `None` when it is not in it.
+    /// The fetch position stored in the session; `None` if the partition is not in the session.
     asked: Option<Copied>,
-    /// Nothing is asked before.
+    /// The partition is not fetched before this time.
     paused_until: Option<Instant>,
-    /// The pause after its next error.
+    /// The backoff after the partition's next error.
     backoff: Duration,
 }
 
-/// The outcome of a partition in a round, when it is not just records.
+/// A partition's result in a fetch response that requires follow-up.
 enum Outcome {
-    /// So many bytes. `holds_start` when the log starts within their first batch: only the checkpoint can say so after
-    /// a crash.
+    /// Records were appended. `holds_start` is set if the log start offset is inside their first batch, which only the
+    /// checkpoint can record across a crash.
     Appended {
         bytes: usize,
         holds_start: bool,
     },
-    /// The leader has deleted records.
+    /// The leader's log start offset advanced.
     Starts,
-    /// The log parts from the leader's: the newest epoch that both may have, and its end there.
+    /// The log diverges from the leader's. Holds the latest epoch that both may have and its end offset on the leader.
     Diverges(LeaderEpoch, Offset),
-    /// The log would go on at the leader's log start, after records that the leader can no longer vouch for.
+    /// The log would continue at the leader's log start offset, after records that the leader can no longer validate.
     Unproven(Offset),
-    /// The leader has nothing at this offset.
+    /// The fetch offset is out of the leader's range.
     OutOfRange,
     /// The leader has the records at this offset in tiered storage only.
     Tiered,
@@ -111,12 +111,12 @@ pub(super) struct Fetcher {
     line: Arc<Line>,
     commits: Rc<Commits>,
     followed: BTreeMap<Key, Followed>,
-    /// Those whose place in the log may not be what the session has.
+    /// The partitions whose fetch position may differ from the session's.
     changed: BTreeSet<Key>,
-    /// Those that the session still has and that are not copied.
+    /// The partitions that are still in the session but are no longer fetched.
     forgotten: BTreeSet<Key>,
     session: (i32, i32),
-    /// Bytes appended since it last waited for the commits in the background.
+    /// The bytes appended since the fetcher last waited for background commits.
     ahead_bytes: usize,
 }
 
@@ -159,8 +159,8 @@ impl Fetcher {
         }
     }
 
-    /// Waits until each partition can be fetched from the end of its log, which mostly means that all of it is on disk.
-    /// The records may be of the last round, of another copier, or from this node's time as the leader.
+    /// Waits until each partition can be fetched from its log end offset, which usually means that it is fully on disk.
+    /// The unsynced records may come from the last fetch, from another fetcher, or from when this node was the leader.
     async fn finish_commits(&self) {
         let partitions =
             self.changed.iter().filter_map(|key| self.followed.get(key)).map(|followed| &followed.partition);
@@ -172,7 +172,7 @@ impl Fetcher {
         }
     }
 
-    /// Waits until the partitions that catch up have their records on disk. The next fetch is under way.
+    /// Waits until the partitions that are catching up have their records on disk. The next fetch is already in flight.
     async fn finish_background_commits(&self, wanted: &[(Key, Copied)]) {
         let partitions = wanted.iter().filter_map(|(key, _)| Some(&self.followed.get(key)?.partition));
         let unsynced: Vec<Arc<Partition>> = partitions.filter(|partition| partition.awaits_sync()).cloned().collect();
@@ -181,12 +181,12 @@ impl Fetcher {
         }
     }
 
-    /// When the first pause of a partition ends. A paused partition stays among those that have changed.
+    /// Returns when the earliest partition pause ends. A paused partition stays in the changed set.
     fn end_of_pause(&self) -> Option<Instant> {
         self.changed.iter().filter_map(|key| self.followed.get(key)?.paused_until).min()
     }
 
-    /// The partitions that the session has to be told of, with their places.
+    /// Returns the partitions to add to or update in the session, with their fetch positions.
     fn wanted(&mut self) -> Vec<(Key, Copied)> {
         let now = Instant::now();
         let mut wanted = Vec::new();
@@ -207,7 +207,7 @@ impl Fetcher {
                     forgotten.remove(key);
                     wanted.push((*key, copied));
                 }
-                // It is led here by now, or its log dir has failed.
+                // This node is now the leader, or the log directory has failed.
                 None if one.asked.take().is_some() => drop(forgotten.insert(*key)),
                 None => {}
             }
@@ -216,7 +216,7 @@ impl Fetcher {
         wanted
     }
 
-    /// The next fetch names everything. It also names the old session, so that the leader forgets it.
+    /// Makes the next fetch a full one. It carries the old session ID, so that the leader closes that session.
     fn begin_session(&mut self) {
         self.session.1 = 0;
         self.forgotten.clear();
@@ -226,7 +226,7 @@ impl Fetcher {
         }
     }
 
-    /// One fetch, and what follows from it; false when the session is at an end.
+    /// Sends one fetch and processes its response. Returns false if the session has ended.
     async fn round(&mut self, wanted: &[(Key, Copied)]) -> bool {
         let Some(address) = self.deps.context.address_of(self.leader) else { return false };
         let request = self.request(wanted);
@@ -307,7 +307,7 @@ impl Fetcher {
         }
     }
 
-    /// Appends what has come, while it is in the response's buffer.
+    /// Appends the fetched records directly from the response buffer.
     fn take(
         &mut self,
         response: &FetchResponse<'_>,
@@ -318,7 +318,7 @@ impl Fetcher {
             code => return Err(code.unwrap_or(ErrorCode::UnknownServerError)),
         }
         self.session = match (response.session_id, self.session.1) {
-            // The leader has no room for a session: each fetch names everything.
+            // The leader has no room for a session, so every fetch is a full fetch.
             (0, _) => (0, 0),
             (id, i32::MAX) => (id, 1),
             (id, epoch) => (id, epoch + 1),
@@ -374,7 +374,7 @@ impl Fetcher {
         }
     }
 
-    /// Acts on the outcomes of a round: cuts logs, pauses partitions, and writes new log starts down.
+    /// Acts on the outcomes of a fetch: truncates logs, pauses partitions and checkpoints new log start offsets.
     async fn settle(&mut self, outcomes: Vec<(Key, LeaderEpoch, Outcome)>) {
         let mut starts = BTreeSet::new();
         for (key, epoch, outcome) in outcomes {
@@ -409,13 +409,13 @@ impl Fetcher {
         if !starts.is_empty() {
             self.finish_commits().await;
         }
-        // The next fetch tells the leader where this log starts, which DeleteRecords waits for.
+        // The next fetch reports this log's start offset to the leader, which DeleteRecords waits for.
         for dir in starts {
             let _kept_or_offline = self.deps.manager.log_dirs[dir].flusher.want_log_starts().await;
         }
     }
 
-    /// Leaves a partition alone for as long as the throttle of followers says.
+    /// Pauses a partition for as long as the follower replication throttle requires.
     fn throttle(&mut self, key: Key, partition: &Partition, bytes: usize) {
         if throttled(&self.deps, partition).is_none() {
             return;
@@ -426,7 +426,7 @@ impl Fetcher {
         }
     }
 
-    /// Pauses a partition after an error, for longer each time until the metadata say something new of it.
+    /// Pauses a partition after an error. The backoff grows until the partition's metadata changes.
     fn back_off(&mut self, key: Key) {
         let Some(followed) = self.followed.get_mut(&key) else { return };
         let time = followed.backoff;
@@ -434,7 +434,7 @@ impl Fetcher {
         self.pause(key, time);
     }
 
-    /// Takes a partition out of the session for a moment.
+    /// Removes a partition from the session for `time`.
     fn pause(&mut self, key: Key, time: Duration) {
         if let Some(followed) = self.followed.get_mut(&key) {
             followed.paused_until = Some(Instant::now() + time);
@@ -445,14 +445,15 @@ impl Fetcher {
     }
 }
 
-/// How long a throttled partition has to pause, at most [`THROTTLED_MAX`]; `None` when it is not throttled.
+/// Returns how long a throttled partition must pause, at most [`THROTTLED_MAX`], or `None` if it is not throttled.
 fn throttled(deps: &Dependencies, partition: &Partition) -> Option<Duration> {
     let (image, now) = (deps.context.quorum.borrowed_image(), deps.context.clock.monotonic());
     let wait = deps.replicas.throttle.wait(Side::Follower, &image, &partition.tp, deps.context.node_id, now)?;
     Some(wait.min(THROTTLED_MAX))
 }
 
-/// Asks the leader to answer this follower's waiting fetch now. A nudge that fails only costs that wait.
+/// Asks the leader to complete this follower's delayed fetch now. If this fails, the fetch simply waits out its
+/// timeout.
 fn nudge(peers: &dyn Peers, leader: &Address, follower: &ReplicaState, timeout: Duration) {
     let request = FetchRequest { replica_state: follower.clone(), session_epoch: -1, ..FetchRequest::default() };
     let request =
@@ -461,7 +462,7 @@ fn nudge(peers: &dyn Peers, leader: &Address, follower: &ReplicaState, timeout: 
 }
 
 fn tell(partition: &Partition, refusal: &Refusal) {
-    // An answer that came after a change of leaders, or after the topic's deletion, is no fault.
+    // A response that arrives after a leader change or topic deletion is not an error.
     if !matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) {
         tracing::error!(partition = %partition.tp, %refusal, "replica fetch failed");
     }

@@ -1,4 +1,4 @@
-//! Asks the controller for other replicas in sync (AlterPartition), for all partitions together that want a change.
+//! Sends ISR changes to the controller (AlterPartition), batching all partitions that need one.
 
 use super::Key;
 use crate::Dependencies;
@@ -15,15 +15,15 @@ use tokio::sync::Notify;
 use tokio::time::Duration;
 use types::{ErrorCode, Monotonic};
 
-/// The version with the epoch of each replica's registration (KIP-903).
+/// The version that includes each replica's broker epoch (KIP-903).
 const VERSION: i16 = 3;
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// After a request that no controller has answered.
+/// The backoff after a failed request.
 const PAUSE: Duration = Duration::from_millis(100);
 
 type Wishes = BTreeMap<Key, (Arc<Partition>, IsrWish)>;
 
-/// The changes that are to be asked for. One of each partition at most: the next one rests on its outcome.
+/// The ISR changes waiting to be sent. There is at most one per partition, because the next depends on its outcome.
 #[derive(Default)]
 pub struct InSync {
     wishes: Mutex<Wishes>,
@@ -31,7 +31,7 @@ pub struct InSync {
 }
 
 impl InSync {
-    /// Asks for a change of the partition's replicas in sync, if one is due.
+    /// Queues an ISR change for the partition, if one is due.
     pub fn look(&self, key: Key, partition: &Arc<Partition>, image: &MetadataImage, now: Monotonic, lag_max_ms: i64) {
         if let Some(wish) = partition.isr_wish(now, lag_max_ms, image) {
             self.keep([(key, (Arc::clone(partition), wish))]);
@@ -39,7 +39,7 @@ impl InSync {
         }
     }
 
-    /// Keeps wishes for the next request, unless there are newer ones.
+    /// Queues proposals for the next request, unless newer ones exist.
     fn keep(&self, wishes: impl IntoIterator<Item = (Key, (Arc<Partition>, IsrWish))>) {
         let mut waiting = self.wishes.lock();
         for (key, wish) in wishes {
@@ -50,7 +50,7 @@ impl InSync {
     }
 }
 
-/// Sends what is wished for, until it is dropped.
+/// Sends queued ISR changes until dropped.
 pub(super) async fn run(deps: Arc<Dependencies>) {
     let _vital = deps.context.halt.on_panic("the ISR change sender");
     let in_sync = &deps.replicas.in_sync;
@@ -63,7 +63,7 @@ pub(super) async fn run(deps: Arc<Dependencies>) {
         match deps.context.controller.ask_wherever(VERSION, &request(&deps, &wishes), TIMEOUT).await {
             Ok(response) if response.error_code == ErrorCode::None.code() => settle(&wishes, &response),
             Ok(_) | Err(_) => {
-                // Whether it was carried out is not known. Asked again, the controller says so.
+                // It is unknown whether the change was applied. A retry gets the answer from the controller.
                 in_sync.keep(wishes);
                 tokio::time::sleep(PAUSE).await;
             }
@@ -101,8 +101,8 @@ fn request(deps: &Dependencies, wishes: &Wishes) -> AlterPartitionRequest {
     }
 }
 
-/// A change that was made comes with the metadata, and so does the newer decision that a wish was too late for. One
-/// that is refused for what it asks leaves everything as it was.
+/// Handles an AlterPartition response. An accepted change arrives through the metadata, as does the newer state that
+/// made a proposal stale. A proposal rejected for its content leaves the ISR unchanged.
 fn settle(wishes: &Wishes, response: &AlterPartitionResponse) {
     for topic in &response.topics {
         for answer in &topic.partitions {

@@ -1,8 +1,8 @@
-//! Replication between nodes: a node copies the partitions that others lead, and as a leader it asks the controller for
-//! changes of who is in sync.
+//! Replication between nodes: a node fetches the partitions that other nodes lead and, as a leader, proposes ISR
+//! changes to the controller.
 //!
-//! All of it runs on one thread of its own, since nothing of it is answered to a client, and most of it waits: for a
-//! leader's records, and for the disk.
+//! All of this runs on one dedicated thread, since none of it responds to clients and most of it waits for a leader's
+//! records or for the disk.
 
 mod durable;
 mod fetcher;
@@ -29,7 +29,7 @@ use types::{NodeId, Uuid};
 pub use durable::Syncs;
 pub use throttle::{Side, Throttle};
 
-/// A partition by its topic's id and its index.
+/// A partition, identified by topic ID and index.
 type Key = (Uuid, i32);
 
 /// The subsystems that the tasks of the replication thread share.
@@ -40,14 +40,14 @@ struct Dependencies {
     tiers: Option<Arc<RemoteLogManager>>,
 }
 
-/// The replicas that this node copies, and those that it leads.
+/// The replication state of the partitions that this node follows and leads.
 pub struct Replicas {
     node: NodeId,
-    /// The node that each partition is copied from.
+    /// The leader that each partition is fetched from.
     copied: Mutex<BTreeMap<Key, NodeId>>,
-    /// The partitions that are copied from each node, as its copier knows them.
+    /// The partition changes for each leader's fetcher.
     lines: Mutex<BTreeMap<NodeId, Arc<Line>>>,
-    /// A leader was added.
+    /// Notified when a leader is added.
     has_new: Notify,
     /// The ISR changes to propose to the controller.
     pub in_sync: InSync,
@@ -65,7 +65,7 @@ impl Replicas {
         Arc::new(Self { node, copied, lines, has_new, in_sync, peers, throttle })
     }
 
-    /// Follows a change of the metadata, after the partitions have.
+    /// Applies a metadata change. Call this after the partitions have applied it.
     pub fn publish(
         &self,
         image: &MetadataImage,
@@ -85,7 +85,7 @@ impl Replicas {
         }
     }
 
-    /// Copies a partition from `leader` from now on, or from nobody.
+    /// Assigns a partition to the fetcher for `leader`, or stops fetching it if `None`.
     fn assign(&self, key: Key, leader: Option<NodeId>, partition: impl FnOnce() -> Option<Arc<Partition>>) {
         let mut copied = self.copied.lock();
         // Most partitions of most nodes have one replica.
@@ -116,7 +116,8 @@ impl Replicas {
         Arc::clone(line)
     }
 
-    /// Copies and asks, until it is dropped. Has to run where local tasks can be spawned.
+    /// Runs the replica fetchers and the AlterPartition sender until dropped. Must run where local tasks can be
+    /// spawned.
     pub async fn run(
         self: Arc<Self>,
         manager: Arc<ReplicaManager>,

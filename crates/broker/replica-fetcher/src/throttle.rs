@@ -1,8 +1,8 @@
-//! Throttles of replication (KIP-73): replicas that catch up after a move leave room for clients. One that is in sync
-//! is never held back, or acks=all would wait for the throttle.
+//! Replication throttling (KIP-73): replicas that are catching up after a reassignment leave bandwidth for clients. An
+//! in-sync replica is never throttled, or acks=all would wait for the throttle.
 //!
-//! `leader.replication.throttled.rate` and its like are configs of brokers, and topics say which of their replicas they
-//! are for. `kafka-reassign-partitions --throttle` sets both.
+//! `leader.replication.throttled.rate` and its follower counterpart are broker configs, and topic configs list the
+//! replicas they apply to. `kafka-reassign-partitions --throttle` sets both.
 
 use config::NodeConfig;
 use metadata::MetadataImage;
@@ -12,10 +12,10 @@ use quota::{Rate, Window};
 use std::time::Duration;
 use types::{Monotonic, NodeId, TopicPartition};
 
-/// Configs of topics in the metadata.
+/// The config resource type for topics.
 const TOPIC: i8 = 2;
 
-/// The node's part in a copy.
+/// The node's role in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     /// `leader.replication.throttled.rate`.
@@ -33,14 +33,14 @@ impl Side {
     }
 }
 
-/// The bytes a second that a side may copy, and what it has copied lately.
+/// One side's quota in bytes per second, and its recent rate.
 #[derive(Default)]
 struct Limit {
     quota: Option<f64>,
     rate: Rate,
 }
 
-/// Both throttles of a node.
+/// A node's leader and follower replication throttles.
 pub struct Throttle {
     node: NodeId,
     window: Window,
@@ -61,7 +61,7 @@ impl Throttle {
         }
     }
 
-    /// Follows the configs of brokers.
+    /// Applies the current broker configs.
     pub fn publish(&self, config: &NodeConfig, image: &MetadataImage) {
         for side in [Side::Leader, Side::Follower] {
             let set = broker_config(config, image, &format!("{}.replication.throttled.rate", side.name()));
@@ -69,7 +69,7 @@ impl Throttle {
         }
     }
 
-    /// How long the copy of a partition to `follower` has to wait; `None` when no throttle is for it.
+    /// Returns how long replication of a partition to `follower` must wait, or `None` if no throttle applies.
     pub fn wait(
         &self,
         side: Side,
@@ -86,7 +86,7 @@ impl Throttle {
         Some(limit.rate.excess(now, self.window, quota))
     }
 
-    /// Counts bytes that were copied of a partition whose copy is throttled.
+    /// Records bytes replicated for a throttled partition.
     pub fn count(&self, side: Side, now: Monotonic, bytes: usize) {
         self.of(side).lock().rate.record(now, self.window, bytes as f64);
     }
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_catches_up_is_held_back_and_one_in_sync_is_not() {
+    fn only_out_of_sync_replicas_are_throttled() {
         let lines = "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\nlisteners=PLAINTEXT://127.0.0.1:0\n";
         let node = NodeConfig::from_properties(&Properties::parse(lines)).expect("a sound file").config;
         let mut image = MetadataImage::default();

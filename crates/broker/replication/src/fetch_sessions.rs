@@ -1,8 +1,8 @@
-//! Fetch sessions (KIP-227): a consumer names its partitions once, then only what changed; the broker answers only what
-//! changed.
+//! Fetch sessions (KIP-227): a consumer lists its partitions once and then only the changes, and the broker responds
+//! only with the partitions that changed.
 //!
-//! Bounded: a fixed number of sessions, and of partitions in all of them together. A session that was used within two
-//! minutes is never evicted for another; a client for whom there is no room names its partitions every time.
+//! The number of sessions and their total number of partitions are bounded. A session used within the last two minutes
+//! is never evicted for another; a client for which there is no room sends full fetches.
 
 mod awake;
 
@@ -19,7 +19,7 @@ pub const SESSION_PARTITIONS_MAX: usize = 200_000;
 /// How long a session is safe from eviction.
 const EVICTION_AGE_MS: i64 = 120_000;
 
-/// A topic as a request names it.
+/// A topic as identified in a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SessionTopic {
     /// Before version 13.
@@ -28,52 +28,52 @@ pub enum SessionTopic {
     Id(Uuid),
 }
 
-/// A partition as a request names it.
+/// A partition as identified in a request.
 pub type PartitionKey = (SessionTopic, i32);
 
-/// A partition of a Fetch, and where to read.
+/// The fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionRequest {
-    /// From where on.
+    /// The first offset to read.
     pub fetch_offset: i64,
-    /// The epoch that the consumer believes in, -1 for any.
+    /// The leader epoch known to the consumer; -1 for any.
     pub current_leader_epoch: i32,
-    /// The epoch of the last record that it has, -1 when unknown.
+    /// The epoch of the last fetched record; -1 if unknown.
     pub last_fetched_epoch: i32,
-    /// At most about this many bytes.
+    /// The soft limit on the bytes to return.
     pub bytes_max: i32,
-    /// The first offset that the asking replica has; -1 for a consumer.
+    /// The fetching replica's log start offset; -1 for a consumer.
     pub log_start: i64,
 }
 
 /// The part of a Fetch request that concerns its session.
 #[derive(Clone, Debug)]
 pub struct SessionRequest {
-    /// 0 for none.
+    /// The session ID; 0 for none.
     pub session_id: i32,
-    /// 0 for a new session, -1 for none, else the next of the session.
+    /// The session epoch: 0 for a new session, -1 for no session, otherwise the session's next epoch.
     pub epoch: i32,
     /// Partitions that are new or changed.
     pub partitions: Vec<(PartitionKey, PartitionRequest)>,
-    /// Partitions to forget.
+    /// Partitions to remove from the session.
     pub forgotten: Vec<PartitionKey>,
-    /// Whether topics are named by id.
+    /// Whether topics are identified by ID.
     pub uses_ids: bool,
 }
 
-/// The kind of answer that a Fetch gets.
+/// The kind of response that a Fetch gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchKind {
     /// All partitions, and no session is kept.
     Sessionless,
-    /// All partitions; a session is begun with this id.
+    /// All partitions, and a session is created with this ID.
     Full(i32),
     /// The partitions that changed, in this session.
     Incremental(i32),
 }
 
 impl FetchKind {
-    /// The id of the session, where there is one.
+    /// Returns the session ID, if there is one.
     #[must_use]
     pub fn session(self) -> Option<i32> {
         match self {
@@ -83,16 +83,16 @@ impl FetchKind {
     }
 }
 
-/// The part of an answer that tells whether a partition has changed.
+/// The part of a partition's response that determines whether it has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetched {
-    /// Its high watermark.
+    /// The high watermark.
     pub high_watermark: i64,
-    /// Its log's start.
+    /// The log start offset.
     pub log_start: i64,
-    /// Whether it has records, an error or anything else that must be told.
+    /// Whether the partition has records, an error or anything else that must be sent.
     pub must_tell: bool,
-    /// Whether the reader cannot use what is said of it: then it is told again with the next answer.
+    /// Whether the reader cannot use this partition's response, in which case it is sent again in the next one.
     pub failed: bool,
 }
 
@@ -115,9 +115,9 @@ struct Session {
     uses_ids: bool,
     partitions: Vec<Cached>,
     index: BTreeMap<PartitionKey, usize>,
-    /// Where the next answer begins, so that busy partitions starve no other.
+    /// The position at which the next response starts, so that busy partitions do not starve others.
     start: usize,
-    /// `None` while no partition rests, as in the sessions of consumers.
+    /// The active partitions; `None` while no partition is idle, as in consumer sessions.
     awake: Option<Awake>,
 }
 
@@ -132,7 +132,7 @@ impl Session {
             }
         };
         let cached = &mut self.partitions[at];
-        // A follower drops an answer when the epoch has changed meanwhile, so it is told everything again.
+        // A follower discards a response if the epoch has changed in the meantime, so send it everything again.
         if cached.request.current_leader_epoch != request.current_leader_epoch {
             (cached.high_watermark, cached.log_start) = (-1, -1);
         }
@@ -155,7 +155,7 @@ impl Session {
         (self.start, self.awake) = (0, None);
     }
 
-    /// The partitions that a fetch looks at.
+    /// Returns the partitions that a fetch reads.
     fn wanted(&mut self, now: Monotonic) -> Vec<(PartitionKey, PartitionRequest)> {
         let asked = |at: usize| self.partitions[at].asked();
         match &mut self.awake {
@@ -169,32 +169,32 @@ impl Session {
 pub struct FetchSessions {
     sessions: BTreeMap<i32, Session>,
     slots: usize,
-    /// Partitions of all sessions.
+    /// The total number of partitions in all sessions.
     held: usize,
     held_max: usize,
     rng: SeededRng,
 }
 
 impl FetchSessions {
-    /// No sessions, and room for `slots`, of [`SESSION_PARTITIONS_MAX`] partitions together.
+    /// Creates an empty cache for up to `slots` sessions with [`SESSION_PARTITIONS_MAX`] partitions in total.
     #[must_use]
     pub fn new(slots: usize, rng: SeededRng) -> Self {
         Self { sessions: BTreeMap::new(), slots, held: 0, held_max: SESSION_PARTITIONS_MAX, rng }
     }
 
-    /// How many sessions there are.
+    /// Returns the number of sessions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no sessions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.sessions.is_empty()
     }
 
-    /// Says what a request asks for: its kind of answer, and its partitions but for those that rest.
+    /// Applies a request to its session. Returns the kind of response and the partitions to read, excluding idle ones.
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
@@ -220,10 +220,10 @@ impl FetchSessions {
         }
         let before = session.partitions.len();
         session.forget(&request.forgotten);
-        // Counted exactly only when it may be too much.
+        // Count the new partitions exactly only if they might not fit.
         let room = self.held_max - (self.held - before) - session.partitions.len();
         if request.partitions.len() > room && session.count_new(&request.partitions) > room {
-            // No room for what it adds: the client begins anew, and learns then that it gets no session.
+            // No room for the added partitions. The client starts over and then learns that it gets no session.
             self.remove(request.session_id, before);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -234,7 +234,7 @@ impl FetchSessions {
             return Ok((FetchKind::Sessionless, Vec::new()));
         }
         session.last_used = now;
-        // Epochs go from 1 to 2^31-1 and round.
+        // Epochs run from 1 to 2^31-1 and then wrap around.
         session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
         Ok((FetchKind::Incremental(request.session_id), session.wanted(now)))
     }
@@ -273,8 +273,8 @@ impl FetchSessions {
         Some(id)
     }
 
-    /// Leaves partitions out of a session's fetches until they are woken, or named by a request. Each comes back by
-    /// itself after one or two `period`s; the first call for a session sets that time.
+    /// Marks partitions idle, which excludes them from the session's fetches until they are woken or listed in a
+    /// request. Each becomes active again after one to two `period`s. The first call for a session sets that period.
     pub fn rest<'k>(
         &mut self,
         id: i32,
@@ -287,7 +287,7 @@ impl FetchSessions {
         keys.filter_map(|key| index.get(key)).for_each(|at| awake.rest(*at));
     }
 
-    /// Ends a partition's rest. Does nothing where it does not rest, or the session is over.
+    /// Reactivates an idle partition. Does nothing if it is not idle or the session has ended.
     pub fn wake(&mut self, id: i32, key: &PartitionKey) {
         if let Some(Session { awake: Some(awake), index, .. }) = self.sessions.get_mut(&id)
             && let Some(at) = index.get(key)
@@ -296,7 +296,7 @@ impl FetchSessions {
         }
     }
 
-    /// The partitions that were woken since the session's fetch began, or last called this.
+    /// Takes the partitions woken since the session's fetch started or since the last call.
     pub fn take_woken(&mut self, id: i32) -> Vec<(PartitionKey, PartitionRequest)> {
         let Some(Session { awake: Some(awake), partitions, .. }) = self.sessions.get_mut(&id) else {
             return Vec::new();
@@ -304,20 +304,20 @@ impl FetchSessions {
         awake.take_woken().into_iter().map(|at| partitions[at].asked()).collect()
     }
 
-    /// Ends a session of so many partitions.
+    /// Removes a session that holds `partitions` partitions.
     fn remove(&mut self, id: i32, partitions: usize) {
         self.sessions.remove(&id);
         self.held -= partitions;
     }
 
-    /// Notes what is about to be answered, and says for each partition whether the answer has to name it.
+    /// Records the response that is about to be sent, and returns for each partition whether it must be included.
     pub fn answer(&mut self, kind: FetchKind, answers: &[(PartitionKey, Fetched)]) -> Vec<bool> {
         let (id, full) = match kind {
             FetchKind::Sessionless => return vec![true; answers.len()],
             FetchKind::Full(id) => (id, true),
             FetchKind::Incremental(id) => (id, false),
         };
-        // The session may have been evicted, or replaced by the client, while this answer waited.
+        // The session may have been evicted, or replaced by the client, while this fetch was delayed.
         let Some(session) = self.sessions.get_mut(&id) else { return vec![true; answers.len()] };
         let mut last_told = None;
         let told = answers.iter().map(|(key, fetched)| {

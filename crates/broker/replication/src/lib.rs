@@ -1,6 +1,7 @@
-//! A partition as its replicas see it, and the fetch sessions of consumers and followers.
+//! The replication state of a partition, and the fetch sessions of consumers and followers.
 //!
-//! Pure: log ends and epochs come in, the high watermark and refusals come out. It knows offsets, not logs.
+//! This crate does no I/O. Log end offsets and epochs go in; the high watermark and errors come out. It deals in
+//! offsets, not logs.
 
 mod fetch_sessions;
 mod gathering;

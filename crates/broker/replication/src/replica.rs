@@ -1,106 +1,116 @@
-//! A replica of a partition as its node sees it, leading or following (KIP-101, KIP-320, KIP-497, KIP-966).
+//! The state machine of one partition replica, as leader or follower (KIP-101, KIP-320, KIP-497, KIP-966).
 //!
-//! Pure: ends of logs, fetches and decisions of the controller come in; the high watermark, wishes for the ISR and the
-//! offset to fetch from come out. It knows offsets, not records: its node looks up where two logs part.
+//! It does no I/O. Log end offsets, fetches and controller decisions go in; the high watermark, ISR proposals and the
+//! fetch offset come out. It deals in offsets, not records: the caller determines where two logs diverge.
 //!
-//! A record is committed when every replica in sync has it, counting those that may just have been admitted. Under
-//! fsync a replica has what is on its disk: a leader counts its durable end, and a follower asks from there.
+//! A record is committed when every replica in the maximal ISR has it, that is, the ISR plus any pending additions.
+//! With fsync durability a replica has only what is on its disk: a leader counts its durable end offset, and a follower
+//! fetches from there.
 //!
-//! A node has ten thousand of these, most of them at rest. A partition with one replica needs no memory beside this.
+//! The leader has at most one ISR proposal pending. Transitions:
+//!
+//! - No proposal to pending (shrink): a follower in the ISR has not caught up within the maximum lag time.
+//! - No proposal to pending (expand): an eligible follower has fetched recently and has reached the high watermark, the
+//!   start of the leader's epoch and the leader's log start offset.
+//! - Pending to no proposal: a newer partition epoch arrives from the controller, with the new leader and ISR.
+//! - Pending to no proposal: the controller rejects the proposal, and the ISR is unchanged.
+//!
+//! A node has ten thousand of these, mostly idle. A partition with one replica needs no additional allocation.
 
 use types::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal};
 
-/// How far a reader may see.
+/// The offset that bounds a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// To the log's end: other replicas.
+    /// The log end offset, for followers.
     LogEnd,
-    /// To the high watermark: consumers.
+    /// The high watermark, for consumers.
     ReadUncommitted,
-    /// To the last stable offset: consumers of transactions.
+    /// The last stable offset, for `read_committed` consumers.
     ReadCommitted,
 }
 
-/// The controller's decision about a partition.
+/// A partition's leader and ISR state, as decided by the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     /// The leader, or [`NodeId::NONE`].
     pub leader: NodeId,
-    /// Grows with each election.
+    /// The leader epoch, which increases with each election.
     pub leader_epoch: LeaderEpoch,
-    /// Grows with each decision.
+    /// The partition epoch, which increases with each change.
     pub partition_epoch: i32,
     /// All replicas.
     pub replicas: Vec<NodeId>,
-    /// Those in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
 }
 
-/// A follower by its node and that node's registration: after a restart it may have lost what it had (KIP-903).
+/// A follower, identified by node ID and broker epoch, because it may have lost data in a restart (KIP-903).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Follower {
     /// The node.
     pub node: NodeId,
-    /// The epoch of its registration.
+    /// The node's broker epoch.
     pub broker_epoch: BrokerEpoch,
 }
 
-/// A change of the ISR that a leader asks the controller for (AlterPartition).
+/// An ISR change that a leader proposes to the controller (AlterPartition).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrWish {
-    /// The followers that are to be in sync with the leader.
+    /// The followers in the proposed ISR.
     pub followers: Vec<Follower>,
-    /// The epoch that the leader leads in.
+    /// The leader's current epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The decision that the wish changes.
+    /// The partition epoch that the proposal is based on.
     pub partition_epoch: i32,
 }
 
-/// Rules that a replica leaves out: none, but in negative controls.
+/// Safety rules that a replica skips. All are enforced except in negative-control tests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DisabledSafetyChecks {
-    /// Replicas that may just have been admitted count (R08).
+    /// Disables the rule that pending ISR additions count for the high watermark.
     pub skip_pending_isr_members: types::NegativeControl,
-    /// A follower joins only with all that is committed, and all from before the leader's epoch (R07).
+    /// Disables the rule that a follower joins the ISR only with all committed records and all records from before the
+    /// leader's epoch.
     pub skip_catch_up_before_join: types::NegativeControl,
-    /// Only durable records count under fsync (R12).
+    /// Disables the rule that only durable records count with fsync durability.
     pub skip_durability_of_high_watermark: types::NegativeControl,
 }
 
-/// A leader's knowledge of a follower.
+/// The leader's view of one follower.
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     node: NodeId,
     broker_epoch: BrokerEpoch,
-    /// It has everything below.
+    /// The offset below which the follower has all records.
     end: Offset,
-    /// The first offset that it has.
+    /// The follower's log start offset.
     log_start: Offset,
-    /// When it last had all that the leader had at that time.
+    /// The last time the follower had everything that the leader had at that time.
     caught_up: Monotonic,
-    /// The leader's end at its last fetch, and when that was.
+    /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
     asked: (Offset, Monotonic),
 }
 
 /// The other replicas of a partition.
 #[derive(Clone, Debug, Default)]
 struct Others {
-    /// All replicas, this node's among them.
+    /// All replicas, including this node.
     replicas: Vec<NodeId>,
-    /// The replicas in sync, this node's among them.
+    /// The in-sync replicas, including this node.
     isr: Vec<NodeId>,
-    /// How far the others have got, as the leader of the current epoch knows.
+    /// The followers' progress, as known to the leader in the current epoch.
     progress: Vec<Progress>,
-    /// The ISR that the controller was asked for, until it has answered.
+    /// The proposed ISR, until the controller responds.
     wished: Option<Vec<NodeId>>,
-    /// The start of this node's log.
+    /// This node's log start offset.
     log_start: Offset,
-    /// The high watermark that the leader of the current epoch has told this follower.
+    /// The high watermark that this follower received from the leader of the current epoch.
     told: Offset,
 }
 
 impl Others {
-    /// The ISR, and those that the controller may just have admitted to it (R08).
+    /// Returns the ISR plus the pending additions, which the controller may already have accepted.
     fn maximal_isr(&self, disabled_checks: DisabledSafetyChecks) -> impl Iterator<Item = &NodeId> {
         self.isr
             .iter()
@@ -115,22 +125,23 @@ pub struct Replica {
     leader: NodeId,
     leader_epoch: LeaderEpoch,
     partition_epoch: i32,
-    /// `min.insync.replicas`: with fewer in sync nothing more is committed, where there are as many replicas.
+    /// `min.insync.replicas`. With a smaller ISR nothing more is committed. Capped at the replication factor when
+    /// applied.
     isr_min: u32,
     fsync: bool,
     disabled_checks: DisabledSafetyChecks,
     log_end: Offset,
     durable_end: Offset,
     high_watermark: Offset,
-    /// Where the log ended when this epoch's leader was elected.
+    /// The log end offset when this epoch's leader was elected.
     epoch_start: Offset,
-    /// None while this is the only replica.
+    /// The other replicas; `None` while this is the only one.
     others: Option<Box<Others>>,
 }
 
 impl Replica {
-    /// A replica that leads nothing yet. `high_watermark` is what its checkpoint says; everything that recovery found
-    /// is on disk.
+    /// Creates a replica with no leader. `high_watermark` is the checkpointed value. Everything that recovery found is
+    /// treated as on disk.
     #[must_use]
     pub fn new(node: NodeId, fsync: bool, log_end: Offset, high_watermark: Offset) -> Self {
         Self {
@@ -149,13 +160,14 @@ impl Replica {
         }
     }
 
-    /// The same, without some of its rules.
+    /// Returns this replica with the given safety checks disabled.
     #[must_use]
     pub fn without(self, disabled_checks: DisabledSafetyChecks) -> Self {
         Self { disabled_checks, ..self }
     }
 
-    /// Takes over a decision of the controller; false when a newer one is known. The high watermark may have moved.
+    /// Applies the controller's leader and ISR state. Returns false if it is not newer than the current state. The high
+    /// watermark may advance.
     pub fn follow(&mut self, now: Monotonic, decision: &Decision) -> bool {
         if decision.partition_epoch <= self.partition_epoch {
             return false;
@@ -177,7 +189,7 @@ impl Replica {
             others.progress.retain(|progress| decision.replicas.contains(&progress.node));
             for node in decision.replicas.iter().copied().filter(|node| *node != self.node) {
                 if !others.progress.iter().any(|progress| progress.node == node) {
-                    // Each gets the whole time to catch up.
+                    // Each follower gets the full lag time to catch up.
                     let (end, asked) = (Offset::ZERO, (log_end, now));
                     let broker_epoch = BrokerEpoch::NONE;
                     let log_start = Offset::ZERO;
@@ -194,46 +206,46 @@ impl Replica {
         true
     }
 
-    /// The leader and its epoch.
+    /// Returns the leader and its epoch.
     #[must_use]
     pub fn leader(&self) -> (NodeId, LeaderEpoch) {
         (self.leader, self.leader_epoch)
     }
 
-    /// The number of the decision in force.
+    /// Returns the current partition epoch.
     #[must_use]
     pub fn partition_epoch(&self) -> i32 {
         self.partition_epoch
     }
 
-    /// Whether this node leads.
+    /// Returns whether this node is the leader.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.leader == self.node
     }
 
-    /// Whether another node has a replica, and may copy this one.
+    /// Returns whether `node` is another replica of the partition and so may fetch from this one.
     #[must_use]
     pub fn has_follower(&self, node: NodeId) -> bool {
         node != self.node && self.others.as_ref().is_some_and(|others| others.replicas.contains(&node))
     }
 
-    /// Where the log ended when the leader of this epoch was elected.
+    /// Returns the log end offset at the time this epoch's leader was elected.
     #[must_use]
     pub fn epoch_start(&self) -> Offset {
         self.epoch_start
     }
 
-    /// Everything below is committed.
+    /// Returns the offset below which records are committed.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Checks that this node leads, in the epoch that the client believes in (KIP-320; -1 for any).
+    /// Checks that this node is the leader in the client's leader epoch (KIP-320; -1 for any).
     ///
     /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH (R05).
+    /// NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
     pub fn check(&self, believed: LeaderEpoch) -> Result<(), Refusal> {
         self.check_epoch(believed)?;
         if !self.leads() {
@@ -243,8 +255,8 @@ impl Replica {
         Ok(())
     }
 
-    /// The replicas in sync that have the record at `offset`, which a consumer may read from instead of this leader
-    /// (KIP-392).
+    /// Returns the in-sync followers that have the record at `offset`. A consumer may read from them instead of this
+    /// leader (KIP-392).
     pub fn readable_from(&self, offset: Offset) -> impl Iterator<Item = NodeId> {
         let others = self.others.iter().filter(|_| self.leads());
         others.flat_map(move |others| {
@@ -255,7 +267,7 @@ impl Replica {
         })
     }
 
-    /// As [`Replica::check`], where it does not matter who leads.
+    /// Checks the epoch like [`Replica::check`], without requiring this node to be the leader.
     ///
     /// # Errors
     /// FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
@@ -271,8 +283,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Checks that enough replicas are in sync for a promise to all of them. More replicas than there are cannot be
-    /// asked for, as in Kafka: else a value meant for a larger cluster would stop every producer of a small one.
+    /// Checks that the ISR is large enough for acks=all. As in Kafka, the minimum is capped at the replication factor;
+    /// otherwise a value meant for a larger cluster would block every producer on a small one.
     ///
     /// # Errors
     /// NOT_ENOUGH_REPLICAS.
@@ -285,7 +297,7 @@ impl Replica {
         Err(Refusal::new(ErrorCode::NotEnoughReplicas, why))
     }
 
-    /// Records that the slowest follower lacks, as far as followers have been heard of; 0 where another node leads.
+    /// Returns the lag in records of the slowest follower that has fetched, or 0 if this node is not the leader.
     #[must_use]
     pub fn lag(&self) -> i64 {
         let known = self.others.iter().filter(|_| self.leads()).flat_map(|others| &others.progress);
@@ -293,14 +305,14 @@ impl Replica {
         heard.map(|progress| self.log_end.0 - progress.end.0).max().unwrap_or(0).max(0)
     }
 
-    /// How many replicas are in sync, this one among them.
+    /// Returns the size of the ISR, including this replica.
     #[must_use]
     pub fn in_sync(&self) -> usize {
         self.others.as_ref().map_or(1, |others| others.isr.len())
     }
 
-    /// The replicas that the high watermark waits for. None are named where it cannot move, or where there are no
-    /// others: on a follower, with too few in sync, and with a single replica.
+    /// Returns the replicas that the high watermark waits for. The result is empty on a follower, under min ISR, and
+    /// with a single replica.
     #[must_use]
     pub fn maximal_isr(&self) -> Vec<NodeId> {
         let others = self.others.iter().filter(|_| self.leads() && self.in_sync() >= self.least_in_sync());
@@ -312,50 +324,51 @@ impl Replica {
         usize::try_from(self.isr_min).unwrap_or(usize::MAX).min(replicas)
     }
 
-    /// The topic's `min.insync.replicas` and durability have changed; true when the high watermark moved. It never goes
-    /// back: what was shown stays shown.
+    /// Applies a new durability and `min.insync.replicas`. Returns true if the high watermark advanced. It never
+    /// decreases: visible records stay visible.
     pub fn reconfigure(&mut self, fsync: bool, isr_min: i32) -> bool {
         (self.fsync, self.isr_min) = (fsync, isr_min.unsigned_abs());
         self.advance()
     }
 
-    /// Up to where the log is on disk.
+    /// Returns the offset below which the log is on disk.
     #[must_use]
     pub fn durable_end(&self) -> Offset {
         self.durable_end
     }
 
-    /// Whether a record is committed only once it is on disk.
+    /// Returns whether a record is committed only once it is on disk.
     #[must_use]
     pub fn is_fsync(&self) -> bool {
         self.fsync
     }
 
-    /// Whether there are records that wait to become durable.
+    /// Returns whether there are records waiting to become durable.
     #[must_use]
     pub fn awaits_sync(&self) -> bool {
         self.fsync && self.durable_end < self.log_end
     }
 
-    /// Records were appended; true when the high watermark moved.
+    /// Records an append. Returns true if the high watermark advanced.
     pub fn on_appended(&mut self, log_end: Offset) -> bool {
         self.log_end = log_end;
         self.advance()
     }
 
-    /// Everything below `up_to` is on disk; true when the high watermark moved.
+    /// Records that everything below `up_to` is on disk. Returns true if the high watermark advanced.
     pub fn on_durable(&mut self, up_to: Offset) -> bool {
         self.durable_end = self.durable_end.max(up_to.min(self.log_end));
         self.advance()
     }
 
-    /// A follower asks a leader for records from `offset` on, so it has all before. True when the high watermark moved.
-    /// The caller has made sure that its log does not part from the leader's before `offset` (R06).
+    /// Records on the leader that a follower fetched from `offset` and so has all earlier records. Returns true if the
+    /// high watermark advanced. The caller must have checked that the follower's log does not diverge from the leader's
+    /// before `offset`.
     pub fn on_fetched(&mut self, now: Monotonic, follower: Follower, offset: Offset) -> bool {
         let (log_end, leads) = (self.log_end, self.leads());
         let Some(others) = &mut self.others else { return false };
         let mut known = others.progress.iter_mut().filter(|progress| progress.node == follower.node);
-        // R10: a fetch from before the follower's restart may come late.
+        // Ignore a delayed fetch from before the follower's restart.
         let known = known.next().filter(|known| leads && known.broker_epoch <= follower.broker_epoch);
         let Some(progress) = known else { return false };
         if offset >= log_end {
@@ -367,22 +380,23 @@ impl Replica {
         self.advance()
     }
 
-    /// A follower says where its log starts; true when that is news.
+    /// Records a follower's log start offset. Returns true if it changed.
     pub fn on_start_told(&mut self, node: NodeId, log_start: Offset) -> bool {
         let known = self.others.iter_mut().flat_map(|others| &mut others.progress);
         let Some(progress) = known.into_iter().find(|progress| progress.node == node) else { return false };
         std::mem::replace(&mut progress.log_start, log_start) != log_start
     }
 
-    /// The log starts here by now. No follower joins without having deleted as much.
+    /// Records this log's start offset. A follower cannot join the ISR until it has deleted as much.
     pub fn on_log_start(&mut self, log_start: Offset) {
         if let Some(others) = &mut self.others {
             others.log_start = log_start;
         }
     }
 
-    /// The lowest log start among this leader's, `own_start`, and those of the replicas that may lead next: the ISR and
-    /// those that may just have been admitted (KIP-107). `None` with too few in sync, when others may lead (KIP-966).
+    /// Returns the lowest log start offset among this leader's (`own_start`) and those of the replicas that may lead
+    /// next: the ISR and its pending additions (KIP-107). Returns `None` under min ISR, when other replicas may be
+    /// elected (KIP-966).
     #[must_use]
     pub fn low_watermark(&self, own_start: Offset) -> Option<Offset> {
         let Some(others) = &self.others else { return Some(own_start) };
@@ -391,7 +405,7 @@ impl Replica {
         (self.in_sync() >= self.least_in_sync()).then(|| starts.fold(own_start, Offset::min))
     }
 
-    /// Whether a follower has what it needs to be in sync, and the controller is to be asked for that.
+    /// Returns whether a follower has caught up and should be proposed for the ISR.
     #[must_use]
     pub fn may_join(&self, node: NodeId) -> bool {
         let committed = self.high_watermark.max(self.epoch_start);
@@ -404,8 +418,8 @@ impl Replica {
             })
     }
 
-    /// Whether a follower is in sync and has all records, and all of them are committed. Its fetches change nothing
-    /// then.
+    /// Returns whether a follower is in sync and has all records, and all of them are committed. Its fetches then
+    /// change nothing.
     #[must_use]
     pub fn is_settled(&self, node: NodeId) -> bool {
         let has_all = |progress: &Progress| progress.node == node && progress.end == self.log_end;
@@ -413,11 +427,12 @@ impl Replica {
         self.leads() && self.high_watermark == self.log_end && self.others.as_deref().is_some_and(is_in_sync)
     }
 
-    /// The change of the ISR that is due: followers that were not caught up for `lag_max_ms` go, and those that have
-    /// all that is committed come. One at a time is asked for, until [`Replica::follow`] or [`Replica::on_refused`].
+    /// Returns the ISR change that is due: followers that have not caught up for `lag_max_ms` are removed, and those
+    /// that have all committed records are added. Only one proposal is pending at a time, until [`Replica::follow`] or
+    /// [`Replica::on_refused`].
     ///
-    /// Only followers come that have fetched lately and whose broker `serves`. The controller refuses a wish as a
-    /// whole, so one dead follower that had everything would keep all others out.
+    /// A follower is added only if it has fetched recently and `serves` accepts its broker. The controller rejects a
+    /// proposal as a whole, so one dead but caught-up follower would keep all others out.
     pub fn wish(&mut self, now: Monotonic, lag_max_ms: i64, serves: impl Fn(Follower) -> bool) -> Option<IsrWish> {
         let (committed, disabled_checks, node) =
             (self.high_watermark.max(self.epoch_start), self.disabled_checks, self.node);
@@ -445,9 +460,10 @@ impl Replica {
         Some(IsrWish { followers, leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch })
     }
 
-    /// The controller has refused the change of the ISR, and not for a decision that is newer. True when the high
-    /// watermark moved. Without an answer, or when there is a newer decision, the change may have been made: the wish
-    /// stays. `partition_epoch` is that of the refused wish: a later one may be under way by now.
+    /// Clears the pending proposal after the controller rejected it for a reason other than being stale. Returns true
+    /// if the high watermark advanced. With no response, or with a newer partition epoch on the controller, the change
+    /// may have been applied, so the proposal must stay pending. `partition_epoch` is that of the rejected proposal; a
+    /// later one may be in flight by now.
     pub fn on_refused(&mut self, partition_epoch: i32) -> bool {
         if let Some(others) = self.others.as_mut().filter(|_| partition_epoch == self.partition_epoch) {
             others.wished = None;
@@ -455,22 +471,24 @@ impl Replica {
         self.advance()
     }
 
-    /// The offset that a follower fetches from: the end of what is on its disk, since the leader counts on that.
+    /// Returns the offset that a follower fetches from: the end of what is on its disk, since the leader relies on
+    /// that.
     ///
-    /// A follower that catches up does not wait for its disk. An offset below the leader's high watermark neither
+    /// A follower that is catching up does not wait for its disk. An offset below the leader's high watermark neither
     /// commits a record nor admits the follower to the ISR.
     #[must_use]
     pub fn fetch_from(&self) -> Offset {
         if self.is_catching_up() { self.log_end } else { self.own_end() }
     }
 
-    /// Whether this is a follower whose log ends below the high watermark that its leader told last.
+    /// Returns whether this is a follower whose log ends below the last high watermark received from its leader.
     #[must_use]
     pub fn is_catching_up(&self) -> bool {
         !self.leads() && self.others.as_ref().is_some_and(|others| self.log_end < others.told)
     }
 
-    /// The leader has answered that everything below `high_watermark` is committed; true when it moved.
+    /// Applies the high watermark from the leader's fetch response. Returns true if this replica's high watermark
+    /// advanced.
     pub fn on_answered(&mut self, high_watermark: Offset) -> bool {
         let before = self.high_watermark;
         if !self.leads() {
@@ -480,19 +498,20 @@ impl Replica {
         self.high_watermark > before
     }
 
-    /// The log is empty, and goes on at `start`: what was before, the leader has no more either.
+    /// Records that the log was truncated fully and restarts at `start`, because the leader no longer has the earlier
+    /// records either.
     pub fn begin_at(&mut self, start: Offset) {
         (self.log_end, self.durable_end, self.high_watermark) = (start, start, start);
     }
 
-    /// The log was cut to `end`, where it parted from the leader's (R01).
+    /// Records that the log was truncated to `end`, where it diverged from the leader's.
     pub fn on_truncated(&mut self, end: Offset) {
         self.log_end = self.log_end.min(end);
         self.durable_end = self.durable_end.min(end);
         self.high_watermark = self.high_watermark.min(end);
     }
 
-    /// The end of what this replica has, as others may count on it.
+    /// Returns the offset up to which other replicas may rely on this one.
     fn own_end(&self) -> Offset {
         if self.fsync && !self.disabled_checks.skip_durability_of_high_watermark.is_active() {
             self.durable_end
@@ -513,7 +532,7 @@ impl Replica {
             }
         }
         let moves = end > self.high_watermark;
-        // It never goes back: what was shown stays shown.
+        // The high watermark never decreases: visible records stay visible.
         self.high_watermark = self.high_watermark.max(end);
         moves
     }

@@ -1,9 +1,9 @@
-//! The node: one broker and controller in a process. Dispatch, one file per API, partitions, the quorum's shell,
-//! background work.
+//! The node: a broker and controller in one process. This crate assembles the subsystems, starts and stops them, and
+//! runs the background work.
 //!
-//! Shells own IO and decide nothing: what may be appended, seen or changed is decided by the pure crates below. A node
-//! takes its clock and disk as values and owns its threads: an event loop per core, a committer per log dir, one for
-//! housekeeping.
+//! The I/O layers make no decisions: the pure crates below decide what may be appended, read or changed. A node
+//! receives its clock and disk as values and owns its threads: one event loop per core, one committer per log
+//! directory, and one for housekeeping.
 
 mod node;
 
@@ -16,7 +16,7 @@ pub use node::{
 pub use node_context::PeerConnections;
 pub use partition::{DisabledSafetyChecks, PartitionView, Workers};
 
-/// How often the calling thread has taken the lock of a partition. Counted in debug builds only, for tests.
+/// Returns the number of partition locks the calling thread has taken. Counted only in debug builds, for tests.
 #[cfg(debug_assertions)]
 #[must_use]
 pub fn partition_locks() -> u64 {

@@ -48,20 +48,20 @@ use node_context::stage;
 pub use services::ServiceHost;
 pub use stepped::{SteppedConnection, SteppedNode};
 
-/// How long a stopping node lets replies in flight finish.
+/// How long a stopping node waits for in-flight responses.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long a stopping node waits until others have its partitions, and lead the quorum.
+/// How long a stopping node waits for other nodes to take over its partitions and the quorum leadership.
 const HAND_OVER_MAX: Duration = Duration::from_secs(10);
-/// The same while there is no controller: the others may be stopping, too.
+/// The shorter wait that applies while there is no active controller, since the other nodes may be stopping too.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
-/// Why a node does not start.
+/// The reason a node failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A log dir, or what is in it.
+    /// A log directory or its contents could not be used.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The controller refused this broker.
+    /// The controller rejected this broker.
     #[error("the controller rejected this broker: {0}")]
     Refused(#[from] Refusal),
     /// A listener could not be bound.
@@ -69,18 +69,18 @@ pub enum StartError {
     Bind {
         /// The listener's name.
         listener: String,
-        /// Where it was to listen.
+        /// The address to bind.
         address: String,
-        /// The system's error.
+        /// The operating system error.
         source: std::io::Error,
     },
-    /// A thread or an event loop could not be made.
+    /// A thread or an event loop could not be created.
     #[error("failed to start the node's threads: {0}")]
     Threads(std::io::Error),
-    /// The log dirs contradict each other or the configuration.
+    /// The log directories are inconsistent with each other or with the configuration.
     #[error("{0}")]
     Configuration(String),
-    /// The node has halted, so its logs are not marked as closed.
+    /// The node has halted, so its logs are not marked as cleanly shut down.
     #[error("{0}")]
     Halted(String),
 }
@@ -102,27 +102,28 @@ pub struct Node {
     committers: Vec<JoinHandle<()>>,
     flushers: Vec<JoinHandle<()>>,
     housekeeping: Vec<JoinHandle<()>>,
-    /// The cleaners, and the removal of deleted files.
+    /// The log cleaners and the task that removes deleted files.
     chores: Vec<Arc<OnDemand>>,
     coordinators: Option<JoinHandle<()>>,
     publisher: Option<JoinHandle<()>>,
-    /// The quorum's turns, and the copying of replicas: where there may be other nodes.
+    /// The Raft and replication threads. They run only if there may be other nodes.
     cluster: Vec<JoinHandle<()>>,
     end_of_replicas: Option<oneshot::Sender<()>>,
     cold_readers: Vec<JoinHandle<()>>,
-    /// The threads of tiered storage, and what ends each.
+    /// The tiered storage threads, each with its shutdown signal.
     tiers: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
-    /// The sampler of the lag of groups, and what ends it.
+    /// The consumer lag sampler and its shutdown signal.
     lag: Option<(oneshot::Sender<()>, Arc<OnDemand>)>,
     stop: Arc<(Mutex<bool>, Condvar)>,
 }
 
 impl Node {
-    /// Starts a node on formatted log dirs. When this returns, the only voter of a quorum is registered, unfenced and
-    /// serves. One of several goes on to do so once it reaches a majority of them: see [`Node::is_ready`].
+    /// Starts a node on formatted log directories. If it is the quorum's only voter, it is registered, unfenced and
+    /// serving when this returns. Otherwise it completes those steps once it reaches a majority of the voters: see
+    /// [`Node::is_ready`].
     ///
     /// # Errors
-    /// See [`StartError`]; what was started is stopped again.
+    /// See [`StartError`]. Anything already started is stopped again.
     pub fn start(config: NodeConfig, environment: Environment) -> Result<Node, StartError> {
         let started = environment.clock.monotonic();
         let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
@@ -155,7 +156,7 @@ impl Node {
         node.start_cold_readers().map_err(StartError::Threads)?;
         node.start_credential_refresh().map_err(StartError::Threads)?;
         let listeners = node.serve(sockets)?;
-        // Brokers may join the only voter, if there is a listener for them.
+        // Brokers may join a sole voter if it has a controller listener.
         if is_cluster || !node.broker.context.controllers.is_empty() {
             node.start_quorum(is_cluster)?;
             node.start_replicas().map_err(StartError::Threads)?;
@@ -166,7 +167,7 @@ impl Node {
         node.start_heartbeat(registration, listeners).map_err(StartError::Threads)?;
         node.start_coordinators().map_err(StartError::Threads)?;
         node.start_tiers()?;
-        // A start reads and opens much that is not kept.
+        // Startup allocates a lot of memory that is not needed afterward.
         (environment.release_memory)(true);
         if !is_cluster {
             node.broker.context.ready.store(true, Ordering::Release);
@@ -176,10 +177,11 @@ impl Node {
         Ok(node)
     }
 
-    /// The address of the first listener for clients, with its real port. A controller alone has one for controllers.
+    /// Returns the bound address of the first client listener. For a controller-only node, returns that of a controller
+    /// listener.
     ///
     /// # Panics
-    /// Never: a node without a listener does not start.
+    /// Never, because a node without a listener does not start.
     #[must_use]
     pub fn bound(&self) -> SocketAddr {
         let is_client =
@@ -188,10 +190,11 @@ impl Node {
         found.expect("a node has a listener").1
     }
 
-    /// Where clients in this process connect to, and how: on the listener of other brokers, as one of them.
+    /// Returns the address and security settings for in-process clients, which connect to the inter-broker listener as
+    /// a broker.
     ///
     /// # Errors
-    /// The config that keeps the node from logging in to itself.
+    /// Fails if the config does not let the node authenticate to itself.
     pub fn for_own_clients(&self) -> Result<(String, Option<Arc<ClientSecurity>>), StartError> {
         let security = apis::authentication::of_own_clients(&self.broker.context.config);
         let address = self.service_host().address_of(&self.broker.context.inter_broker_listener);
@@ -209,42 +212,44 @@ impl Node {
         self.observed.services.lock().push(status);
     }
 
-    /// Says who knows the schemas of records. Until then nothing is written to topics that ask for them. Only the
-    /// first one counts.
+    /// Sets the schema source for record validation. Until it is set, nothing can be written to topics that require
+    /// schemas. Only the first call has an effect.
     pub fn know_schemas_by(&self, schemas: Arc<dyn RecordSchemas>) {
         self.broker.schemas.get_or_init(|| schemas);
     }
 
-    /// The address of the observation listener, if it is on.
+    /// Returns the address of the metrics and health endpoint, if it is enabled.
     #[must_use]
     pub fn metrics_bound(&self) -> Option<SocketAddr> {
         self.observation.as_ref().map(http_server::Service::address)
     }
 
-    /// Whether clients are served.
+    /// Returns whether clients are served.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.broker.context.is_ready()
     }
 
-    /// Why the node cannot go on, if so: it has halted, its metadata log failed, or every log dir did.
+    /// Returns the reason the node cannot continue, if any: it has halted, its metadata log failed, or every log
+    /// directory failed.
     #[must_use]
     pub fn failed(&self) -> Option<String> {
         failed(&self.broker)
     }
 
-    /// Whether a part that the node needs has panicked, or the controllers refuse the node for good. The process should
-    /// then end without stopping or dropping the node: its threads may wait for the one that has panicked.
+    /// Returns whether a critical component has panicked or the controllers have permanently rejected the node. The
+    /// process should then exit without stopping or dropping the node, because its threads may be waiting for the one
+    /// that panicked.
     #[must_use]
     pub fn has_halted(&self) -> bool {
         self.broker.context.halt.reason().is_some()
     }
 
-    /// Stops the node cleanly: replies in flight are sent, the broker is fenced, logs are closed, and the next start
-    /// needs no recovery.
+    /// Stops the node cleanly: in-flight responses are sent, the broker is fenced and logs are closed, so the next
+    /// startup needs no recovery.
     ///
     /// # Errors
-    /// The first disk error; the next start then recovers.
+    /// Returns the first disk error. The next startup then runs recovery.
     pub fn shutdown(mut self) -> Result<(), StartError> {
         let is_alone = self.broker.context.quorum.is_alone();
         let has_others = !is_alone || liveness::has_others(&self.broker);
@@ -253,7 +258,7 @@ impl Node {
         }
         self.broker.context.ready.store(false, Ordering::Release);
         self.stop_threads();
-        // Stopped before it was elected, the only voter has nobody to tell.
+        // A sole voter that is stopped before it was elected has no controller to notify.
         if is_alone && self.broker.context.quorum.is_active() {
             fence(&self.broker)?;
         }
@@ -261,7 +266,8 @@ impl Node {
         close(&self.broker)
     }
 
-    /// Serves until others lead what this node has led, partitions and quorum, but not for ever.
+    /// Keeps serving until other nodes have taken over this node's partitions and quorum leadership, or until a
+    /// timeout.
     fn hand_over(&self) {
         let broker = &self.broker;
         let began = broker.context.clock.monotonic();
@@ -284,8 +290,8 @@ impl Node {
         }
     }
 
-    /// The flushers first: what fails in one is told by the committer. The publisher last: it gets what the committers
-    /// have committed.
+    /// Stops the disk threads. Flushers stop first, because the committer reports their failures. The publisher stops
+    /// last, because it receives what the committers commit.
     fn stop_syncing(&mut self) {
         self.broker.manager.log_dirs.iter().for_each(|handle| handle.flusher.close());
         self.flushers.drain(..).for_each(join);
@@ -296,18 +302,18 @@ impl Node {
     }
 
     fn stop_threads(&mut self) {
-        // It writes its last minutes, while partitions take records.
+        // Stop the sampler first, so that it can write its last samples while partitions still accept records.
         if let Some((end, thread)) = self.lag.take() {
             drop(end);
             thread.join();
         }
-        // A copy that is under way is given up: the next start finds what it leaves.
+        // An upload in progress is abandoned. The next startup finds what it leaves behind.
         for (end, thread) in self.tiers.drain(..) {
             drop(end);
             join(thread);
         }
-        // Members that wait for a rebalance are told to look for another coordinator, so that they hold up no
-        // connection.
+        // Members waiting for a rebalance are told to find another coordinator, so that they do not keep connections
+        // open.
         self.broker.coordinators.groups.shut_down();
         self.broker.coordinators.transactions.shut_down();
         self.broker.coordinators.share_states.shut_down();
@@ -332,21 +338,21 @@ impl Node {
 }
 
 impl Drop for Node {
-    /// A node that is dropped without [`Node::shutdown`] is left as after a crash, but without its threads.
+    /// Stops the threads. A node dropped without [`Node::shutdown`] leaves its data as after a crash.
     fn drop(&mut self) {
         self.stop_threads();
         self.stop_syncing();
-        // A start that failed half-way has committers without a thread.
+        // A partially failed startup leaves committers without a thread.
         self.broker.manager.log_dirs.iter().for_each(LogDirHandle::abandon);
     }
 }
 
-/// Whether this node leads the quorum, and another voter could.
+/// Returns whether this node leads the quorum and another voter could take over.
 fn has_successor(broker: &Broker) -> bool {
     broker.context.quorum.is_active() && !broker.context.quorum.is_alone()
 }
 
-/// Why a node cannot go on, if so.
+/// Returns the reason a node cannot continue, if any.
 fn failed(broker: &Broker) -> Option<String> {
     if let Some(error) = broker.context.quorum.failed() {
         return Some(format!("the metadata log failed: {error}"));
@@ -354,13 +360,14 @@ fn failed(broker: &Broker) -> Option<String> {
     broker.context.halt.reason().or_else(|| without_logs(&broker.context.config, &broker.manager.log_dirs))
 }
 
-/// Says so when every dir for logs has failed: a metadata dir beside them holds no partition.
+/// Returns an error message if every directory in `log.dirs` has failed. A separate metadata directory holds no
+/// partitions.
 fn without_logs(config: &NodeConfig, handles: &[LogDirHandle]) -> Option<String> {
     let mut for_logs = handles.iter().filter(|handle| config.log_dirs.iter().any(|path| path == handle.dir.path()));
     for_logs.all(LogDirHandle::is_offline).then(|| "every log dir has failed".to_owned())
 }
 
-/// Says that the broker stops, so that nothing is sent to it any more.
+/// Tells the controller that the broker is shutting down, so that no more requests are routed to it.
 fn fence(broker: &Broker) -> Result<(), StartError> {
     if !broker.context.config.roles.broker {
         return Ok(());
@@ -369,7 +376,7 @@ fn fence(broker: &Broker) -> Result<(), StartError> {
     Ok(broker.context.controller.ask_and_sync(HEARTBEAT_VERSION, &request).map(drop)?)
 }
 
-/// Closes the logs and writes what makes the next start a clean one. Nothing else runs in the node any more.
+/// Closes the logs and marks the shutdown as clean. Nothing else is running in the node at this point.
 fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
     if let Some(reason) = broker.context.halt.reason() {
         return Err(StartError::Halted(reason));
@@ -377,7 +384,7 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
     let mut failed = None;
     let mut is_clean = Vec::new();
     for (at, handle) in broker.manager.log_dirs.iter().enumerate() {
-        // A dir that failed stays as it is: its next start needs what is in it.
+        // Leave a failed directory untouched: the next startup needs its contents.
         let closed = if handle.is_offline() { Ok(()) } else { close_logs(broker, at, handle) };
         is_clean.push(closed.is_ok());
         if let Err(error) = closed {
@@ -387,7 +394,7 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
     broker.context.quorum.close()?;
     let broker_epoch = broker.context.epoch.load(Ordering::Acquire);
     for (at, (handle, is_clean)) in broker.manager.log_dirs.iter().zip(is_clean).enumerate() {
-        // A log that a crash left and that could not be opened since is not to be taken for closed.
+        // A log that still needs crash recovery, because it could not be opened, must not be marked as cleanly closed.
         if is_clean
             && !handle.is_offline()
             && handle.write_ahead.check().is_ok()
@@ -402,8 +409,8 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
     failed.map_or(Ok(()), |error| Err(error.into()))
 }
 
-/// Closes the logs of one log dir with one sync for all of them. Nothing is in its write-ahead file then that is not in
-/// them.
+/// Closes the logs of one log directory with a single sync. The write-ahead file then holds nothing that the logs lack,
+/// and is removed.
 fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), partition_log::DiskError> {
     flush_logs(&broker.manager, at, true)?;
     handle.write_ahead.remove()

@@ -1,6 +1,6 @@
-//! Three nodes in this process, over real sockets: a confirmed record stays when any of them goes.
+//! Cluster tests with three in-process nodes over real sockets. An acknowledged record survives the loss of any node.
 
-// The word count example names the library as its users do.
+// The word count example imports the library under its public name.
 extern crate streams as thalweg_streams;
 
 mod cluster {
@@ -40,7 +40,7 @@ use cluster::nodes::Cluster;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// No test waits for longer than this for anything: a machine may be very busy.
+/// Timeout for every wait in these tests. Generous because the machine may be very busy.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 async fn client(cluster: &Cluster) -> Client {
@@ -79,7 +79,7 @@ async fn set_config(
     Admin::new(client.clone()).alter_configs(resource, &changes).await.map(drop)
 }
 
-/// Waits for the nodes, and makes the topic `t` with so many partitions.
+/// Waits for the nodes and creates topic `t` with the given number of partitions.
 async fn begin(cluster: Cluster, partitions: i32) -> (Cluster, Client, Producer) {
     cluster.wait_ready().await;
     let client = client(&cluster).await;
@@ -97,12 +97,13 @@ async fn produce(producer: &Producer, topic: &str, values: std::ops::Range<u32>)
     }
 }
 
-/// The values of partition 0, in order.
+/// Returns the values of partition 0, in order.
 async fn consume(client: &Client, topic: &str, count: usize) -> Vec<u32> {
     read(client, Isolation::ReadUncommitted, topic, 0, count).await
 }
 
-/// The first `count` values of a partition that such a reader sees, in order, and what came with them.
+/// Reads a partition at the given isolation level until it has at least `count` values, and returns all values read, in
+/// order.
 async fn read(client: &Client, isolation: Isolation, topic: &str, partition: i32, count: usize) -> Vec<u32> {
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions { isolation, ..ConsumerOptions::default() });
     consumer.assign(topic, partition, Start::Earliest).await.expect("the partition is there");
@@ -133,10 +134,11 @@ async fn i1_what_three_nodes_have_confirmed_survives_each_of_them() {
     assert_eq!(consume(&client, "t", 80).await, (0..80).collect::<Vec<_>>());
 }
 
-/// A node that finds no others after a crash hears of no partition, and opens no log. Its clean stop may not mark the
-/// logs as closed: the next start would believe a torn one, and would not compare one that lacks its epochs' file.
+/// A node that finds no peers after a crash receives no metadata and opens no logs. Its clean shutdown must not mark
+/// the logs as clean: the next start would trust a torn log, and would skip the divergence check for a log without a
+/// leader epoch checkpoint.
 #[tokio::test]
-async fn r20_logs_that_were_not_opened_since_a_crash_are_not_taken_for_closed() {
+async fn logs_not_opened_since_a_crash_are_not_marked_clean() {
     let (mut cluster, client, producer) = begin(Cluster::start("unopened", 3), 1).await;
     produce(&producer, "t", 0..20).await;
     for node in 1..=3 {
@@ -154,7 +156,7 @@ async fn r20_logs_that_were_not_opened_since_a_crash_are_not_taken_for_closed() 
 }
 
 #[tokio::test]
-async fn a_node_that_stops_hands_over_what_it_leads() {
+async fn controlled_shutdown_moves_leadership() {
     let (mut cluster, client, producer) = begin(Cluster::start("hands-over", 3), 3).await;
     for node in 1..=3 {
         let at = (u32::try_from(node).expect("small") - 1) * 10;
@@ -172,9 +174,9 @@ async fn a_node_that_stops_hands_over_what_it_leads() {
     assert_eq!(consume(&client, "t", 30).await, (0..30).collect::<Vec<_>>());
 }
 
-/// Two brokers join a node that is its own quorum.
+/// Two broker-only nodes join a node that is the only voter.
 #[tokio::test]
-async fn brokers_that_are_no_controllers_keep_replicas_too() {
+async fn broker_only_nodes_host_replicas() {
     let (mut cluster, client, producer) = begin(Cluster::start_with("brokers", 3, 1, &[]), 3).await;
     for node in 2..=3 {
         let at = (u32::try_from(node).expect("small") - 2) * 10;
@@ -187,9 +189,10 @@ async fn brokers_that_are_no_controllers_keep_replicas_too() {
     assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
 }
 
-/// Its leader asked for the dead follower too, which had everything, and the controller refused both.
+/// Regression test: the leader also proposed the dead but caught-up follower for the ISR, and the controller rejected
+/// both.
 #[tokio::test]
-async fn one_of_two_dead_followers_is_enough_for_a_partition_to_go_on() {
+async fn partition_recovers_when_one_of_two_dead_followers_returns() {
     let (mut cluster, client, producer) = begin(Cluster::start_with("one-back", 3, 1, &[]), 3).await;
     produce(&producer, "t", 0..10).await;
     cluster.kill(3).await;

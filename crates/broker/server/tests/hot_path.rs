@@ -1,9 +1,9 @@
-//! Measures the costs of a request that no noise of a machine moves: allocations, and calls of the disk. A node without
-//! threads is driven in this thread, frame by frame, as a connection does it; the sockets' system calls are counted in
+//! Measures per-request costs that do not depend on machine load: allocations and disk calls. A node without threads is
+//! driven frame by frame on this thread, as a connection would drive it. Socket system calls are counted in
 //! docs/internals/hot-path.md.
 //!
-//! A number here is a ceiling. A change that lowers the cost lowers the number too; a commit that raises one says why.
-//! Requests that take long are answered in turns, by a clock that the test moves.
+//! Each number here is an upper bound. A change that lowers the cost must lower the number too, and a commit that
+//! raises one must explain why. Slow requests are processed in time slices, measured by a clock that the test controls.
 
 #[path = "differential/node.rs"]
 #[expect(dead_code, reason = "what runs a node with threads is for the differential steps")]
@@ -32,7 +32,7 @@ use types::{Clock, Monotonic, Timestamp};
 #[global_allocator]
 static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
 
-/// The real disk, and how often it was asked for anything.
+/// A real disk that counts its calls.
 #[derive(Debug, Default)]
 struct CountingDisk {
     calls: Arc<AtomicU64>,
@@ -82,19 +82,19 @@ impl DiskWrapper for CountingDisk {
     }
 }
 
-/// Of the only topic.
+/// The partition count of the only topic.
 const PARTITIONS: i32 = 3;
 
 struct Bench {
     node: SteppedNode,
     connection: SteppedConnection,
     calls: Arc<AtomicU64>,
-    /// Removed last: the node writes to it until its end.
+    /// Dropped last, because the node writes to it until it stops.
     _folder: Scratch,
 }
 
-/// A clock that moves on by `step` nanoseconds each time it is read, and not otherwise: what a request costs does not
-/// depend on the machine.
+/// A clock that advances by `step` nanoseconds on each read and not otherwise, so request costs do not depend on the
+/// machine.
 #[derive(Debug, Default)]
 struct StepClock {
     step: u64,
@@ -138,7 +138,7 @@ impl Bench {
         bench
     }
 
-    /// Answers one frame, syncing as often as it takes.
+    /// Processes one frame and returns its response, running commits as needed.
     fn answer(&mut self, frame: &[u8]) -> Option<Outgoing> {
         match self.connection.call(frame) {
             Reply::Now(outgoing) => Some(outgoing),
@@ -164,7 +164,7 @@ impl Bench {
         }
     }
 
-    /// Allocations and calls of the disk for each of many requests, when everything that grows has grown.
+    /// Returns the average allocations and disk calls per request, after a warm-up.
     fn cost(&mut self, frame: &[u8]) -> (f64, f64) {
         const REQUESTS: u32 = 200;
         (0..50).for_each(|_| drop(self.answer(frame)));
@@ -198,7 +198,7 @@ fn fetch(bytes: i32) -> Vec<u8> {
     fetch_isolated(bytes, 0)
 }
 
-/// An isolation level of 1 reads what is committed.
+/// Builds a fetch. Isolation level 1 is `read_committed`.
 fn fetch_isolated(bytes: i32, isolation_level: i8) -> Vec<u8> {
     let partition = FetchPartition { partition: 0, partition_max_bytes: bytes, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
@@ -207,7 +207,7 @@ fn fetch_isolated(bytes: i32, isolation_level: i8) -> Vec<u8> {
     frame(ApiKey::Fetch, 11, &FetchRequest { replica_id: -1, session_epoch: -1, isolation_level, ..request })
 }
 
-/// For the first partitions, these timestamps.
+/// Builds a ListOffsets request with one timestamp per partition, starting at partition 0.
 fn list_offsets(timestamps: &[i64]) -> Vec<u8> {
     let one = |(partition_index, &timestamp)| ListOffsetsPartition {
         partition_index,
@@ -231,25 +231,25 @@ fn check(what: &str, cost: (f64, f64), allocations_max: f64, calls_max: f64) {
 }
 
 #[tokio::test]
-async fn a_request_allocates_and_asks_the_disk_no_more_than_it_did() {
+async fn allocations_and_disk_calls_per_request_do_not_regress() {
     let mut bench = Bench::start("hot-path", "pagecache");
     check("produce 1 KiB acks=1", bench.cost(&produce(1, 9)), 5.1, 1.05);
     check("produce 64 KiB acks=1", bench.cost(&produce(1, 600)), 5.1, 1.05);
     check("produce 1 KiB acks=all, pagecache", bench.cost(&produce(-1, 9)), 6.1, 1.05);
     check("fetch of 1 KiB", bench.cost(&fetch(1_000)), 14.1, 2.0);
-    // No aborted transaction is looked for in a log that has none.
+    // A log with no aborted transactions is not searched for any.
     check("fetch of 1 KiB, read_committed", bench.cost(&fetch_isolated(1_000, 1)), 14.1, 2.0);
     check("fetch of 1 MiB", bench.cost(&fetch(1 << 20)), 17.1, 1.0);
     check("list offsets", bench.cost(&list_offsets(&[-1])), 6.1, 0.0);
     let mut quiet = Bench::with_clock("hot-path-fsync", "fsync", StepClock { step: 2_000_000, ..StepClock::default() });
     check("produce 1 KiB acks=all, fsync", quiet.cost(&produce(-1, 9)), 16.1, 2.1);
-    // The batch is also read back and written to the write-ahead file, whose sync is cheaper.
+    // The batch is also read back and written to the write-ahead log, which is cheaper to sync.
     let mut busy = Bench::start("hot-path-busy", "fsync");
     check("the same, one right after the other", busy.cost(&produce(-1, 9)), 16.1, 4.1);
 }
 
 #[tokio::test]
-async fn five_small_batches_that_arrive_together_cost_one_write() {
+async fn five_pipelined_small_batches_cost_one_write() {
     let mut bench = Bench::start("hot-path-pipeline", "fsync");
     let frame = produce(1, 9);
     drop(bench.answer(&frame));
@@ -267,10 +267,10 @@ async fn five_small_batches_that_arrive_together_cost_one_write() {
     assert_eq!(bench.calls.load(Ordering::Relaxed) - before, 1);
 }
 
-/// The loop and the committer of a partition wait for each other at its lock.
+/// The event loop and the committer contend for the partition's lock.
 #[cfg(debug_assertions)]
 #[tokio::test]
-async fn a_durable_produce_takes_the_lock_of_its_partition_four_times() {
+async fn durable_produce_takes_the_partition_lock_four_times() {
     let mut bench = Bench::start("hot-path-locks", "fsync");
     let frame = produce(-1, 9);
     drop(bench.answer(&frame));
@@ -279,10 +279,10 @@ async fn a_durable_produce_takes_the_lock_of_its_partition_four_times() {
     assert_eq!(thalweg_server::partition_locks() - before, 4);
 }
 
-/// A look-up by time may decompress gigabytes, and a request may name a thousand partitions. So it gives way after each
-/// slow look-up, and the loop's other connections need not wait for all of them.
+/// A timestamp lookup may decompress gigabytes, and a request may name a thousand partitions. The request therefore
+/// yields after each slow lookup, so that other connections on the event loop do not wait for all of them.
 #[tokio::test]
-async fn s16_look_ups_by_time_give_way_after_each_that_took_long() {
+async fn s16_list_offsets_yields_after_each_slow_timestamp_lookup() {
     let mut bench =
         Bench::with_clock("hot-path-turns", "pagecache", StepClock { step: 2_000_000, ..StepClock::default() });
     drop(bench.answer(&produce(1, 9)));

@@ -1,8 +1,8 @@
-//! Measures the costs of a partition at rest, of making it, of stopping with it and of finding it again: bytes of the
-//! heap, files that are open, calls of the disk. A node without threads is driven in this thread, so that nothing else
-//! allocates.
+//! Measures the cost of a partition while idle and at creation, shutdown and startup: heap bytes, open files and disk
+//! calls. A node without threads is driven on this thread, so nothing else allocates.
 //!
-//! A number here is a ceiling. A change that lowers the cost lowers the number too; a commit that raises one says why.
+//! Each number here is an upper bound. A change that lowers the cost must lower the number too, and a commit that
+//! raises one must explain why.
 
 #[path = "differential/node.rs"]
 #[expect(dead_code, reason = "what runs a node with threads is for the differential steps")]
@@ -31,18 +31,18 @@ use thalweg_server::{Environment, SteppedConnection, SteppedNode};
 #[global_allocator]
 static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
 
-/// How often the disk was asked for what.
+/// Disk call counts by type.
 #[derive(Debug, Default)]
 struct Calls {
     open: AtomicU64,
-    /// Everything but opening, reading and syncing.
+    /// Metadata calls: everything except opens, reads, writes and syncs.
     names: AtomicU64,
     reads: AtomicU64,
-    /// Bytes read of segments.
+    /// Bytes read from segments.
     segment_bytes: AtomicU64,
     writes: AtomicU64,
     syncs: AtomicU64,
-    /// Files that are open now, and the most that ever were.
+    /// The current and peak number of open files.
     files: AtomicI64,
     files_max: AtomicI64,
 }
@@ -151,7 +151,7 @@ impl DiskWrapper for CountingDisk {
 }
 
 struct Wide {
-    /// A relative path, because the node keeps it for each partition: how deep this folder lies must not count.
+    /// A relative path, so that the directory's depth does not affect the per-partition memory measured.
     folder: Scratch,
     calls: Arc<Calls>,
     environment: Environment,
@@ -255,9 +255,10 @@ fn allocate_lock_table() {
     });
 }
 
-/// One after the other: the heap is the process's. A log dir's path is kept once, however long it is.
+/// Runs the scenarios sequentially because the heap is process-wide. A log directory's path must be stored only once,
+/// however long it is.
 #[tokio::test]
-async fn a_partition_costs_no_more_than_it_did() {
+async fn per_partition_cost_does_not_regress() {
     allocate_lock_table();
     let short = many_partitions_are_made_stopped_and_found_again("wide");
     let long = many_partitions_are_made_stopped_and_found_again(&format!("wide-{}", "x".repeat(200)));
@@ -274,7 +275,7 @@ fn each(count: impl Into<i64>) -> f64 {
     count.into() as f64 / f64::from(PARTITIONS)
 }
 
-/// Returns the bytes of a new partition, and of one after a start.
+/// Returns the heap bytes per partition after creation and after a restart.
 fn many_partitions_are_made_stopped_and_found_again(folder: &str) -> [f64; 2] {
     let wide = Wide::new(folder, 1 << 20);
     let calls = Arc::clone(&wide.calls);
@@ -303,7 +304,7 @@ fn many_partitions_are_made_stopped_and_found_again(folder: &str) -> [f64; 2] {
     let empty = counting_allocator::live_bytes();
     let (node, connection) = wide.start();
     let found = each(counting_allocator::live_bytes() - empty);
-    // 24 of them say where the log begins in tiered storage, and how far it is copied.
+    // 24 of these bytes hold the tiered storage log start offset and upload progress.
     check("bytes of a partition after a start, with the node's", found, 1_324.0);
     check("calls of the disk for a partition at a start", each((calls.of_all() - before.0) as i64), 7.2);
     assert_eq!(calls.segment_bytes.load(Ordering::Relaxed), before.1, "a clean start reads no segment");
@@ -330,8 +331,8 @@ fn many_partitions_are_written_with_few_descriptors() {
     assert!(node.partitions().iter().all(|view| view.log_end.0 == 1), "all are there after a start");
 }
 
-/// The committer goes on while the publisher has yet to make or to remove a topic's partitions. A deletion used to
-/// sync the log dir once for each of them.
+/// The committer keeps running while the publisher has yet to create or delete a topic's partitions. Deletion used to
+/// sync the log directory once per partition.
 fn many_partitions_come_and_go_without_holding_up_a_commit() {
     let wide = Wide::new("wide-deleted", 1 << 20);
     let (mut node, mut connection) = wide.start();

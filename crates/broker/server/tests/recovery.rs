@@ -1,5 +1,5 @@
-//! A node's start after a crash, log dirs that fail alone, and what requests wait for: a node without threads on a disk
-//! in memory, driven request by request.
+//! Crash recovery, isolated log directory failures, and requests that wait. The tests drive a node without threads on
+//! an in-memory disk, one request at a time.
 
 #[path = "recovery/compacted.rs"]
 mod compacted;
@@ -53,19 +53,19 @@ mod failed_syncs;
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// `KAFKA_STORAGE_ERROR`.
 const STORAGE_ERROR: i16 = 56;
-/// How long a test waits for what must come.
+/// Timeout for events that must occur.
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// A disk of which one file can be broken, and on which opening another waits.
+/// A disk on which writes to one file can fail and opening another can block.
 #[derive(Debug)]
 struct OwnDisk {
     inner: FaultyMemDisk,
-    /// Writes to files whose path ends so fail while `breaks` holds.
+    /// Writes to files whose path has this suffix fail while `breaks` is set.
     breaking: PathBuf,
     breaks: AtomicBool,
     /// A path that cannot be read or opened.
     unreadable: Mutex<Option<PathBuf>>,
-    /// A thread that opens a file whose path contains this waits until the gate is open.
+    /// Opening a file whose path contains this blocks until the gate opens.
     gated: &'static str,
     gate: (Mutex<bool>, Condvar),
 }
@@ -120,7 +120,7 @@ fn own_disk(inner: &FaultyMemDisk, gated: &'static str) -> Arc<OwnDisk> {
     })
 }
 
-/// The id of a log dir by its place in what is formatted.
+/// Returns the directory ID of the log directory at index `at` in the formatted list.
 fn directory_id(at: usize) -> Uuid {
     Uuid(0x1234_5678_9abc_def0_1234_5678_9abc_def0 + at as u128)
 }
@@ -130,7 +130,7 @@ fn format(disk: &FaultyMemDisk, dirs: &[&str]) {
     format_with(disk, dirs, &[]);
 }
 
-/// As [`format`], with more records of the metadata, and their versions.
+/// Formats like [`format`], with extra bootstrap metadata records and their versions.
 fn format_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRecord<'static>, i16)]) {
     for (at, dir) in dirs.iter().enumerate() {
         let (dir, directory_id) = (Path::new(dir), directory_id(at));
@@ -194,7 +194,7 @@ fn creation(topic: &str, partitions: i32) -> CreateTopicsRequest<'static> {
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() }
 }
 
-/// A node that answers one client.
+/// A stepped node with one client connection.
 struct Driven {
     node: SteppedNode,
     connection: SteppedConnection,
@@ -206,7 +206,7 @@ impl Driven {
         Self::start_seeded(disk, dirs, 5)
     }
 
-    /// A start with a seed of its own makes topics whose ids no earlier start gave.
+    /// Starts a node with the given seed. A new seed yields topic IDs that no earlier start used.
     fn start_seeded(disk: Arc<dyn Disk>, dirs: &[&str], seed: u64) -> Driven {
         Self::start_with(disk, config(dirs, &[]), seed)
     }
@@ -223,7 +223,7 @@ impl Driven {
         self.ask_with(version, request, Driven::commit, read)
     }
 
-    /// As [`Driven::ask`]; as long as there is no answer, `turn` is what the node does meanwhile.
+    /// Sends a request like [`Driven::ask`], calling `turn` to advance the node until it responds.
     fn ask_with<R: Request + Encode, T>(
         &mut self,
         version: i16,
@@ -263,12 +263,12 @@ impl Driven {
         }
     }
 
-    /// A millisecond, with what is due then.
+    /// Advances the clock by one millisecond and runs whatever is due.
     fn tick(&mut self) {
         self.wait(1);
     }
 
-    /// Lets time go by, with what is due then.
+    /// Advances the clock and runs whatever is due.
     fn wait(&mut self, millis: u64) {
         self.clock.advance(millis);
         self.node.housekeep();
@@ -282,7 +282,7 @@ impl Driven {
         self.commit();
     }
 
-    /// A topic's creation, decided but not committed.
+    /// Starts creating a topic, leaving its metadata records uncommitted.
     fn begin_create(&mut self, topic: &str, partitions: i32) -> Reply {
         let request = creation(topic, partitions);
         let frame = encode_request(CreateTopicsRequest::KEY, 7, 7, Some("test"), &request).expect("a request");
@@ -300,7 +300,7 @@ impl Driven {
         assert_eq!(code, 0);
     }
 
-    /// Produces one record to each partition of `topic`, all in one request; the error code of each.
+    /// Produces one record to each partition of `topic` in one request, and returns each error code.
     fn produce(&mut self, topic: &str, partitions: i32, acks: i16) -> Vec<i16> {
         self.produce_to(topic, 0..partitions, acks)
     }
@@ -337,7 +337,7 @@ impl Driven {
         pending.as_mut().poll(&mut cx).map(drop)
     }
 
-    /// Log start and end of each partition of a topic, by index.
+    /// Returns the log start and end offsets of each partition of a topic, in index order.
     fn ends(&self, topic: &str) -> Vec<(i64, i64)> {
         let mut views: Vec<_> =
             self.node.partitions().into_iter().filter(|view| &*view.partition.topic == topic).collect();
@@ -347,7 +347,7 @@ impl Driven {
 }
 
 #[tokio::test]
-async fn log_dirs_with_the_same_directory_id_refuse_a_start() {
+async fn duplicate_directory_ids_prevent_startup() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let copied = disk.read(Path::new("/d1/meta.properties")).expect("reads").expect("is there");
@@ -361,7 +361,7 @@ async fn log_dirs_with_the_same_directory_id_refuse_a_start() {
 }
 
 #[tokio::test]
-async fn a_write_ahead_file_that_cannot_be_written_takes_its_own_log_dir_offline_and_no_other() {
+async fn write_ahead_log_failure_takes_only_its_log_dir_offline() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
     format(&disk, &dirs);
     let own = own_disk(&disk, "");
@@ -387,7 +387,7 @@ async fn a_write_ahead_file_that_cannot_be_written_takes_its_own_log_dir_offline
         driven.node.partitions().iter().all(|view| view.is_offline == on_second[view.partition.partition.0 as usize])
     );
     driven.wait(2_000);
-    // The dir that goes on has a write-ahead file in use; after a power cut what it confirmed is there.
+    // The surviving directory has an active write-ahead log, so its acknowledged records survive a power loss.
     assert!(disk.read(&Path::new("/d1").join(WRITE_AHEAD_FILE)).expect("a read").is_some());
     drop(driven);
     let mut driven = Driven::start(Arc::new(disk.crash()), &dirs);
@@ -397,7 +397,7 @@ async fn a_write_ahead_file_that_cannot_be_written_takes_its_own_log_dir_offline
     assert!(driven.produce("t", 12, -1).iter().all(|code| *code == 0), "the dir is back after a start");
 }
 
-/// A topic with records that are synced and checkpointed, of which two are deleted.
+/// Starts a node with a topic whose records are synced and checkpointed, and of which two are deleted.
 fn with_checkpoints(disk: &FaultyMemDisk) -> Driven {
     format(disk, &["/d1"]);
     let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
@@ -410,7 +410,7 @@ fn with_checkpoints(disk: &FaultyMemDisk) -> Driven {
 }
 
 #[tokio::test]
-async fn what_is_known_of_an_older_topic_of_the_same_name_is_not_believed_of_a_new_one() {
+async fn recreated_topic_ignores_checkpoints_of_its_predecessor() {
     for crashes_between in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let mut driven = with_checkpoints(&disk);
@@ -424,16 +424,16 @@ async fn what_is_known_of_an_older_topic_of_the_same_name_is_not_believed_of_a_n
         driven.create("t", 1);
         assert_eq!(driven.produce("t", 1, -1), [0]);
         drop(driven);
-        // Where the new log ends is far below what the older one was synced up to, and starts below where that one did.
+        // The new log ends well below the old topic's recovery point, and starts below its log start offset.
         let mut driven = Driven::start(Arc::new(disk.crash()), &["/d1"]);
         assert_eq!(driven.ends("t"), [(0, 1)], "crashed between: {crashes_between}");
         assert_eq!(driven.produce("t", 1, -1), [0]);
     }
 }
 
-/// After a crash a replica would show records below that high watermark, though they were never committed.
+/// After a crash, a replica would expose uncommitted records below the inherited high watermark.
 #[tokio::test]
-async fn r30_a_new_topic_does_not_inherit_the_high_watermark_of_an_older_one() {
+async fn recreated_topic_does_not_inherit_high_watermark() {
     let noted = |disk: &FaultyMemDisk| {
         let path = Path::new("/d1").join(partition_log::checkpoint_name::HIGH_WATERMARK);
         partition_log::OffsetCheckpoint::load(disk, &path).expect("it can be read").0.into_values().collect::<Vec<_>>()
@@ -443,7 +443,7 @@ async fn r30_a_new_topic_does_not_inherit_the_high_watermark_of_an_older_one() {
         let mut driven = with_checkpoints(&disk);
         driven.wait(5_000);
         driven.delete("t");
-        // The other checkpoints are written more often here, and forget the topic.
+        // The other checkpoints are written more often here, and have dropped the topic.
         driven.wait(2_000);
         assert_eq!(noted(&disk), [Offset(5)]);
         if crashes_between {
@@ -458,7 +458,7 @@ async fn r30_a_new_topic_does_not_inherit_the_high_watermark_of_an_older_one() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_a_topic_id_costs_no_record_and_is_told_apart_from_an_older_topic() {
+async fn corrupt_topic_id_loses_no_records_and_is_not_a_stray() {
     let disk = FaultyMemDisk::new(1);
     drop(with_checkpoints(&disk));
     let disk = disk.crash();
@@ -472,7 +472,7 @@ async fn a_flipped_bit_in_a_topic_id_costs_no_record_and_is_told_apart_from_an_o
     assert_eq!(driven.ends("t"), []);
     let names: Vec<String> = disk.list(Path::new("/d1")).expect("a list").into_iter().map(|entry| entry.name).collect();
     assert!(!names.iter().any(|name| name.ends_with("-stray")), "{names:?}");
-    // A checkpoint and a clean stop later it is still a log that a crash left, of which the checkpoints tell.
+    // After a checkpoint and a clean shutdown, the log must still count as unrecovered and stay in the checkpoints.
     driven.wait(2_000);
     let Driven { node, connection, .. } = driven;
     drop(connection);
@@ -484,20 +484,20 @@ async fn a_flipped_bit_in_a_topic_id_costs_no_record_and_is_told_apart_from_an_o
     assert_eq!(driven.produce("t", 1, -1), [0]);
 }
 
-/// Counts those who would work beside each other.
+/// An executor that records how many workers would run concurrently.
 #[derive(Debug, Default)]
 struct Counted(Mutex<Vec<usize>>);
 
 impl Workers for Counted {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         self.0.lock().expect("the counts").push(count);
-        // The last one first: the first worker of a log dir does all the work in it.
+        // Run in reverse order. The first worker to reach a log directory does all the work in it.
         (0..count).rev().for_each(work);
     }
 }
 
 #[tokio::test]
-async fn logs_are_opened_by_a_bounded_number_of_workers_after_a_crash_and_after_a_clean_stop() {
+async fn log_loading_uses_bounded_workers_after_crash_and_clean_stop() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
     format(&disk, &dirs);
     let mut driven = Driven::start(Arc::new(disk.clone()), &dirs);
@@ -524,7 +524,7 @@ async fn logs_are_opened_by_a_bounded_number_of_workers_after_a_crash_and_after_
     }
 }
 
-/// Status line and body of a GET.
+/// Sends a GET request and returns the status line and body.
 fn get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
     let mut stream = std::net::TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(DEADLINE)).expect("a timeout");
@@ -536,15 +536,15 @@ fn get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
 }
 
 #[tokio::test]
-async fn readyz_and_the_metrics_say_how_far_a_recovery_is_while_it_goes_on() {
+async fn readyz_and_metrics_report_recovery_progress() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
     driven.create("t", 4);
-    // One by one, so that the write-ahead file, which is put back before any log is opened, has no part in it.
+    // Produce one partition at a time to bypass the write-ahead log, which is replayed before any log is opened.
     (0..4).for_each(|index| assert_eq!(driven.produce_to("t", index..index + 1, -1), [0]));
     drop(driven);
-    // The last log is the one that keeps the recovery waiting.
+    // Recovery blocks on the last log.
     let own = own_disk(&disk.crash(), "/t-3/");
     let port = ReservedPort::new();
     let free = port.address();
@@ -553,7 +553,7 @@ async fn readyz_and_the_metrics_say_how_far_a_recovery_is_while_it_goes_on() {
     let environment =
         Environment { disk: Arc::clone(&own) as Arc<dyn Disk>, network: Network::Sockets, ..Environment::real() };
     let starting = std::thread::Builder::new().spawn(move || Node::start(config, environment)).expect("a thread");
-    // With the metadata log there are five.
+    // There are five logs, including the metadata log.
     let waiting = "recovering 4 of 5 logs\n";
     let (mut seen, until) = (None, Instant::now() + DEADLINE);
     while Instant::now() < until && seen.as_ref().is_none_or(|(_, body)| body != waiting) {

@@ -1,25 +1,24 @@
-//! Clusters by name: a small file of the user, so that nobody types addresses twice.
+//! Named clusters: a small per-user file that maps names to bootstrap addresses.
 
 use crate::output::Failure;
 use config::Properties;
 use std::path::PathBuf;
 
-/// The end of a line's name that gives a cluster its client's configuration.
+/// Suffix of the key that gives a cluster's client config file.
 const SETTINGS: &str = ".command-config";
 
-/// The cluster that is asked when none is named.
+/// The cluster used when none is named.
 const DEFAULT: &str = "default";
 
 /// The clusters that the user has named.
 pub(crate) struct Clusters {
-    /// Where the file is, or would be.
+    /// The file's path, whether or not it exists.
     path: PathBuf,
     named: Properties,
 }
 
 impl Clusters {
-    /// Reads the file, which need not be there: `$XDG_CONFIG_HOME/thalweg/clusters`, else
-    /// `~/.config/thalweg/clusters`.
+    /// Reads `$XDG_CONFIG_HOME/thalweg/clusters`, or else `~/.config/thalweg/clusters`. A missing file is not an error.
     pub(crate) fn of_the_user() -> Result<Clusters, Failure> {
         let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let folder = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config"))).unwrap_or_default();
@@ -33,7 +32,7 @@ impl Clusters {
         }
     }
 
-    /// The addresses of a cluster.
+    /// Returns the bootstrap addresses of a named cluster.
     pub(crate) fn find(&self, name: &str) -> Result<String, Failure> {
         if let Some(addresses) = self.named.get(name) {
             return Ok(addresses.to_owned());
@@ -50,13 +49,13 @@ impl Clusters {
         )))
     }
 
-    /// The addresses of the cluster that is meant when none is named.
+    /// Returns the bootstrap addresses of the default cluster.
     pub(crate) fn default(&self) -> Option<String> {
         self.named.get(DEFAULT).map(str::to_owned)
     }
 
-    /// The file with a client's configuration for a cluster, as its line `NAME.command-config=FILE` says; the cluster
-    /// that is meant when none is named. A path that is not absolute begins at the folder of this file.
+    /// Returns the client config file from the line `NAME.command-config=FILE`, using the default cluster if `name` is
+    /// `None`. A relative path is resolved against this file's directory.
     pub(crate) fn settings(&self, name: Option<&str>) -> Option<PathBuf> {
         let file = self.named.get(&format!("{}{SETTINGS}", name.unwrap_or(DEFAULT)))?;
         Some(self.path.parent().map_or_else(|| file.into(), |folder| folder.join(file)))
@@ -68,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_that_is_not_there_is_told_with_those_that_are() {
+    fn unknown_cluster_error_lists_the_known_ones() {
         let of = |text: &str| Clusters { path: "/c".into(), named: Properties::parse(text) };
         let clusters = of("# mine\nprod = a:1,b:1\ntest=c:1\n");
         assert_eq!(clusters.find("prod").expect("is there"), "a:1,b:1");

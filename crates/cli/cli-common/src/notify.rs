@@ -1,4 +1,4 @@
-//! Tells systemd that the service has begun or ends: sd_notify(3), for units of `Type=notify`.
+//! Notifies systemd of startup and shutdown through sd_notify(3), for units with `Type=notify`.
 
 use std::ffi::OsStr;
 use std::io;
@@ -6,12 +6,12 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Clients are served.
+/// The service is ready for clients.
 pub const READY: &str = "READY=1";
-/// A clean stop has begun.
+/// A clean shutdown has started.
 pub const STOPPING: &str = "STOPPING=1";
 
-/// Tells the one who started this process, where that is systemd.
+/// Sends `state` to systemd, if systemd started this process.
 pub fn notify(state: &str) {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
         && let Err(error) = send(&socket, state)
@@ -36,7 +36,7 @@ mod tests {
     use std::os::unix::net::{SocketAddr, UnixDatagram};
 
     #[test]
-    fn systemd_hears_it_at_a_path_and_at_an_abstract_name() {
+    fn notifies_path_and_abstract_sockets() {
         let folder = test_util::Scratch::new("notify");
         let path = folder.join("socket");
         let name = format!("thalweg-test-{}", std::process::id());

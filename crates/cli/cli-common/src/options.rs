@@ -1,4 +1,4 @@
-//! Options that several commands take.
+//! Options shared by several commands.
 
 use crate::clusters::Clusters;
 use crate::output::Failure;
@@ -17,19 +17,19 @@ use supervisor::{AnonymousAccess, ClusterAccess, Endpoint, LoginAccess};
 use telemetry::{LogFormat, LogLevels};
 use tokio::time::Duration;
 
-/// How long a command goes on without an answer when the user does not say.
+/// Default command timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The address of a node on this machine.
+/// The default address of a local node.
 const LOCAL: &str = "127.0.0.1:9092";
 
-/// The options of commands that serve HTTP beside any cluster.
+/// Options of standalone HTTP services.
 #[derive(Args, Clone)]
 pub struct HttpOptions {
-    /// A PEM file with the key and the certificate of this service, for --listen https://HOST:PORT
+    /// A PEM file with this service's key and certificate, for --listen https://HOST:PORT
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// Let everybody in who reaches the port, also from other machines, though nobody logs in
+    /// Allow unauthenticated access to the port from other machines
     #[arg(long)]
     insecure_listener: bool,
     /// The maximum number of concurrent requests from one IP address
@@ -56,10 +56,10 @@ impl HttpOptions {
     }
 }
 
-/// The options of every command that talks to a cluster.
+/// Options of every command that connects to a cluster.
 #[derive(Args, Clone)]
 pub struct Connection {
-    /// Brokers to ask first, HOST:PORT[,HOST:PORT].. [default: 127.0.0.1:9092] [env: THALWEG_BOOTSTRAP]
+    /// Bootstrap brokers, HOST:PORT[,HOST:PORT].. [default: 127.0.0.1:9092] [env: THALWEG_BOOTSTRAP]
     #[arg(
         long,
         short = 'b',
@@ -69,40 +69,41 @@ pub struct Connection {
         global = true
     )]
     bootstrap: Option<String>,
-    /// The cluster of this name in ~/.config/thalweg/clusters, whose lines are NAME=HOST:PORT [env: THALWEG_CLUSTER]
+    /// A named cluster from ~/.config/thalweg/clusters, whose lines are NAME=HOST:PORT [env: THALWEG_CLUSTER]
     #[arg(long, short = 'X', value_name = "NAME", global = true)]
     cluster: Option<String>,
-    /// A client's configuration as Kafka's tools read it: security.protocol, ssl.*, sasl.*, bootstrap.servers [env:
+    /// Client config file, as for Kafka's tools: security.protocol, ssl.*, sasl.*, bootstrap.servers [env:
     /// THALWEG_COMMAND_CONFIG]
     #[arg(long, value_name = "FILE", aliases = ["consumer.config", "producer.config"], global = true)]
     command_config: Option<PathBuf>,
-    /// How to print results
+    /// Output format
     #[arg(long, short, value_enum, default_value_t = Format::Text, global = true)]
     pub output: Format,
-    /// Give up after this many seconds [default: 30]
+    /// Timeout in seconds [default: 30]
     #[arg(long, value_name = "SECONDS", global = true, value_parser = seconds())]
     timeout: Option<u64>,
-    /// Say more on stderr: -v retries, -vv everything
+    /// Log more to stderr: -v for retries, -vv for everything
     #[arg(long, short, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,
 }
 
 impl Connection {
-    /// How long a command may go without what it waits for.
+    /// Returns the command's timeout.
     pub fn timeout(&self) -> Duration {
         self.given_timeout().unwrap_or(TIMEOUT)
     }
 
-    /// The same where the user has said it.
+    /// Returns the timeout only if the user specified one.
     pub fn given_timeout(&self) -> Option<Duration> {
         self.timeout.map(Duration::from_secs)
     }
 
-    /// The client's configuration: the file of the command line, of the environment, or of the cluster that is meant.
+    /// Loads the client config from the file given by the command line, the environment or the selected cluster, in
+    /// that order.
     pub fn settings(&self) -> Result<Properties, Failure> {
         let file = match self.command_config.clone().or_else(|| set("THALWEG_COMMAND_CONFIG").map(PathBuf::from)) {
             Some(file) => Some(file),
-            // An address that is given is that of no cluster with a name.
+            // An explicit address does not refer to a named cluster.
             None if self.bootstrap.is_some() || (self.cluster.is_none() && set("THALWEG_BOOTSTRAP").is_some()) => None,
             None => {
                 let name = self.cluster.clone().or_else(|| set("THALWEG_CLUSTER"));
@@ -113,7 +114,7 @@ impl Connection {
         resolve_placeholders(&load_properties(&file)?, &file.display().to_string())
     }
 
-    /// How connections are protected, and who the user is.
+    /// Returns the TLS and authentication settings.
     pub fn security(&self) -> Result<Option<Arc<ClientSecurity>>, Failure> {
         let settings = self.settings()?;
         let security = ClientSecurity::read(&|name| settings.get(name).map(str::to_owned));
@@ -139,8 +140,8 @@ impl Connection {
         Ok(ClusterAccess { service, anonymous, logins, acts_for_users: false, tls })
     }
 
-    /// The addresses to ask first: those of the command line, of the environment, of the client's configuration, of the
-    /// cluster that the user calls `default`, or this machine's.
+    /// Returns the bootstrap addresses from the command line, the environment, the client config, the cluster named
+    /// `default`, or localhost, in that order.
     pub fn bootstrap(&self) -> Result<String, Failure> {
         if let Some(addresses) = &self.bootstrap {
             return Ok(addresses.clone());
@@ -150,7 +151,7 @@ impl Connection {
         }
         let settings = self.settings()?;
         let of_the_file = settings.get("bootstrap.servers").map(str::to_owned);
-        // A file that is named here is meant more than what is always set.
+        // A config file given on the command line takes precedence over the environment.
         let (first, second) = match self.command_config {
             Some(_) => (of_the_file, set("THALWEG_BOOTSTRAP")),
             None => (set("THALWEG_BOOTSTRAP"), of_the_file),
@@ -165,7 +166,7 @@ impl Connection {
         }
     }
 
-    /// Connects as the arguments say.
+    /// Connects to the cluster that the arguments select.
     pub async fn connect(&self) -> Result<Client, Failure> {
         let timeout = self.timeout();
         let channel = network::ChannelOptions {
@@ -179,19 +180,19 @@ impl Connection {
     }
 }
 
-/// A variable of the environment that is set to something.
+/// Returns an environment variable if it is set and non-empty.
 fn set(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// The options of a node's log, for every command that runs a node.
+/// Logging options of every command that runs a node.
 #[derive(Args, Clone)]
 pub struct LogOptions {
-    /// Which log lines are written to stderr: off, error, warn, info, debug or trace, also of parts of the node
-    /// (info,thalweg_server=debug) [default: info, warn for a demo]
+    /// Log level on stderr: off, error, warn, info, debug or trace, optionally per logger (info,thalweg_server=debug)
+    /// [default: info; warn for a demo]
     #[arg(long, env = "THALWEG_LOG", value_name = "LEVEL[,LOGGER=LEVEL]")]
     log_level: Option<LogLevels>,
-    /// How log lines look
+    /// Log format
     #[arg(long, value_enum, default_value_t = Format::Text)]
     log_format: Format,
 }
@@ -205,7 +206,7 @@ impl LogOptions {
         [format!("--log-level={levels}").into(), format!("--log-format={format}").into()]
     }
 
-    /// Sets the log up; `otherwise` is written unless the user says what.
+    /// Initializes logging. `otherwise` applies unless the user has set a level.
     pub fn init(&self, otherwise: LogLevels) {
         let format = match self.log_format {
             Format::Text => LogFormat::Text,
@@ -215,12 +216,12 @@ impl LogOptions {
     }
 }
 
-/// At most a year: what is longer overflows a deadline.
+/// Returns a parser for seconds, limited to a year so that deadlines cannot overflow.
 fn seconds() -> clap::builder::RangedU64ValueParser {
     clap::value_parser!(u64).range(1..=366 * 24 * 60 * 60)
 }
 
-/// `NAME=VALUE`.
+/// Parses `NAME=VALUE`.
 pub fn name_and_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
@@ -228,7 +229,7 @@ pub fn name_and_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// `NAME=LEVEL`, of a feature.
+/// Parses a feature level, `NAME=LEVEL`.
 pub fn feature(text: &str) -> Result<(String, i16), String> {
     let (name, level) = name_and_value(text)?;
     let level = level.trim().parse().map_err(|_| format!("the feature level in `{text}` is not a number"))?;

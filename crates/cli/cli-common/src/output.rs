@@ -1,4 +1,4 @@
-//! Sentences, tables, JSON lines, and progress on a terminal.
+//! Terminal output: messages, tables, JSON lines and progress.
 
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -7,21 +7,21 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use tokio::time::Instant;
 
-/// How results are printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// For people
+    /// Human-readable text
     Text,
-    /// For programs
+    /// JSON, for scripts
     Json,
 }
 
-/// Why a command ends without success.
+/// The reason a command failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// One sentence for the user.
+    /// A one-sentence message for the user.
     Said(String),
-    /// The reader of our output has closed it.
+    /// The reader of standard output has closed it.
     ReaderGone,
 }
 
@@ -32,7 +32,7 @@ impl Failure {
     }
 }
 
-/// A bare I/O error is taken for one of writing the output. Give any other its context with [`Failure::said`].
+/// A bare I/O error is assumed to come from writing the output. Add context to any other with [`Failure::said`].
 impl<E: std::error::Error + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
         match (&error as &dyn std::error::Error).downcast_ref::<io::Error>().map(io::Error::kind) {
@@ -48,19 +48,19 @@ pub fn line(text: impl Display) -> Result<(), Failure> {
     writeln!(io::stdout().lock(), "{text}").map_err(Failure::from)
 }
 
-/// Says to people why nothing is printed. Programs get their empty list.
+/// Explains an empty result on stderr. Prints nothing for JSON output.
 pub fn none(format: Format, sentence: &str) {
     if format == Format::Text {
         eprintln!("thalweg: {sentence}");
     }
 }
 
-/// Prints one JSON value in one line.
+/// Prints a JSON value on one line.
 pub fn json(value: &Value) -> Result<(), Failure> {
     line(value)
 }
 
-/// Bytes of a record in JSON: UTF-8 as a string, other bytes as `{"hex": ".."}`, so that nothing is lost or guessed.
+/// Converts record bytes to JSON losslessly: UTF-8 as a string, and anything else as `{"hex": ".."}`.
 pub fn bytes_as_json(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     match std::str::from_utf8(bytes) {
@@ -69,13 +69,13 @@ pub fn bytes_as_json(bytes: Option<&[u8]>) -> Value {
     }
 }
 
-/// Bytes that are no text in JSON.
+/// Converts binary data to `{"hex": ".."}`.
 pub fn hex_as_json(bytes: &[u8]) -> Value {
     json!({"hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()})
 }
 
-/// Words of others, such as a client's id or its reasons, as a terminal may show them: what would move the cursor,
-/// begin a line or turn the text around is spelled out.
+/// Sanitizes untrusted text, such as a client ID, for the terminal by escaping control characters and bidirectional
+/// overrides.
 pub fn plain(text: &str) -> Cow<'_, str> {
     let acts = |c: char| {
         c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -86,7 +86,7 @@ pub fn plain(text: &str) -> Cow<'_, str> {
     text.chars().map(|c| if acts(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
-/// Prints rows under headings, in columns as wide as they must be. Cells may hold words of others.
+/// Prints a table with columns sized to fit. Cells are sanitized, so they may contain untrusted text.
 pub fn table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING).set_header(headings);
@@ -102,7 +102,7 @@ pub struct Progress {
     begun: Instant,
     /// The number of records so far.
     pub records: u64,
-    /// Their size in bytes.
+    /// The total size of those records in bytes.
     pub bytes: u64,
 }
 
@@ -146,7 +146,7 @@ impl Progress {
     }
 }
 
-/// Partitions in ranges: `0-7,9`.
+/// Formats partitions as ranges, such as `0-7,9`.
 pub fn ranges(partitions: &[i32]) -> String {
     let mut sorted = partitions.to_vec();
     sorted.sort_unstable();
@@ -158,7 +158,7 @@ pub fn ranges(partitions: &[i32]) -> String {
     ranges.map(range).collect::<Vec<_>>().join(",")
 }
 
-/// `1234567` as `1,234,567`.
+/// Formats a number with thousands separators: `1234567` becomes `1,234,567`.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
@@ -171,7 +171,7 @@ pub fn grouped(number: u64) -> String {
     out
 }
 
-/// Bytes for people, in powers of 1024.
+/// Formats a byte count in binary units.
 pub fn size(bytes: u64) -> String {
     let mut value = bytes as f64;
     for unit in ["B", "KiB", "MiB", "GiB"] {
@@ -188,14 +188,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_in_ranges() {
+    fn formats_partition_ranges() {
         assert_eq!(ranges(&[9, 0, 1, 2]), "0-2,9");
         assert_eq!(ranges(&[1, 0, 5, 4]), "0-1,4-5");
         assert_eq!((ranges(&[]), ranges(&[7])), (String::new(), "7".to_owned()));
     }
 
     #[test]
-    fn numbers_for_people() {
+    fn formats_numbers_and_sizes() {
         assert_eq!(grouped(0), "0");
         assert_eq!(grouped(999), "999");
         assert_eq!(grouped(1_234_567), "1,234,567");

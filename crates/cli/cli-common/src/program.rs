@@ -1,10 +1,10 @@
-//! Commands that a user can copy from what we print.
+//! Helpers for printing commands that a user can copy into a shell.
 
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// This program as a shell of the user finds it: by its name where that is on the path, else by its place.
+/// Returns how to invoke this executable from the user's shell: by name if it is on the `PATH`, and otherwise by path.
 pub fn this() -> String {
     let name = "thalweg";
     let Ok(path) = std::env::current_exe() else { return name.to_owned() };
@@ -12,7 +12,7 @@ pub fn this() -> String {
     if on_path(name).is_some_and(is_it) { name.to_owned() } else { quoted(&path.display().to_string()) }
 }
 
-/// The program that a shell runs for this name.
+/// Returns the executable that a shell would run for `name`.
 pub fn on_path(name: &str) -> Option<PathBuf> {
     found_in(&std::env::var_os("PATH")?, name)
 }
@@ -25,7 +25,7 @@ fn is_program(path: &Path) -> bool {
     path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
-/// A word that a shell takes as it is.
+/// Quotes a word for the shell, if necessary.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-./:,@%+=".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -41,7 +41,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn a_shell_reads_a_quoted_word_as_it_was() {
+    fn quoted_word_round_trips_through_the_shell() {
         for word in ["", "plain-1.0/x", "two words", "it's", "$HOME `x` \\ \" * ~", "\u{e9}"] {
             let said =
                 Command::new("sh").arg("-c").arg(format!("printf %s {}", quoted(word))).output().expect("a shell");
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_looked_for_as_a_shell_does() {
+    fn executable_is_found_on_the_path() {
         let own = std::env::current_exe().expect("a path");
         let (folder, name) = (own.parent().expect("a folder"), own.file_name().expect("a name"));
         let folders = std::env::join_paths(["/no/such/folder".as_ref(), folder]).expect("a path");

@@ -1,4 +1,4 @@
-//! Runs a command to its end, and turns its outcome into an exit status.
+//! Runs a command to completion and converts its outcome to an exit status.
 
 use crate::notify::{READY, notify};
 use crate::output::{Failure, line};
@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use telemetry::LogFormat;
 
-/// How often the threads of services are checked.
+/// Interval between health checks of service threads.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs `job` on a new single-threaded runtime.

@@ -1,9 +1,9 @@
-//! The signals that ask a program to end: SIGTERM, SIGINT, and SIGHUP of a terminal that is closed, as for Kafka.
+//! Shutdown signals, as in Kafka: SIGTERM, SIGINT, and SIGHUP from a closed terminal.
 
 use crate::output::Failure;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// From its making on these signals do not end the process.
+/// Shutdown signal handlers. Once they are installed, these signals no longer terminate the process.
 pub struct Endings {
     terminate: Signal,
     interrupt: Signal,
@@ -22,7 +22,7 @@ impl Endings {
         })
     }
 
-    /// Waits for the next one.
+    /// Waits for the next shutdown signal.
     pub async fn next(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}

@@ -29,19 +29,19 @@ pub fn executable() -> Result<PathBuf, Failure> {
     "thalweg sql -e 'SELECT COUNT(*) AS n FROM rides' -o json",
 ))]
 pub struct ShellArgs {
-    /// Files of statements, which run first; `-` is the standard input
+    /// SQL files to run first; `-` for standard input
     pub file: Vec<PathBuf>,
-    /// Statements; may be repeated [default: the standard input, where there is no file either]
+    /// SQL statements; may be repeated [default: standard input, if no file is given]
     #[arg(long, short, value_name = "SQL")]
     pub execute: Vec<String>,
-    /// Then answer clients of Postgres, such as psql, on this port of this machine; 0 takes a free one
+    /// Then serve PostgreSQL clients, such as psql, on this local port; 0 picks a free port
     #[arg(long, value_name = "PORT")]
     pub postgres: Option<u16>,
-    /// The schema registry of Avro, Protobuf and JSON Schema [default: schema.registry.url of the client's
-    /// configuration, else the schemas that the cluster keeps]
+    /// Schema registry for Avro, Protobuf and JSON Schema [default: schema.registry.url in the client config, or else
+    /// the cluster's own schemas]
     #[arg(long, value_name = "URL")]
     pub schema_registry: Option<String>,
-    /// The cluster.
+    /// Cluster connection options.
     #[command(flatten)]
     pub connection: Connection,
 }
@@ -59,13 +59,13 @@ pub struct ServerArgs {
     /// The directory for the local state of queries
     #[arg(long, value_name = "DIR", default_value = "thalweg-sql-state")]
     pub state_dir: PathBuf,
-    /// The listener's security.
+    /// HTTP listener options.
     #[command(flatten)]
     pub http: HttpOptions,
-    /// The cluster.
+    /// Cluster connection options.
     #[command(flatten)]
     pub connection: Connection,
-    /// The log.
+    /// Logging options.
     #[command(flatten)]
     pub log: LogOptions,
 }

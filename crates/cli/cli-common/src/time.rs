@@ -1,11 +1,11 @@
-//! Times as people write them: RFC 3339, or `@` and milliseconds since 1970.
+//! Parses and formats times: RFC 3339, or `@` followed by milliseconds since the Unix epoch.
 
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 use std::time::SystemTime;
 
-/// Milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 #[expect(clippy::disallowed_methods, reason = "records and snapshots carry the time at which they are made")]
 pub fn now_millis() -> i64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_as_people_write_them() {
+    fn parses_dates_times_and_epoch_millis() {
         for (text, millis) in [
             ("1970-01-01", 0),
             ("@1234", 1234),
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read() {
+    fn parses_durations() {
         for (text, millis) in
             [("90s", 90_000), ("1h30m", 5_400_000), ("7d", 604_800_000), ("PT10S", 10_000), ("P1DT2H", 93_600_000)]
         {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_can_be_read_again() {
+    fn formatted_times_round_trip() {
         for millis in [0, -1, 1_795_514_400_250, 1_709_164_799_999, 253_402_300_799_999] {
             if millis >= 0 {
                 assert_eq!(parse_millis(&format_millis(millis)), Some(millis));

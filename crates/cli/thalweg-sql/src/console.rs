@@ -14,7 +14,7 @@ use sql_server::{Error, Patience, Registered, Session, Sink, kept_queries};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A browser shows no more.
+/// Maximum number of rows sent to the browser.
 const ROWS_MAX: usize = 10_000;
 const PATIENCE: Patience = Patience { silence_max: Duration::from_secs(30), following: None };
 

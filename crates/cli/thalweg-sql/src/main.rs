@@ -26,7 +26,7 @@ struct Args {
 enum Command {
     Sql(ShellArgs),
     SqlServer(ServerArgs),
-    /// Run the SQL server as the child of a node
+    /// Run the SQL server as a child process of a node
     #[command(hide = true)]
     Supervised(LogOptions),
     /// Run one statement for the console

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use supervisor::{AnonymousAccess, Child, ClusterAccess, NodeApi, NodeLink, Port};
 use telemetry::LogLevels;
 
-/// Runs as the child of a node, which decides on ACLs and knows the users.
+/// Runs as a child process of a node, which authorizes requests and stores user credentials.
 pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     log.init(LogLevels::default());
     let mut child = Child::attach()?;
@@ -40,8 +40,8 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     })
 }
 
-/// Runs beside any Kafka cluster. Kafka's protocol cannot check one user's ACLs on another's connection, so this server
-/// has no logins: every client of its ports acts as its Kafka user.
+/// Runs against any Kafka cluster. The Kafka protocol cannot check one user's ACLs over another user's connection, so
+/// this server does not authenticate clients: every client acts as the server's Kafka user.
 pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     args.log.init(LogLevels::default());
     make_private_files();
@@ -102,7 +102,7 @@ impl Authorizer for Node {
     }
 }
 
-/// The Postgres protocol has SCRAM only.
+/// The Postgres listener supports only SCRAM authentication.
 impl Accounts for Node {
     fn is_password(&self, _: &str, _: &Secret) -> bool {
         false

@@ -1,4 +1,4 @@
-//! `thalweg sql`: statements over the topics of any cluster.
+//! `thalweg sql`: runs SQL statements against the topics of any cluster.
 
 mod prompt;
 mod rows;
@@ -22,14 +22,14 @@ use std::sync::Arc;
 use streams::Options;
 use tokio::task::LocalSet;
 
-/// The statements of a user, and the queries that they have begun.
+/// A user's SQL session and the queries started in it.
 struct Shell {
     session: Session,
     connection: Connection,
     cluster: Cluster,
-    /// Made with the first query that writes a topic.
+    /// Persistent queries. Created when the first one starts.
     queries: Option<Queries>,
-    /// How many there were.
+    /// Number of persistent queries started so far.
     begun: usize,
 }
 
@@ -48,7 +48,7 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
     let outcome = shell.work(&command.file, &command.execute, command.postgres).await;
     let Some(mut queries) = shell.queries else { return outcome.map(drop) };
     if matches!(outcome, Ok(End::OfStatements)) {
-        // Queries that write topics go on until the program is told to end.
+        // Persistent queries keep running until the process receives a shutdown signal.
         let (mut endings, all_ended) = (Endings::new()?, queries.all_ended());
         tokio::select! {
             () = endings.next() => {}
@@ -59,11 +59,11 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
     outcome.and(ended.map_err(Failure::from))
 }
 
-/// Why there is nothing more to do.
+/// The reason the shell stopped reading statements.
 enum End {
     /// All statements were read.
     OfStatements,
-    /// The user has ended it.
+    /// The user asked to exit.
     Asked,
 }
 
@@ -97,12 +97,12 @@ impl Shell {
         }
     }
 
-    /// Runs statements until one is refused.
+    /// Runs statements in order, stopping at the first error.
     async fn run_all(&mut self, text: &str) -> Result<(), Failure> {
         for (at, statement) in sql_planner::statements(text) {
             let outcome = match self.session.execute(statement).await {
                 Err(sql_server::Error::Refused(mut refused)) => {
-                    // The place is that in what the user wrote.
+                    // Make the error position relative to the user's full input.
                     refused.at += at;
                     return Err(Failure::said(refused.in_text(text)));
                 }
@@ -113,7 +113,7 @@ impl Shell {
         Ok(())
     }
 
-    /// Reads statements from a terminal; what is refused does not end it.
+    /// Reads statements from a terminal. A rejected statement does not end the loop.
     async fn prompt(&mut self) -> Result<(), Failure> {
         let mut prompt = Prompt::new()?;
         loop {
@@ -182,7 +182,7 @@ impl Shell {
         }
     }
 
-    /// Begins a query that writes a topic. It goes on where the last one with the same statement ended.
+    /// Starts a persistent query. It resumes where the last query with the same statement stopped.
     async fn begin(&mut self, query: Arc<Persistent>) -> Result<(), Failure> {
         self.session.make_written_topic(&query).await?;
         if self.queries.is_none() {
@@ -214,22 +214,22 @@ impl Shell {
     }
 }
 
-/// How the queries of this program run.
+/// Returns the options for queries run by this process.
 async fn options(client: &Client, cluster: &Cluster) -> Result<Options, Failure> {
     let mut options = Options::at(&cluster.bootstrap);
     options.client.channel.security = cluster.security.clone();
-    // State is that of topics, and another cluster has others of the same names.
+    // Keep state per cluster, because another cluster may have topics with the same names.
     let id = client.refresh_all().await?.cluster_id.clone().unwrap_or_default();
     options.state_dir = options.state_dir.join(as_file_name(&id));
     Ok(options)
 }
 
-/// Names in quotes may have signs that no topic and no folder has.
+/// Replaces characters that quoted identifiers allow but topic and directory names do not.
 fn as_file_name(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).collect()
 }
 
-/// Answers clients of Postgres until the program is told to end.
+/// Serves Postgres clients until the process receives a shutdown signal.
 async fn answer_postgres(session: Session, port: u16) -> Result<(), Failure> {
     let cannot = |error: io::Error| Failure::said(format!("cannot listen on port {port}: {error}"));
     let options =

@@ -1,5 +1,5 @@
-//! Surge pricing, live: a made-up city writes ride requests and drivers' locations, the application of `examples/surge`
-//! makes prices of them, and a table on the terminal follows.
+//! Live surge pricing demo. A simulated city produces ride requests and driver locations, the application in
+//! `examples/surge` computes prices from them, and the terminal shows the prices as they change.
 
 use cli_common::output::{Failure, grouped, line};
 use cli_common::time::now_millis;
@@ -21,10 +21,11 @@ use tokio::time::{Duration, Instant};
 const TOPICS: [&str; 3] = ["ride-requests", "driver-locations", "prices"];
 const PARTITIONS: i32 = 4;
 const DRIVERS: usize = 2_000;
-/// The city writes so many events, and so often.
+/// Number of events produced per `PAUSE` interval.
 const EVENTS: usize = 10;
 const PAUSE: Duration = Duration::from_millis(50);
-/// Events of a demo that ends by itself. Their times lie within one minute, so that each ride is in the last counts.
+/// Number of events produced with `--once`. Their timestamps fall within one minute, so the final counts include every
+/// ride.
 const EVENTS_ONCE: usize = 20_000;
 const SHOWN: usize = 12;
 const REFRESH: Duration = Duration::from_millis(500);
@@ -69,7 +70,7 @@ pub(crate) async fn run(args: &SurgeArgs) -> Result<(), Failure> {
     outcome
 }
 
-/// Begins the queries that make the prices, and shows them.
+/// Prints and starts the queries that compute the prices.
 async fn run_queries(bootstrap: &str, folder: &Path, client: &Client) -> Result<Engine, Failure> {
     line(surge::SQL)?;
     let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, folder, None)?;
@@ -97,7 +98,7 @@ async fn write(producer: &Producer, event: Event, timestamp_ms: i64) -> Result<(
     Ok(())
 }
 
-/// Writes the events of the city as they happen.
+/// Produces the city's events in real time.
 async fn feed(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     let mut city = City::new(now_millis().unsigned_abs(), DRIVERS);
@@ -110,11 +111,11 @@ async fn feed(client: &Client) -> Result<(), Failure> {
     }
 }
 
-/// Writes events, and waits until each ride stands once in the prices.
+/// Produces a fixed number of events and waits until the prices count each ride exactly once.
 async fn check_once(client: &Client) -> Result<(), Failure> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     let (mut city, mut rides) = (City::new(1, DRIVERS), 0);
-    // Where rides begin, and where each driver is who is free at the end.
+    // The cells in which rides start, and the final cell of each free driver.
     let (mut cells, mut free) = (BTreeSet::new(), BTreeMap::new());
     let minute = now_millis() / 60_000 * 60_000;
     for number in 0..EVENTS_ONCE {
@@ -154,7 +155,7 @@ async fn follow(client: &Client) -> Result<(), Failure> {
             _ = ticks.tick() => {
                 let mut rows = prices.rows();
                 if shown > 0 && is_terminal {
-                    // Back to the first row, and clears what is below.
+                    // Move the cursor back to the first row and clear everything below it.
                     rows[0].insert_str(0, &format!("\x1b[{shown}A\x1b[J"));
                 }
                 shown = rows.len();
@@ -201,13 +202,13 @@ impl Prices {
         outcome
     }
 
-    /// All rides, and the free drivers where there are any.
+    /// Returns the total number of rides and of free drivers in cells that have rides.
     fn sums(&self) -> (i64, i64) {
         let add = |(rides, drivers), price: &Price| (rides + price.requests, drivers + price.drivers);
         self.cells.values().fold((0, 0), add)
     }
 
-    /// The dearest cells.
+    /// Formats the most expensive cells as table rows.
     fn rows(&self) -> Vec<String> {
         let mut cells: Vec<(&String, &Price)> = self.cells.iter().collect();
         cells.sort_by(|(_, one), (_, other)| {

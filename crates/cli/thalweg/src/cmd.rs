@@ -1,4 +1,4 @@
-//! One file a command.
+//! CLI commands, one per module.
 
 pub(crate) mod acl;
 pub(crate) mod args;
@@ -30,7 +30,7 @@ use cli_common::runtime::client_command;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 
-/// Runs a command to its end. `words` is the command line that `args` was parsed from.
+/// Runs a command to completion. `words` is the command line that `args` was parsed from.
 pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
     match args.command {
         Command::Topic(command) => client_command(command.connection().verbose, topic::run(command)),

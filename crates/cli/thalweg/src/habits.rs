@@ -1,5 +1,5 @@
-//! Habits that people bring from Kafka's own tools, rpk and kcat. Words that mean the same thing here are understood;
-//! any other wrong turn ends in a sentence that says the right one.
+//! Compatibility with command lines from Kafka's tools, rpk and kcat. Equivalent arguments are translated; other known
+//! mistakes produce a hint with the correct command.
 
 mod turns;
 
@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 use std::ffi::OsString;
 
-/// Options of every command of a cluster that people give before the command, and whether a value follows.
+/// Global client options that users may put before the subcommand, and whether each takes a value.
 const EARLY: [(&str, bool); 14] = [
     ("-b", true),
     ("--bootstrap", true),
@@ -25,11 +25,11 @@ const EARLY: [(&str, bool); 14] = [
     ("--verbose", false),
 ];
 
-/// Options that stand for others.
+/// Options that expand to other options.
 const SAME: [(&str, [&str; 2]); 2] = [("--from-beginning", ["--from", "earliest"]), ("--json", ["--output", "json"])];
 
-/// The words of a command line as clap wants them: options after the command, and a name that other tools take by an
-/// option (`--topic rides`) where ours has its place.
+/// Rewrites a command line for clap. Moves global options after the subcommand, and converts names that other tools
+/// take as options (`--topic rides`) to positional arguments.
 pub(crate) fn understood(root: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
     let early = early_words(&words);
     let (command, mut end) = leaf(root, &words[1 + early..]);
@@ -57,7 +57,8 @@ pub(crate) fn understood(root: &Command, mut words: Vec<OsString>) -> Vec<OsStri
     words.into_iter().chain(named).chain(moved).chain(others).collect()
 }
 
-/// How many words before the command are options of a cluster's commands; none when another one is among them.
+/// Returns the number of arguments before the subcommand that are global client options, or 0 if any other option is
+/// among them.
 fn early_words(words: &[OsString]) -> usize {
     let mut at = 1;
     while let Some(word) = words.get(at).and_then(|word| word.to_str()).filter(|word| word.starts_with('-')) {
@@ -67,11 +68,11 @@ fn early_words(words: &[OsString]) -> usize {
             None => return 0,
         }
     }
-    // Without a command after them they are clap's to judge.
+    // If no subcommand follows, leave the arguments for clap to handle.
     if at < words.len() { at - 1 } else { 0 }
 }
 
-/// The command that the words name, and how many of them do.
+/// Returns the innermost subcommand that `words` select, and the number of words used.
 fn leaf<'c>(root: &'c Command, words: &[OsString]) -> (&'c Command, usize) {
     let mut command = root;
     for (count, word) in words.iter().enumerate() {
@@ -93,7 +94,7 @@ fn has_option(command: &Command, option: &str) -> bool {
     command.get_arguments().any(is_it)
 }
 
-/// Whether an option is none of this command, which takes its value without one.
+/// Returns whether `option` is not an option of this command but names one of its positional arguments.
 fn names_a_place(command: &Command, option: &str) -> bool {
     let name = match option {
         "-t" => "topic",
@@ -103,7 +104,7 @@ fn names_a_place(command: &Command, option: &str) -> bool {
     !name.is_empty() && !has_option(command, option) && command.get_positionals().any(is_place)
 }
 
-/// The sentence for a command line that clap refuses, where we know what was meant.
+/// Returns a hint for a command line that clap rejected, if the intent is recognizable.
 pub(crate) fn advice(root: &Command, words: &[OsString], error: &clap::Error) -> Option<String> {
     let (command, count) = leaf(root, words.get(1..)?);
     let path: Vec<&str> = words[1..=count].iter().filter_map(|word| word.to_str()).collect();
@@ -126,7 +127,7 @@ pub(crate) fn advice(root: &Command, words: &[OsString], error: &clap::Error) ->
             "the equivalent of {wrong} is {ours}; see the guide's page on Kafka's tools for the full list"
         ));
     }
-    // Kafka's tools have one option for each thing that they do.
+    // Kafka's tools select actions with options, where this CLI has subcommands.
     let meant = wrong.strip_prefix("--").and_then(|name| command.find_subcommand(name));
     if let Some(meant) = meant {
         let path = [&["thalweg"], path.as_slice(), &[meant.get_name()]].concat().join(" ");

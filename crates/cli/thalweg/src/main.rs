@@ -10,7 +10,7 @@ use clap::{CommandFactory, Parser};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// The status of a command line that is not understood, as clap has it.
+/// Exit status for a usage error, as in clap.
 const USAGE: u8 = 2;
 
 fn main() -> ExitCode {
@@ -24,7 +24,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Reads any command line. The error says what was probably meant; where that is not known, clap ends the process.
+/// Parses any command line. The error is a hint about what was probably meant. If there is no hint, clap prints its own
+/// error and exits.
 fn parse(words: &mut Vec<OsString>) -> Result<args::Args, String> {
     let root = args::Args::command();
     *words = habits::understood(&root, std::mem::take(words));

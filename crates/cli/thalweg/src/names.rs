@@ -1,4 +1,4 @@
-//! Topics by name or by pattern, wherever a command takes several, and brokers by id.
+//! Resolves topic names and patterns, and validates broker IDs.
 
 use cli_common::output::Failure;
 use client::{Admin, ClusterDescription, TopicMetadata};
@@ -13,7 +13,7 @@ pub(crate) fn brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<(),
     Err(Failure::said(format!("there is no broker {unknown}: the cluster has {known}")))
 }
 
-/// A topic's name, or a pattern of names: a word with a character that no topic's name has.
+/// A topic name or pattern. An argument is a pattern if it contains a character that is illegal in topic names.
 #[derive(Debug)]
 enum Wanted<'a> {
     Name(&'a str),
@@ -29,13 +29,13 @@ impl Wanted<'_> {
     }
 }
 
-/// Whether a topic can be called so.
+/// Returns whether `word` contains only characters that are legal in topic names.
 pub(crate) fn is_name(word: &str) -> bool {
     word.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
-/// Reads a word as Kafka's tools do, whose expressions are for whole names. One that begins with `^` matches names that
-/// begin so, as for kcat and rpk.
+/// Parses a topic argument. As in Kafka's tools, a pattern must match the whole name. A pattern that starts with `^`
+/// matches by prefix, as in kcat and rpk.
 fn wanted(word: &str) -> Result<Wanted<'_>, Failure> {
     if is_name(word) {
         return Ok(Wanted::Name(word));
@@ -53,18 +53,18 @@ pub(crate) fn filter(words: &[String]) -> Result<impl Fn(&str) -> bool, Failure>
     Ok(move |name: &str| patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(name)))
 }
 
-/// The topics that a pattern matches, by name and without Kafka's own.
+/// Returns the non-internal topics that match `pattern`, sorted by name.
 async fn matching(admin: &Admin, pattern: &Regex) -> Result<Vec<TopicMetadata>, Failure> {
     let all = admin.list_topics().await?;
     Ok(all.into_iter().filter(|topic| !topic.internal && pattern.is_match(&topic.name)).collect())
 }
 
-/// A topic by its name.
+/// Looks up a topic by name.
 pub(crate) async fn topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Failure> {
     admin.describe_topic(name).await.map_err(|error| missing(name, error))
 }
 
-/// Says that there is no such topic, where that is the broker's reason.
+/// Converts an unknown-topic error into a helpful message. Other errors pass through.
 pub(crate) fn missing(name: &str, error: client::Error) -> Failure {
     match error.code() {
         Some(ErrorCode::UnknownTopicOrPartition) => {
@@ -74,7 +74,8 @@ pub(crate) fn missing(name: &str, error: client::Error) -> Failure {
     }
 }
 
-/// The topics that the words stand for, each once, in the order of the words. Every word has to stand for one.
+/// Resolves names and patterns to topics, in argument order and without duplicates. Fails if an argument matches no
+/// topic.
 pub(crate) async fn topics(admin: &Admin, words: &[String]) -> Result<Vec<TopicMetadata>, Failure> {
     let mut found: Vec<TopicMetadata> = Vec::new();
     for word in words {
@@ -94,7 +95,7 @@ pub(crate) async fn topics(admin: &Admin, words: &[String]) -> Result<Vec<TopicM
     Ok(found)
 }
 
-/// As [`topics`], but a topic that is named need not be there, and with `lenient` no topic has to match a pattern.
+/// Resolves names like [`topics`], but a named topic need not exist. With `lenient`, a pattern may match nothing.
 pub(crate) async fn to_delete(admin: &Admin, words: &[String], lenient: bool) -> Result<Vec<String>, Failure> {
     let mut found = Vec::new();
     for word in words {
@@ -122,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_is_a_pattern_when_no_topic_can_be_called_so() {
+    fn argument_is_a_pattern_if_not_a_legal_topic_name() {
         let matches = |word: &str, name: &str| filter(&[word.to_owned()]).expect("is valid")(name);
         assert!(matches("rides.eu", "rides.eu") && !matches("rides.eu", "rides-eu"));
         assert!(matches("rides.*", "rides.eu") && matches("a|b", "b") && !matches("a|b", "ab"));

@@ -1,24 +1,24 @@
-//! Places in partitions as people write them: where to begin to read, up to where to delete, what to look up.
+//! User-supplied positions in a partition: where to start consuming, how far to delete, or what to look up.
 
 use cli_common::output::Failure;
 use cli_common::time::{now_millis, parse_duration_millis, parse_millis};
 use client::{Client, Isolation, Start};
 
-/// The forms, for helps and errors.
+/// The accepted formats, for help and error messages.
 pub(crate) const FORMS: &str = "earliest, latest, an offset, -N for the last N of each partition, a duration back such as \
                                 1h, or a time such as 2026-11-24T10:00Z or @1795514400000";
 
-/// A place in every partition of a topic.
+/// A position that applies to every partition of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
     At(Start),
-    /// This many before the end.
+    /// This many offsets before the end.
     Last(i64),
-    /// The first record of the last so many milliseconds.
+    /// The first record within this many milliseconds of now.
     Ago(i64),
 }
 
-/// Reads one of the [`FORMS`], or what other tools call it.
+/// Parses one of the [`FORMS`], or its equivalent in other tools.
 pub(crate) fn position(text: &str) -> Result<Position, String> {
     match text {
         "earliest" | "beginning" | "start" | "oldest" => return Ok(Position::At(Start::Earliest)),
@@ -30,7 +30,7 @@ pub(crate) fn position(text: &str) -> Result<Position, String> {
         Ok(last) => return Ok(Position::Last(last.saturating_neg())),
         Err(_) => {}
     }
-    // `s@` is kcat's, a leading minus the duration back of rpk.
+    // `s@` is kcat's timestamp syntax, and a leading minus is rpk's relative duration.
     let time = text.strip_prefix("s@").map(|millis| format!("@{millis}"));
     if let Some(millis) = parse_millis(time.as_deref().unwrap_or(text)) {
         return Ok(Position::At(Start::Timestamp(millis)));
@@ -39,13 +39,13 @@ pub(crate) fn position(text: &str) -> Result<Position, String> {
     parse_duration_millis(back).map(Position::Ago).ok_or_else(|| format!("expected one of: {FORMS}"))
 }
 
-/// So many milliseconds ago; times before 1970 have other meanings for a broker.
+/// Returns the timestamp `millis` ago, clamped to 0 because negative timestamps have special meanings to a broker.
 fn before(millis: i64) -> Start {
     Start::Timestamp(now_millis().saturating_sub(millis).max(0))
 }
 
 impl Position {
-    /// The place for partitions whose range is not known; none for one that is counted from the end.
+    /// Returns a start position that needs no offset range, or `None` if the position is relative to the end.
     pub(crate) fn everywhere(self) -> Option<Start> {
         match self {
             Position::At(start) => Some(start),
@@ -54,8 +54,8 @@ impl Position {
         }
     }
 
-    /// Where it is in a partition from `start` to `end`, and a note when that is not where it was wanted: records that
-    /// are gone already cannot be read, and beyond the end a broker knows no offset.
+    /// Resolves the position in a partition with offsets from `start` to `end`. An offset outside that range is clamped
+    /// and returned with a warning.
     pub(crate) fn in_range(self, start: i64, end: i64) -> (Start, Option<String>) {
         match self {
             Position::Last(count) => (Start::Offset((end - count).max(start)), None),
@@ -70,8 +70,8 @@ impl Position {
         }
     }
 
-    /// The offset that it stands for in a partition, between its log start and its end. Says so where the wanted one is
-    /// outside of that.
+    /// Resolves the position to an offset between the partition's log start and end offsets. Prints a warning if it had
+    /// to be clamped.
     pub(crate) async fn offset(self, client: &Client, topic: &str, partition: i32) -> Result<i64, Failure> {
         let isolation = Isolation::ReadUncommitted;
         let (start, end) = client.offset_range(topic, partition, isolation).await?;
@@ -83,7 +83,7 @@ impl Position {
             Start::Earliest => start,
             Start::Latest => end,
             Start::Offset(offset) => offset,
-            // A partition without a record of that time or later is wanted at its end.
+            // With no record at or after that time, use the end offset.
             Start::Timestamp(millis) => match client.list_offset(topic, partition, millis, isolation).await?.0 {
                 -1 => end,
                 found => found.clamp(start, end),
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_read_as_people_and_other_tools_write_them() {
+    fn parses_positions_including_kcat_and_rpk_syntax() {
         assert_eq!(position("earliest"), Ok(Position::At(Start::Earliest)));
         assert_eq!(position("end"), Ok(Position::At(Start::Latest)));
         assert_eq!(position("17"), Ok(Position::At(Start::Offset(17))));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_beside_the_partition_is_told() {
+    fn out_of_range_offset_is_clamped_with_a_warning() {
         let at = |offset| Position::At(Start::Offset(offset)).in_range(3, 7);
         assert_eq!(at(2), (Start::Offset(3), Some("begins at 3, after 2".to_owned())));
         assert_eq!(at(3), (Start::Offset(3), None));

@@ -1,5 +1,5 @@
-//! Asking about and changing a cluster: topics, configs, groups, features, log dirs, producers, the quorum, ACLs,
-//! quotas and delegation tokens.
+//! Admin client for topics, configs, groups, features, log directories, producers, the metadata quorum, ACLs, quotas
+//! and delegation tokens.
 
 mod cluster;
 mod configs;
@@ -32,26 +32,26 @@ pub use tokens::DelegationToken;
 pub use topics::{CreatedTopic, NewTopic};
 pub use transactions::{HangingTransaction, ListedTransaction, TransactionDescription};
 
-/// Admin requests over a client.
+/// Sends admin requests through a client.
 #[derive(Clone)]
 pub struct Admin {
     client: Client,
 }
 
 impl Admin {
-    /// Over this client.
+    /// Creates an admin client that uses `client`.
     #[must_use]
     pub fn new(client: Client) -> Admin {
         Admin { client }
     }
 
-    /// The client.
+    /// Returns the underlying client.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// How long a broker may take for a change, as the requests say it.
+    /// Returns the `timeout_ms` value for admin requests.
     fn timeout_ms(&self) -> i32 {
         i32::try_from(self.client.options().channel.request_timeout.as_millis()).unwrap_or(i32::MAX)
     }

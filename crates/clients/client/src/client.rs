@@ -1,7 +1,7 @@
-//! The cluster as one thing to ask: channels to its brokers, its metadata, retries.
+//! Cluster client: manages broker connections, metadata and retries.
 //!
-//! A lane is a set of connections of its own, one a broker: brokers answer a connection's requests one after another,
-//! so a fetch that waits for records must not stand before anything else.
+//! A lane is a separate connection pool with one connection per broker. Brokers respond to a connection's requests in
+//! order, so a long-polling fetch must not share a connection with other requests.
 
 pub(crate) mod members;
 pub(crate) mod quiet;
@@ -23,16 +23,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::time::{Duration, Instant};
 
-/// The first pause between two attempts; it doubles up to [`BACKOFF_MAX`] (KIP-580).
+/// Initial retry backoff. It doubles up to [`BACKOFF_MAX`] (KIP-580).
 pub(crate) const BACKOFF: Duration = Duration::from_millis(50);
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// A user is told after this time that a broker does not answer at the address that the cluster gives.
+/// Time after which a warning is logged if a broker does not respond at its advertised address.
 const TELL_AFTER: Duration = Duration::from_secs(2);
 
-/// How a client behaves.
+/// Client configuration.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// Of each connection.
+    /// Options for each connection.
     pub channel: ChannelOptions,
     /// `default.api.timeout.ms`: how long retriable errors are retried.
     pub api_timeout: Duration,
@@ -44,20 +44,20 @@ impl Default for ClientOptions {
     }
 }
 
-/// A set of connections: see the module.
+/// Identifies a connection pool with one connection per broker. See the module docs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lane(u32);
 
 impl Lane {
-    /// The lane for metadata and admin requests.
+    /// The pool for metadata and admin requests.
     pub const COMMON: Lane = Lane(0);
-    /// The lane for the heartbeats of all members, which are answered at once.
+    /// The pool for the heartbeats of all group members, which brokers respond to immediately.
     pub(crate) const HEARTBEATS: Lane = Lane(1);
-    /// The first lane that belongs to somebody.
+    /// The first pool ID that is allocated to a single consumer or producer.
     const FIRST_OWNED: u32 = 2;
 }
 
-/// A lane of its own for a reader or a writer. Its connections end with it.
+/// A connection pool owned by one consumer or producer. Dropping it releases its connections.
 pub(crate) struct OwnLane {
     lane: Lane,
     client: Client,
@@ -77,7 +77,7 @@ impl Drop for OwnLane {
     }
 }
 
-/// A cluster. Cheap to clone.
+/// A client for one cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -87,30 +87,30 @@ struct Inner {
     bootstrap: Vec<String>,
     options: ClientOptions,
     lanes: AtomicU32,
-    /// Lanes whose owners are gone: the next one who wants a connection closes theirs.
+    /// Pools whose owners were dropped. Their connections are closed on the next connection lookup.
     left: Mutex<Vec<Lane>>,
-    /// Held while connecting, so that two users of a lane share one connection.
+    /// Open connections. Locked while connecting, so that two users of a pool share one connection.
     channels: tokio::sync::Mutex<BTreeMap<(Lane, i32), Channel>>,
-    /// When connections that had ended were last forgotten.
+    /// The last time closed connections were removed.
     swept_at: Mutex<Instant>,
     metadata: Mutex<Arc<ClusterMetadata>>,
-    /// The advertised addresses that a connection was made to.
+    /// The advertised addresses that have been connected to successfully.
     reached: Mutex<BTreeSet<String>>,
     pub(crate) members: Members,
     pub(crate) quiet: QuietNodes,
 }
 
-/// Most requests begin with one of these. It is boxed, so that it is compiled here, and not again in each of them.
+/// A boxed future for steps that most requests start with. Boxing compiles them once here instead of once per caller.
 type Awaited<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// The pseudo id of the connection that was made to a bootstrap address.
+/// Pseudo node ID for the connection to a bootstrap address.
 const BOOTSTRAP_NODE: i32 = i32::MIN;
 
 impl Client {
-    /// Connects to the first of `bootstrap` (`host:port,host:port`) that answers, and learns the brokers.
+    /// Connects to the first reachable address in `bootstrap` (`host:port,host:port`) and discovers the brokers.
     ///
     /// # Errors
-    /// When none answers.
+    /// Fails if `bootstrap` is malformed or no address responds.
     pub async fn connect(bootstrap: &str, options: ClientOptions) -> Result<Client, Error> {
         let addresses: Vec<String> =
             bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty()).map(str::to_owned).collect();
@@ -137,37 +137,37 @@ impl Client {
         Ok(client)
     }
 
-    /// How it behaves.
+    /// Returns the client's options.
     #[must_use]
     pub fn options(&self) -> &ClientOptions {
         &self.inner.options
     }
 
-    /// A lane of its own.
+    /// Allocates a dedicated connection pool.
     pub(crate) fn new_lane(&self) -> OwnLane {
         OwnLane { lane: Lane(self.inner.lanes.fetch_add(1, Ordering::Relaxed)), client: self.clone() }
     }
 
-    /// The places in groups that are held over this client.
+    /// Returns the shared state of the group members that use this client.
     pub(crate) fn members(&self) -> &Members {
         &self.inner.members
     }
 
-    /// The partitions that its consumers wait at.
+    /// Returns the idle partitions that this client's consumers are waiting on.
     pub(crate) fn quiet(&self) -> &QuietNodes {
         &self.inner.quiet
     }
 
-    /// The cluster as the client knows it.
+    /// Returns the cached cluster metadata.
     #[must_use]
     pub fn metadata(&self) -> Arc<ClusterMetadata> {
         Arc::clone(&self.inner.metadata.lock())
     }
 
-    /// A connection to the broker with this id.
+    /// Returns a connection to a broker from the given pool, connecting if needed.
     ///
     /// # Errors
-    /// When the broker is unknown or cannot be reached.
+    /// Fails if the broker is unknown or cannot be reached.
     pub async fn channel(&self, lane: Lane, node: i32) -> Result<Channel, Error> {
         let mut channels = self.inner.channels.lock().await;
         for left in std::mem::take(&mut *self.inner.left.lock()) {
@@ -191,8 +191,8 @@ impl Client {
                 Ok(channel)
             }
             Err(Error::Advertised(advertised)) => {
-                // An open connection goes to a broker that runs. Where there is only one broker, it is this one, and a
-                // later attempt would not find it at this address either.
+                // An open connection proves that a broker is running. In a single-broker cluster that must be this
+                // broker, so its advertised address is wrong and retrying cannot help.
                 let runs = metadata.brokers.len() == 1 && channels.values().any(|channel| !channel.is_closed());
                 Err(Error::Advertised(Advertised { is_certain: runs, ..advertised }))
             }
@@ -200,8 +200,8 @@ impl Client {
         }
     }
 
-    /// Whether it is time to forget connections that have ended because nobody used them. Else their remains would stay
-    /// for as long as their lanes.
+    /// Returns whether it is time to remove connections that were closed for being idle. Otherwise they would stay in
+    /// the map as long as their pool exists.
     fn sweeps(&self) -> bool {
         let mut swept_at = self.inner.swept_at.lock();
         let is_due = self.inner.options.channel.idle_max.is_some_and(|idle_max| swept_at.elapsed() >= idle_max);
@@ -211,8 +211,8 @@ impl Client {
         is_due
     }
 
-    /// Connects to a broker where the cluster says that it is. An address that was never reached may be wrong, and the
-    /// user is told at once: the attempts go on for as long as a broker may take to start again.
+    /// Connects to a broker at its advertised address. An address that has never been reached may be misconfigured, so
+    /// this warns early, because retries continue for as long as a broker restart may take.
     fn connect_to<'a>(&'a self, metadata: &'a ClusterMetadata, broker: &'a BrokerNode) -> Awaited<'a, Channel> {
         Box::pin(self.try_connect_to(metadata, broker))
     }
@@ -244,7 +244,7 @@ impl Client {
                 Ok(channel)
             }
             Err(ChannelError::Connect { reason, .. }) if !was_reached => Err(Error::Advertised(advertised(reason))),
-            // Another program may listen there, and answer in its own language.
+            // Another service may be listening there and speaking a different protocol.
             Err(ChannelError::Closed { reason, .. }) if !was_reached => {
                 Err(Error::Advertised(advertised(format!("no broker responded at that address: {reason}"))))
             }
@@ -252,10 +252,11 @@ impl Client {
         }
     }
 
-    /// A connection to a broker that a user names: one that the cluster does not have is told at once.
+    /// Returns a connection to a broker that the user specified. An unknown broker fails immediately instead of being
+    /// retried.
     ///
     /// # Errors
-    /// When there is no such broker or it cannot be reached.
+    /// Fails if there is no such broker or it cannot be reached.
     pub(crate) async fn named_broker(&self, node: i32) -> Result<Channel, Error> {
         if !self.metadata().brokers.contains_key(&node) {
             self.refresh(Some(&[]), false).await?;
@@ -268,10 +269,10 @@ impl Client {
         self.channel(Lane::COMMON, node).await
     }
 
-    /// A connection to any broker: one that is open, else a known one, else a bootstrap address.
+    /// Returns a connection to any broker. Tries open connections, then known brokers, then the bootstrap addresses.
     ///
     /// # Errors
-    /// When none can be reached.
+    /// Fails if no broker can be reached.
     pub fn any_channel(&self) -> Awaited<'_, Channel> {
         Box::pin(self.find_any_channel())
     }
@@ -306,21 +307,22 @@ impl Client {
         Err(Error::Unreachable { bootstrap: self.inner.bootstrap.join(","), last })
     }
 
-    /// Lets later admin requests open new connections. A request that was given up would hold them up on the old ones.
+    /// Drops the shared connections so that later admin requests open new ones. An abandoned request would block them
+    /// on the old connections.
     pub(crate) async fn renew_common_channels(&self) {
         self.inner.channels.lock().await.retain(|(lane, _), _| *lane != Lane::COMMON);
     }
 
-    /// A connection to the node that admin requests go to.
+    /// Returns a connection to the node that handles admin requests.
     ///
     /// # Errors
-    /// When it cannot be reached.
+    /// Fails if the node cannot be reached.
     pub async fn controller_channel(&self) -> Result<Channel, Error> {
         let known = self.metadata();
         if known.brokers.contains_key(&known.controller_id) {
             match self.channel(Lane::COMMON, known.controller_id).await {
                 Ok(channel) => return Ok(channel),
-                // Another one may have taken over.
+                // The controller may have changed.
                 Err(error) => tracing::debug!(%error, "failed to connect to the controller; looking it up again"),
             }
             self.refresh(Some(&[]), false).await?;
@@ -332,17 +334,16 @@ impl Client {
         self.any_channel().await
     }
 
-    /// Sends in the newest version that both sides know.
+    /// Sends a request using the newest version that both sides support.
     ///
     /// # Errors
-    /// When no version fits, or the connection fails.
+    /// Fails if there is no common version or the connection fails.
     pub async fn send<R: Request + Encode>(&self, channel: &Channel, request: &R) -> Result<ResponseFrame<R>, Error> {
         let version = channel.negotiate::<R>(0..=i16::MAX)?;
         Ok(channel.send(request, version).await?)
     }
 
-    /// Asks for metadata once: of `topics`, or of all with `None`. Topics that could not be described are in the
-    /// answer.
+    /// Sends one Metadata request for `topics`, or for all topics if `None`. Returns the topics that had errors.
     pub(crate) fn refresh<'a>(
         &'a self,
         topics: Option<&'a [&'a str]>,
@@ -361,7 +362,7 @@ impl Client {
             let address = channel.address();
             return Err(Error::Invalid(format!("{address} is a listener for controllers: name a broker instead")));
         }
-        // Version 4 is the first that can ask without creating topics; every broker since 0.11 has it.
+        // Version 4 is the first that can disable topic auto-creation. Every broker since 0.11 supports it.
         let version = channel.negotiate::<MetadataRequest<'_>>(4..=i16::MAX)?;
         let named = |name: &&str| MetadataRequestTopic {
             name: Some(Cow::Owned((*name).to_owned())),
@@ -376,37 +377,39 @@ impl Client {
         let response = frame.decode()?;
         Error::check("cannot describe the cluster", response.error_code, None)?;
         let mut shared = self.inner.metadata.lock();
-        // Copied only while somebody looks at it: a cluster may have very many topics.
+        // Clones only if a reader holds a snapshot, because a cluster may have very many topics.
         let metadata = Arc::make_mut(&mut *shared);
         let failed = metadata.update(response, topics.is_none());
         metadata.described_by = channel.address().to_string();
         Ok(failed)
     }
 
-    /// Asks for the metadata of all topics.
+    /// Refreshes the metadata of all topics.
     ///
     /// # Errors
-    /// When no broker answers in time.
+    /// Fails if no broker responds in time.
     pub async fn refresh_all(&self) -> Result<Arc<ClusterMetadata>, Error> {
         self.with_retries("cannot list the topics", async || self.refresh(None, false).await.map(drop)).await?;
         Ok(self.metadata())
     }
 
-    /// Asks for the metadata of these topics. A topic that does not exist is missing in the cluster that is returned.
+    /// Refreshes the metadata of these topics. Nonexistent topics are absent from the result.
     ///
     /// # Errors
-    /// When no broker answers in time.
+    /// Fails if no broker responds in time.
     pub async fn refresh_topics(&self, topics: &[&str]) -> Result<Arc<ClusterMetadata>, Error> {
         self.with_retries("cannot describe topics", async || self.refresh(Some(topics), false).await.map(drop)).await?;
         Ok(self.metadata())
     }
 
-    /// Asks for the metadata of one topic until every partition has a leader; `create` lets the broker create it.
+    /// Refreshes the metadata of one topic, retrying while the topic has a retriable error. `create` allows
+    /// auto-creation. Partitions in the result may have no leader.
     ///
     /// # Errors
-    /// When it does not exist, or has no leaders in time.
+    /// Fails if the topic does not exist or is not available in time.
     pub async fn refresh_topic(&self, topic: &str, create: bool) -> Result<TopicMetadata, Error> {
-        // A loop, not an async closure: the producer's task must be `Send`, which those cannot show yet.
+        // A loop instead of an async closure: the producer's task must be `Send`, which cannot yet be proven for async
+        // closures.
         let mut retry = self.retry();
         loop {
             match self.try_refresh_topic(topic, create).await {
@@ -428,10 +431,10 @@ impl Client {
         found.ok_or_else(|| Error::Invalid(format!("the Metadata response does not include topic {topic}")))
     }
 
-    /// The leader of a partition, asking for it when it is unknown.
+    /// Returns the leader of a partition, refreshing metadata if it is unknown.
     ///
     /// # Errors
-    /// When there is no such partition, or no leader in time.
+    /// Fails if the partition does not exist or has no leader in time.
     pub async fn leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
         if let Some(known) = self.metadata().partition(topic, partition)
             && known.leader >= 0
@@ -451,13 +454,14 @@ impl Client {
         leader_of(&self.refresh_topic(topic, false).await?, partition)
     }
 
-    /// Asks for the leader of a partition once. The broker may create the topic, as for Kafka's own producer.
+    /// Makes one attempt to look up a partition's leader. The broker may auto-create the topic, as with Kafka's
+    /// producer.
     pub(crate) async fn look_for_leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
         leader_of(&self.try_refresh_topic(topic, true).await?, partition)
     }
 
-    /// Asks the leader of a partition, again where that may help. After each error the leader is looked up anew:
-    /// another one may have taken over.
+    /// Sends a request to a partition's leader, with retries. The leader is looked up again after each error, because
+    /// it may have changed.
     pub(crate) async fn ask_leader<T>(
         &self,
         what: &str,
@@ -481,7 +485,7 @@ impl Client {
         self.with_retries(what, attempt).await
     }
 
-    /// Forgets what is known of a topic, so that its leaders are looked up again.
+    /// Removes a topic from the metadata cache, so that its leaders are looked up again.
     pub(crate) fn forget_topic(&self, topic: &str) {
         let mut shared = self.inner.metadata.lock();
         if shared.topics.contains_key(topic) {
@@ -489,7 +493,7 @@ impl Client {
         }
     }
 
-    /// Repeats `attempt` while its error is retriable and `default.api.timeout.ms` is not over.
+    /// Retries `attempt` on retriable errors until `default.api.timeout.ms` expires.
     pub(crate) async fn with_retries<T>(
         &self,
         what: &str,
@@ -530,7 +534,7 @@ fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
     }
 }
 
-/// How often something was tried, and until when it may be.
+/// The backoff and deadline of a retry loop.
 pub(crate) struct Retry {
     begun: Instant,
     pause: Duration,
@@ -538,10 +542,10 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
-    /// Rests before the next attempt.
+    /// Backs off before the next attempt.
     ///
     /// # Errors
-    /// `error` itself when trying again cannot help, or that time is up.
+    /// Returns `error` if it is not retriable, or a deadline error if the timeout would expire.
     pub(crate) async fn again(&mut self, what: &str, error: Error) -> Result<(), Error> {
         if !error.is_retriable() {
             return Err(error);

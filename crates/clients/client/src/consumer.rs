@@ -1,8 +1,8 @@
-//! Reading assigned partitions in offset order.
+//! Consumer: reads assigned partitions in offset order.
 //!
-//! One fetch is in flight to each leader. When its response comes, the next fetch is sent before the records are handed
-//! out, so that the network works while the reader does. Records are borrowed from the response; nothing is copied but
-//! what a codec unpacks. Fetches are sessionless: right for tens of partitions, wasteful for thousands.
+//! One fetch is in flight to each leader. When its response arrives, the next fetch is sent before the records are
+//! returned, so network I/O overlaps with processing. Records borrow from the response and are copied only by
+//! decompression. Fetch sessions are not used, which suits tens of partitions but is wasteful for thousands.
 
 pub(crate) mod assignor;
 pub(crate) mod idle_wait;
@@ -31,45 +31,46 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
 use types::{ErrorCode, Uuid};
 
-/// The longest wait for an answer, after which all is asked for again.
+/// Maximum time to wait for a response before fetching again.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// The reaction to a position that does not exist (any more).
+/// The policy for an out-of-range position, like `auto.offset.reset`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OutOfRange {
-    /// Say so.
+    /// Return an error.
     #[default]
     Fail,
-    /// Go on at the first record there is.
+    /// Reset to the earliest offset.
     Earliest,
-    /// Go on at the end.
+    /// Reset to the latest offset.
     Latest,
 }
 
-/// Where to begin.
+/// The position at which to start consuming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At the first record there is.
+    /// The earliest offset.
     Earliest,
-    /// At the end: only what comes from now on.
+    /// The latest offset, so that only new records are read.
     Latest,
-    /// At this offset.
+    /// A specific offset.
     Offset(i64),
-    /// At the first record with this timestamp (milliseconds since 1970) or a later one; at the end when there is none.
+    /// The first record at or after this timestamp (milliseconds since the Unix epoch), or the latest offset if there
+    /// is none.
     Timestamp(i64),
 }
 
-/// How a consumer behaves.
+/// Consumer configuration.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
     /// `isolation.level`.
     pub isolation: Isolation,
-    /// The reaction to a position that does not exist.
+    /// The policy for an out-of-range position.
     pub out_of_range: OutOfRange,
     /// `fetch.max.wait.ms`.
     pub max_wait: Duration,
-    /// Whether it waits together with the other consumers of its client when its partitions are quiet: right for many
-    /// that mostly rest.
+    /// Whether to share one long poll with the client's other consumers while idle. Suited to many mostly idle
+    /// consumers.
     pub waits_with_others: bool,
     /// `fetch.min.bytes`.
     pub min_bytes: i32,
@@ -77,7 +78,7 @@ pub struct ConsumerOptions {
     pub max_bytes: i32,
     /// `max.partition.fetch.bytes`.
     pub partition_bytes: i32,
-    /// A batch that unpacks to more is refused.
+    /// Maximum decompressed batch size in bytes. Larger batches are rejected.
     pub decompressed_bytes_max: usize,
     /// `check.crcs`.
     pub check_crcs: bool,
@@ -99,16 +100,16 @@ impl Default for ConsumerOptions {
     }
 }
 
-/// The consumer's state of a partition that it reads.
+/// The consumer's state for an assigned partition.
 #[derive(Clone, Debug)]
 struct Assigned {
     position: i64,
     high_watermark: i64,
     last_stable_offset: i64,
-    /// It is not asked for before this time, after an error.
+    /// After an error, the partition is not fetched before this time.
     retry_at: Option<Instant>,
     is_paused: bool,
-    /// Raised when the position is set from outside: what is in flight is then not for it.
+    /// Incremented when the position is reset, which invalidates fetches in flight.
     generation: u64,
     /// The topic ID and the highest leader epoch that a fetch was sent with. Metadata from a lagging broker may name an
     /// earlier leader, which lacks the newest records (KIP-320).
@@ -130,16 +131,16 @@ struct FetchState {
     leader: (Uuid, i32),
 }
 
-/// A fetch that came back.
+/// A completed fetch.
 struct Fetched {
     node: i32,
     asked: BTreeMap<Key, FetchState>,
     ids: BTreeMap<Uuid, Arc<str>>,
-    /// `None` when it was only waited for news.
+    /// The response, or `None` if this was a shared idle wait.
     response: Result<Option<ResponseFrame<FetchRequest<'static>>>, Error>,
 }
 
-/// Reads partitions that its user assigns.
+/// A consumer with manual partition assignment.
 pub struct Consumer {
     client: Client,
     lane: OwnLane,
@@ -147,19 +148,19 @@ pub struct Consumer {
     assigned: BTreeMap<Key, Assigned>,
     in_flight: JoinSet<Fetched>,
     busy_nodes: BTreeSet<i32>,
-    /// How many answers of each broker may have had no room for the last partitions.
+    /// Number of responses per broker that may have hit the size limit. Used to rotate the partition order.
     full_answers: BTreeMap<i32, usize>,
-    /// Brokers whose last answer had no records.
+    /// Brokers whose last response had no records.
     quiet_nodes: BTreeSet<i32>,
-    /// The waits at brokers that are quiet. One that is dropped ends, and its broker is asked again.
+    /// Shared waits on idle brokers. Dropping one ends it, and that broker is fetched from again.
     waits: BTreeMap<i32, Wait>,
     generations: u64,
-    /// Records that have come and were not handed out yet.
+    /// Records that have been fetched but not yet returned.
     ready: Vec<PartitionRecords>,
 }
 
 impl Consumer {
-    /// Over this client, with connections of its own.
+    /// Creates a consumer with its own connections on `client`.
     #[must_use]
     pub fn new(client: Client, options: ConsumerOptions) -> Consumer {
         let lane = client.new_lane();
@@ -180,10 +181,10 @@ impl Consumer {
         }
     }
 
-    /// Begins to read a partition, or moves its position.
+    /// Assigns a partition, or seeks if it is already assigned. Returns the new position.
     ///
     /// # Errors
-    /// When the partition does not exist, or the position cannot be found.
+    /// Fails if the partition does not exist or the position cannot be resolved.
     pub async fn assign(&mut self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
         let position = match start {
             Start::Offset(offset) if offset >= 0 => offset,
@@ -235,7 +236,7 @@ impl Consumer {
         self.assigned.clear();
     }
 
-    /// Asks for no more records of a partition, or goes on. Records that are on their way still come.
+    /// Pauses or resumes fetching from a partition. Records already in flight are still returned.
     pub fn pause(&mut self, topic: &str, partition: i32, is_paused: bool) {
         if let Some(assigned) = self.assigned.get_mut(&(Arc::from(topic), partition)) {
             assigned.is_paused = is_paused;
@@ -247,19 +248,19 @@ impl Consumer {
         self.ready.retain(|records| *records.topic != *topic || records.partition != partition);
     }
 
-    /// Whether nothing is assigned.
+    /// Returns whether no partitions are assigned.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.assigned.is_empty()
     }
 
-    /// The offset that comes next; `None` when the partition is not assigned.
+    /// Returns the next offset to read, or `None` if the partition is not assigned.
     #[must_use]
     pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {
         self.assigned.get(&(Arc::from(topic), partition)).map(|assigned| assigned.position)
     }
 
-    /// The end that a reader of this isolation can reach, as the last fetch told; -1 before the first one.
+    /// Returns the end offset for this isolation level as of the last fetch, or -1 before the first fetch.
     #[must_use]
     pub fn end(&self, topic: &str, partition: i32) -> Option<i64> {
         let assigned = self.assigned.get(&(Arc::from(topic), partition))?;
@@ -269,11 +270,11 @@ impl Consumer {
         })
     }
 
-    /// Waits for the next response with anything in it: records, or only a moved high watermark. Each element is one
-    /// partition. A caller that stops waiting loses nothing: the next call hands out what has come.
+    /// Waits for the next response that has records or an advanced high watermark, and returns one element per
+    /// partition. Cancel-safe: the next call returns anything already fetched.
     ///
     /// # Errors
-    /// When a partition cannot be read and trying again does not help.
+    /// Fails if no partitions are assigned, or on a non-retriable error.
     pub async fn poll(&mut self) -> Result<Vec<PartitionRecords>, Error> {
         if self.assigned.is_empty() {
             return Err(Error::Invalid("the consumer has no partitions assigned".to_owned()));
@@ -294,7 +295,7 @@ impl Consumer {
         }
     }
 
-    /// When a partition that rests after an error may be asked for again.
+    /// Returns the earliest time at which a partition in backoff can be fetched again.
     fn next_retry(&self) -> Instant {
         let next = self.assigned.values().filter_map(|assigned| assigned.retry_at).min();
         next.unwrap_or_else(|| Instant::now() + WAIT_MAX).max(Instant::now() + Duration::from_millis(1))
@@ -308,7 +309,7 @@ impl Consumer {
             self.assigned.iter().filter(|(_, assigned)| ready(assigned)).map(|(key, _)| key.clone()).collect();
         for key in keys {
             let known = self.client.metadata().partition(&key.0, key.1).map_or(-1, |partition| partition.leader);
-            // Rare, and larger than all else here.
+            // Boxed because this path is rare and its future is larger than everything else here.
             let leader = if known >= 0 { known } else { Box::pin(self.client.leader(&key.0, key.1)).await? };
             if !self.accept_leader(&key) {
                 self.rest([&key]);
@@ -350,7 +351,7 @@ impl Consumer {
         self.busy_nodes.insert(node);
         if let Some(news) = self.wait_with_others(node, &positions) {
             self.in_flight.spawn(async move {
-                // An answer that never comes, for whatever reason, is no reason to stand still.
+                // Time out so that a lost notification cannot stall the consumer.
                 let _ = tokio::time::timeout(WAIT_MAX, news).await;
                 Fetched { node, asked, ids: BTreeMap::new(), response: Ok(None) }
             });
@@ -367,13 +368,14 @@ impl Consumer {
         });
     }
 
-    /// The news of a quiet broker, when all consumers wait for them together.
+    /// Returns a future that completes when an idle broker has new data, if this consumer is part of the shared long
+    /// poll.
     fn wait_with_others(
         &mut self,
         node: i32,
         positions: &BTreeMap<Key, i64>,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
-        // Another partition may be wanted again at any moment.
+        // A paused or backing-off partition may need fetching again at any moment.
         let is_wanted = |assigned: &Assigned| assigned.is_paused || assigned.retry_at.is_some();
         let is_quiet = self.quiet_nodes.contains(&node) && !self.assigned.values().any(is_wanted);
         if !(self.options.waits_with_others && is_quiet) {
@@ -385,7 +387,7 @@ impl Consumer {
         wait.is_asked().then(|| wait.news())
     }
 
-    /// Takes a response in: moves positions on, and picks the records out.
+    /// Handles a fetch response: advances positions and queues the records.
     async fn take(&mut self, fetched: Fetched) -> Result<(), Error> {
         self.busy_nodes.remove(&fetched.node);
         self.quiet_nodes.remove(&fetched.node);
@@ -482,7 +484,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Lets partitions rest for a moment, and has their leaders looked up again.
+    /// Backs off these partitions briefly and invalidates their cached leaders.
     fn rest<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) {
         for key in keys {
             self.client.forget_topic(&key.0);
@@ -490,12 +492,12 @@ impl Consumer {
                 assigned.retry_at = Some(Instant::now() + BACKOFF);
             }
         }
-        // Its next leader may be a broker that is waited for.
+        // The new leader may be a broker with a shared wait in progress.
         self.waits.clear();
     }
 }
 
-/// Partitions as a Fetch names them, and the names of its topics by their ids.
+/// Builds the topics of a Fetch request, and a map from topic ID to name.
 pub(crate) fn fetch_topics(
     client: &Client,
     positions: &BTreeMap<Key, i64>,
@@ -528,8 +530,8 @@ pub(crate) fn fetch_topics(
     (topics, ids)
 }
 
-/// Puts another partition first at each turn. A broker fills its answer in the order of the request, so the last
-/// partitions would get nothing for as long as the first ones have records (KIP-74).
+/// Rotates the partition order on each turn. A broker fills its response in request order, so later partitions would
+/// starve while earlier ones have records (KIP-74).
 fn rotate(topics: &mut [FetchTopic<'_>], turn: usize) {
     let count = topics.len().max(1);
     topics.rotate_left(turn % count);
@@ -565,7 +567,7 @@ pub(crate) async fn fetch(
 ) -> Result<ResponseFrame<FetchRequest<'static>>, Error> {
     let channel = client.channel(lane, node).await?;
     let with_ids = request.topics.iter().all(|topic| topic.topic_id != Uuid::ZERO);
-    // Version 4 is the first for batches of format 2; from 13 on topics go by id (KIP-516).
+    // Version 4 is the first that supports record batch format 2. Version 13 and later use topic IDs (KIP-516).
     let version = channel.negotiate::<FetchRequest<'_>>(4..=if with_ids { i16::MAX } else { 12 })?;
     let timeout = client.options().channel.request_timeout + wait;
     Ok(channel.send_within(&request, version, timeout).await?)

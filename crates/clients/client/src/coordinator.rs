@@ -1,14 +1,14 @@
-//! Finding the broker that looks after a group or a transactional id.
+//! Coordinator lookup for groups and transactional IDs.
 
 use crate::client::Client;
 use crate::error::Error;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use std::borrow::Cow;
 
-/// From this version on FindCoordinator asks for several keys (KIP-699).
+/// First FindCoordinator version that takes a list of keys (KIP-699).
 const COORDINATOR_KEYS_FROM: i16 = 4;
 
-/// The kinds of things that have a coordinator.
+/// The coordinator type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Coordinated {
     Group,
@@ -16,17 +16,18 @@ pub(crate) enum Coordinated {
 }
 
 impl Client {
-    /// The node that coordinates `key`. Asked each time.
+    /// Returns the node ID of the coordinator for `key`. The result is not cached.
     ///
     /// # Errors
-    /// COORDINATOR_NOT_AVAILABLE while there is none, authorisation, and errors of the connection.
+    ///
+    /// Returns COORDINATOR_NOT_AVAILABLE while there is no coordinator, as well as authorization and connection errors.
     pub(crate) async fn coordinator(&self, of: Coordinated, key: &str) -> Result<i32, Error> {
         let (key_type, kind) = match of {
             Coordinated::Group => (0, "group"),
             Coordinated::Transactions => (1, "transactional id"),
         };
         let channel = self.any_channel().await?;
-        // Version 0 knows groups only.
+        // Version 0 supports only groups.
         let version = channel.negotiate::<FindCoordinatorRequest<'_>>(i16::from(key_type)..=i16::MAX)?;
         let mut request = FindCoordinatorRequest { key_type, ..FindCoordinatorRequest::default() };
         if version >= COORDINATOR_KEYS_FROM {

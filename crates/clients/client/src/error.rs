@@ -1,4 +1,4 @@
-//! Why something could not be done, each as one sentence that a user can act on.
+//! Client errors. Each displays as one sentence that a user can act on.
 
 use network::ChannelError;
 use types::ErrorCode;
@@ -6,58 +6,58 @@ use types::ErrorCode;
 /// An error of any client operation.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// No bootstrap address answered.
+    /// No bootstrap server responded.
     #[error("cannot reach any broker at {bootstrap}: {last}")]
     Unreachable {
         /// The addresses tried.
         bootstrap: String,
-        /// The error of the last one.
+        /// The error from the last address.
         last: String,
     },
-    /// A broker cannot be reached where the cluster says that it is.
+    /// A broker is unreachable at its advertised address.
     #[error("{0}")]
     Advertised(Advertised),
     /// A connection failed.
     #[error(transparent)]
     Channel(#[from] ChannelError),
-    /// A broker refused.
+    /// A broker returned an error code.
     #[error("{what}: {}{}", .code.name(), .message.as_ref().map(|text| format!(" ({text})")).unwrap_or_default())]
     Broker {
-        /// The failed request in words, such as `cannot create topic x`.
+        /// Description of the failed operation, such as `cannot create topic x`.
         what: String,
-        /// Why not.
+        /// The error code.
         code: ErrorCode,
-        /// The broker's own words, if any.
+        /// The broker's error message, if any.
         message: Option<String>,
     },
-    /// It did not work out in time; `what` reads on, as `cannot create topic x`.
+    /// The operation timed out. `what` is the start of the message, such as `cannot create topic x`.
     #[error("{what} within {millis} ms; the last error was: {last}")]
     Deadline {
-        /// The request in words.
+        /// Description of the failed operation.
         what: String,
-        /// The time it had.
+        /// The timeout in milliseconds.
         millis: u128,
         /// The last error.
         last: String,
     },
-    /// Records that came from a broker are damaged.
+    /// Fetched records are corrupt.
     #[error("{topic}-{partition} has a damaged batch at offset {offset}: {reason}")]
     Corrupt {
         /// The topic.
         topic: String,
         /// The partition.
         partition: i32,
-        /// The batch's base offset, as far as known.
+        /// The batch's base offset, or the fetch position if the batch cannot be parsed.
         offset: i64,
-        /// The damage in words.
+        /// Description of the corruption.
         reason: String,
     },
-    /// The request makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// An address that a broker is advertised at and cannot be reached at.
+/// A broker's advertised address that is unreachable from this client.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
     "{told_by} answers and says that broker {broker} is at {address}, which cannot be reached from here ({reason}): set advertised.listeners of \
@@ -66,19 +66,19 @@ pub enum Error {
 pub struct Advertised {
     /// The broker's id.
     pub broker: i32,
-    /// Where it is said to be.
+    /// The advertised address.
     pub address: String,
-    /// The address of the broker that says so.
+    /// The address of the broker that returned the metadata.
     pub told_by: String,
-    /// The system's reason.
+    /// The operating system's error message.
     pub reason: String,
-    /// Whether the broker runs, so that only its address can be wrong.
+    /// Whether the broker is known to be running, so that only its address can be wrong.
     pub is_certain: bool,
 }
 
 impl Error {
-    /// A broker's error code as an error; a code that Kafka 4.4 does not know becomes UNKNOWN_SERVER_ERROR with its
-    /// number.
+    /// Creates an error from a broker's error code. A code unknown to Kafka 4.4 becomes UNKNOWN_SERVER_ERROR, with the
+    /// number in the message.
     pub(crate) fn broker(what: impl Into<String>, code: i16, message: Option<&str>) -> Error {
         let known = ErrorCode::from_code(code);
         let message = match (known, message) {
@@ -88,12 +88,12 @@ impl Error {
         Error::Broker { what: what.into(), code: known.unwrap_or(ErrorCode::UnknownServerError), message }
     }
 
-    /// `Ok` for code 0.
+    /// Returns `Ok` for code 0 and a broker error otherwise.
     pub(crate) fn check(what: impl Into<String>, code: i16, message: Option<&str>) -> Result<(), Error> {
         if code == 0 { Ok(()) } else { Err(Error::broker(what, code, message)) }
     }
 
-    /// The broker's code, when a broker said no.
+    /// Returns the error code if this error came from a broker.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
@@ -102,18 +102,19 @@ impl Error {
         }
     }
 
-    /// Whether the broker does not serve the API in any version that we speak: it is older, or of another kind.
+    /// Returns whether the broker supports no version of the API that this client does, because it is older or a
+    /// different implementation.
     #[must_use]
     pub fn is_unsupported(&self) -> bool {
         matches!(self, Error::Channel(ChannelError::UnsupportedVersion { .. }))
     }
 
-    /// Whether trying again, with fresh metadata, may help.
+    /// Returns whether a retry with fresh metadata may succeed.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
-            // An admin request to a node that is no controller any more is Kafka's one retriable code that is not
-            // marked so.
+            // NOT_CONTROLLER, returned for an admin request to a former controller, is the one retriable code that
+            // Kafka does not mark as such.
             Error::Broker { code, .. } => code.is_retriable() || *code == ErrorCode::NotController,
             Error::Channel(error) => {
                 matches!(
@@ -134,7 +135,7 @@ mod tests {
     use std::net::{Ipv4Addr, SocketAddr};
 
     #[test]
-    fn only_an_api_that_is_not_served_is_unsupported() {
+    fn only_unsupported_version_channel_error_is_unsupported() {
         let (address, api) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 9092)), "DescribeQuorum");
         let (theirs, ours) = ("no version of it".to_owned(), "0 to 2".to_owned());
         assert!(Error::from(ChannelError::UnsupportedVersion { address, api, theirs, ours }).is_unsupported());

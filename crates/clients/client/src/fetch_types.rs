@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-/// Which records a reader sees.
+/// The isolation level (`isolation.level`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Isolation {
-    /// All up to the high watermark.
+    /// Read all records up to the high watermark.
     #[default]
     ReadUncommitted,
-    /// None of an open or aborted transaction.
+    /// Exclude records of open and aborted transactions.
     ReadCommitted,
 }
 

@@ -1,7 +1,7 @@
-//! A member of a group of consumers: reads the partitions that the group gives it, and commits offsets.
+//! Group consumer: reads the partitions assigned by a consumer group and commits offsets.
 //!
-//! Its only assignor is `range`, Java's first one. [`GroupConsumer::poll`] sends the heartbeats: without a call for a
-//! session's time the member loses its partitions, and the next call says so.
+//! The only assignor is `range`, the Java client's first default. [`GroupConsumer::poll`] sends the heartbeats: if it
+//! is not called within the session timeout, the member loses its partitions and the next call reports that.
 
 use crate::admin::{Admin, CommittedOffset, Place};
 use crate::client::Client;
@@ -12,20 +12,20 @@ use crate::error::Error;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
 
-/// How a member behaves.
+/// Configuration of a group consumer.
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
     /// `group.id`.
     pub group: String,
-    /// The topics that it reads.
+    /// The subscribed topics.
     pub topics: Vec<String>,
-    /// Where it begins in a partition that the group has committed no offset of.
+    /// Where to start in a partition that has no committed offset.
     pub start: Start,
     /// `session.timeout.ms`.
     pub session_timeout: Duration,
-    /// How long other members may take to give up their partitions (`max.poll.interval.ms`).
+    /// How long members may take to revoke their partitions in a rebalance (`max.poll.interval.ms`).
     pub rebalance_timeout: Duration,
-    /// Of its reads.
+    /// Fetch options.
     pub consumer: ConsumerOptions,
 }
 
@@ -42,17 +42,17 @@ impl Default for GroupOptions {
     }
 }
 
-/// The news of one poll.
+/// The result of one poll.
 pub enum Polled {
-    /// The group has given it these partitions, each with the offset that it begins at.
+    /// These partitions were assigned, each with its starting offset.
     Assigned(BTreeMap<Place, i64>),
-    /// Records of its partitions.
+    /// Records from the assigned partitions.
     Records(Vec<PartitionRecords>),
-    /// The group shares its partitions out anew. A commit still counts before the next poll, which joins again.
+    /// The group is rebalancing. Offsets can still be committed before the next poll, which rejoins.
     Revoked,
 }
 
-/// Reads as a member of a group.
+/// A consumer that reads as a member of a group.
 pub struct GroupConsumer {
     client: Client,
     options: GroupOptions,
@@ -62,7 +62,7 @@ pub struct GroupConsumer {
 }
 
 impl GroupConsumer {
-    /// Over this client, with connections of its own. The first poll joins the group.
+    /// Creates a consumer with dedicated connections on `client`. The first poll joins the group.
     #[must_use]
     pub fn new(client: Client, options: GroupOptions) -> GroupConsumer {
         let membership = MembershipOptions {
@@ -81,10 +81,11 @@ impl GroupConsumer {
         }
     }
 
-    /// Waits for records, or for a change of its partitions. A caller that stops waiting loses no records.
+    /// Waits for records or an assignment change. Canceling the future loses no records.
     ///
     /// # Errors
-    /// When the group refuses it, or a partition cannot be read.
+    ///
+    /// Fails if the coordinator rejects the member or a partition cannot be read.
     pub async fn poll(&mut self) -> Result<Polled, Error> {
         if !self.is_joined {
             let assigned = self.join().await?;
@@ -103,16 +104,17 @@ impl GroupConsumer {
         }
     }
 
-    /// Stops reading a partition, which stays this member's.
+    /// Stops fetching a partition. It stays assigned to this member.
     pub fn pause(&mut self, topic: &str, partition: i32) {
         self.consumer.unassign(topic, partition);
     }
 
-    /// Commits offsets: of each partition that of the record that comes next.
+    /// Commits offsets. Each is the offset of the next record to read in its partition.
     ///
     /// # Errors
-    /// ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID or REBALANCE_IN_PROGRESS when others have the partitions by now: they read
-    /// the records again.
+    ///
+    /// Returns ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID or REBALANCE_IN_PROGRESS if the partitions have been reassigned.
+    /// Their new owners read the records again.
     pub async fn commit(&self, offsets: &BTreeMap<Place, i64>) -> Result<(), Error> {
         let committed = |(place, offset): (&Place, &i64)| {
             (place.clone(), CommittedOffset { offset: *offset, leader_epoch: -1, metadata: String::new() })
@@ -121,15 +123,16 @@ impl GroupConsumer {
         Admin::new(self.client.clone()).commit_offsets_as(&self.membership.metadata(), &offsets).await
     }
 
-    /// Leaves the group, so that others need not wait for the end of its session.
+    /// Leaves the group, so that other members need not wait for the session timeout.
     ///
     /// # Errors
-    /// When the coordinator cannot be reached.
+    ///
+    /// Fails if the coordinator cannot be reached.
     pub async fn leave(self) -> Result<(), Error> {
         self.membership.leave().await
     }
 
-    /// Joins, and begins to read what it is given.
+    /// Joins the group and starts reading the assigned partitions.
     async fn join(&mut self) -> Result<BTreeMap<Place, i64>, Error> {
         let assigned = self.membership.join().await?;
         let isolation = self.options.consumer.isolation;

@@ -1,7 +1,8 @@
-//! Kafka's client side: producer, consumer, admin; for the command line, streams, SQL and the console.
+//! Kafka producer, consumer and admin clients, used by the CLI, streams, SQL and the console.
 //!
-//! Speaks only the wire, to any Kafka cluster since 2.1: versions are negotiated for every request, leaders are found
-//! in a metadata cache, errors that Kafka calls retriable are retried until a deadline. Nothing here knows the server.
+//! The crate uses only the wire protocol and works with any Kafka cluster since 2.1. It negotiates a version for every
+//! request, finds leaders in a metadata cache, and retries errors that Kafka marks as retriable until a deadline. It
+//! does not depend on the server.
 
 mod admin;
 mod client;

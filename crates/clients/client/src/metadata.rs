@@ -1,4 +1,4 @@
-//! The cluster as a client knows it.
+//! The client's view of cluster metadata.
 
 use protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
 use std::collections::BTreeMap;
@@ -7,18 +7,18 @@ use types::{ErrorCode, Uuid};
 /// A broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerNode {
-    /// Its id.
+    /// The broker ID.
     pub id: i32,
-    /// Its host name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// Its port.
+    /// The port.
     pub port: i32,
-    /// Its rack, if it has one.
+    /// The rack, if configured.
     pub rack: Option<String>,
 }
 
 impl BrokerNode {
-    /// `host:port`.
+    /// Returns the address as `host:port`.
     #[must_use]
     pub fn address(&self) -> String {
         if self.host.contains(':') {
@@ -32,15 +32,15 @@ impl BrokerNode {
 /// A partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {
-    /// Its number.
+    /// The partition number.
     pub partition: i32,
-    /// Its leader, -1 when it has none.
+    /// The leader's broker ID, or -1 if there is no leader.
     pub leader: i32,
-    /// The leader's epoch, -1 when the broker does not say.
+    /// The leader epoch, or -1 if the broker does not report it.
     pub leader_epoch: i32,
-    /// Its replicas, the preferred leader first.
+    /// The replicas, with the preferred leader first.
     pub replicas: Vec<i32>,
-    /// The replicas in sync.
+    /// The in-sync replicas.
     pub isr: Vec<i32>,
     /// The replicas that are offline.
     pub offline: Vec<i32>,
@@ -49,33 +49,33 @@ pub struct PartitionMetadata {
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicMetadata {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id; zero when the broker does not say.
+    /// The topic ID, or zero if the broker does not report it.
     pub id: Uuid,
-    /// Whether Kafka itself owns it.
+    /// Whether this is one of Kafka's internal topics.
     pub internal: bool,
-    /// Its partitions, in order of their numbers.
+    /// The partitions, sorted by number.
     pub partitions: Vec<PartitionMetadata>,
 }
 
-/// The cluster.
+/// Cached metadata of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterMetadata {
-    /// Its id.
+    /// The cluster ID.
     pub cluster_id: Option<String>,
-    /// Where admin requests go, -1 when unknown.
+    /// The node that receives admin requests, or -1 if unknown.
     pub controller_id: i32,
     /// The brokers, by id.
     pub brokers: BTreeMap<i32, BrokerNode>,
-    /// The address of the broker that said all this.
+    /// The address of the broker that returned this metadata.
     pub described_by: String,
-    /// The topics asked for so far, by name.
+    /// The topics requested so far, by name.
     pub topics: BTreeMap<String, TopicMetadata>,
 }
 
 impl ClusterMetadata {
-    /// The partition, if known.
+    /// Returns the partition's metadata, if known.
     #[must_use]
     pub fn partition(&self, topic: &str, partition: i32) -> Option<&PartitionMetadata> {
         self.topics.get(topic)?.partitions.iter().find(|known| known.partition == partition)
@@ -89,13 +89,13 @@ impl ClusterMetadata {
         topics.into_iter().filter_map(of_topic).max().and_then(|factor| i16::try_from(factor).ok())
     }
 
-    /// The name of the topic with this id, if known.
+    /// Returns the name of the topic with this ID, if known.
     #[must_use]
     pub fn topic_name(&self, id: Uuid) -> Option<&str> {
         self.topics.values().find(|topic| topic.id == id).map(|topic| topic.name.as_str())
     }
 
-    /// Takes in an answer; returns the topics that it has only an error for.
+    /// Applies a Metadata response and returns the topics that had errors.
     pub(crate) fn update(&mut self, response: MetadataResponse<'_>, all_topics: bool) -> Vec<(String, ErrorCode)> {
         self.cluster_id = response.cluster_id.map(|id| id.into_owned());
         self.controller_id = response.controller_id;

@@ -1,11 +1,11 @@
-//! Sending records: gathered into batches by partition, sent to leaders with several requests in flight, retried in
+//! Producer: batches records by partition, sends them to the leaders with several requests in flight, and retries in
 //! order.
 //!
-//! Invariants: batches of a partition are appended in the order of their records, also when some are sent again; memory
-//! is bounded; with an idempotent producer nothing is appended twice. After an error that makes an order unprovable (a
-//! batch that can be neither appended nor left out) the producer is broken and says so on every call: starting again is
-//! the user's choice. If a leader has lost confirmed records in an unclean election, a producer without transactions
-//! logs a warning and goes on.
+//! Invariants: a partition's batches are appended in record order, even across retries; memory is bounded; an
+//! idempotent producer appends nothing twice. After an error that makes ordering impossible to guarantee (a batch that
+//! can be neither appended nor skipped), the producer enters a fatal state and every call returns that error. The user
+//! decides whether to create a new one. If a leader has lost acknowledged records in an unclean election, a
+//! non-transactional producer logs a warning and continues.
 
 mod accumulator;
 mod partitioner;
@@ -31,14 +31,14 @@ pub use transaction::Transactional;
 use transaction::Transactions;
 use types::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
-/// The replicas that must have a record before it counts as sent.
+/// The acknowledgments required before a record counts as sent (`acks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// None: nothing is known of its fate.
+    /// No acknowledgment: the outcome is unknown.
     None,
     /// The leader.
     Leader,
-    /// All replicas in sync.
+    /// All in-sync replicas.
     All,
 }
 
@@ -52,7 +52,7 @@ impl Acks {
     }
 }
 
-/// How a producer behaves.
+/// Producer configuration.
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
     /// `acks`.
@@ -63,18 +63,18 @@ pub struct ProducerOptions {
     pub batch_bytes: usize,
     /// `compression.type`.
     pub compression: Compression,
-    /// `enable.idempotence`; off by itself without acks=all and where the broker does not offer it.
+    /// `enable.idempotence`. Disabled automatically without `acks=all` or if the broker does not support it.
     pub idempotent: bool,
-    /// `buffer.memory`: beyond it sending waits.
+    /// `buffer.memory`. Sending blocks while the buffer is full.
     pub buffer_bytes: usize,
-    /// `max.in.flight.requests.per.connection`, at most 5 (KIP-98). Without idempotence one batch of a partition is in
-    /// flight at a time, so that order holds.
+    /// `max.in.flight.requests.per.connection`, at most 5 (KIP-98). Without idempotence, only one batch per partition
+    /// is in flight, to preserve ordering.
     pub in_flight_max: usize,
     /// `max.request.size`.
     pub request_bytes_max: usize,
     /// `delivery.timeout.ms`.
     pub delivery_timeout: Duration,
-    /// Makes every record a part of a transaction.
+    /// Transaction settings. If set, every record must be sent in a transaction.
     pub transactional: Option<Transactional>,
 }
 
@@ -98,15 +98,15 @@ impl Default for ProducerOptions {
 /// A record to be sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ToSend<'a> {
-    /// The partition; `None` lets the key decide, or spreads records without one.
+    /// The partition. With `None`, the key determines it, and records without a key are spread across partitions.
     pub partition: Option<i32>,
-    /// Its key.
+    /// The record key.
     pub key: Option<&'a [u8]>,
-    /// Its value.
+    /// The record value.
     pub value: Option<&'a [u8]>,
-    /// Its headers.
+    /// The record headers.
     pub headers: &'a [Header<'a>],
-    /// Its create time in milliseconds since 1970.
+    /// The create time in milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
 }
 
@@ -121,11 +121,11 @@ impl<'a> ToSend<'a> {
 pub struct RecordMetadata {
     /// The partition.
     pub partition: i32,
-    /// Its offset; -1 with acks=0, or when the broker had appended it before.
+    /// The record's offset, or -1 with `acks=0` or if the broker reported a duplicate.
     pub offset: i64,
 }
 
-/// The fate of a record that was taken. Dropping it loses nothing: [`Producer::flush`] reports the first error too.
+/// A handle to the outcome of a buffered record. It is safe to drop: [`Producer::flush`] also reports the first error.
 #[derive(Clone)]
 pub struct Delivery {
     outcome: Arc<Outcome>,
@@ -137,23 +137,25 @@ impl Delivery {
     /// Waits until the record is appended.
     ///
     /// # Errors
-    /// When it could not be, or may not have been.
+    ///
+    /// Fails if the record was not appended or its outcome is unknown.
     pub async fn wait(self) -> Result<RecordMetadata, Error> {
         let base = self.outcome.wait().await?;
         Ok(self.place(base))
     }
 
-    /// The same when it is known already, and since when.
+    /// Returns the outcome and its completion time without waiting, or `None` if it is still pending.
     ///
     /// # Errors
-    /// As [`Delivery::wait`].
+    ///
+    /// See [`Delivery::wait`].
     #[must_use]
     pub fn known(&self) -> Option<(Result<RecordMetadata, Error>, Instant)> {
         let (base, since) = self.outcome.get()?;
         Some((base.map(|base| self.place(base)), since))
     }
 
-    /// Whether both records are in one batch, and so have one fate.
+    /// Returns whether both records are in the same batch and therefore share an outcome.
     #[must_use]
     pub fn is_with(&self, other: &Delivery) -> bool {
         Arc::ptr_eq(&self.outcome, &other.outcome)
@@ -167,24 +169,25 @@ impl Delivery {
 /// State that the producer's handle and its sender share.
 struct Shared {
     accumulator: Mutex<Accumulator>,
-    /// For the sender: a batch is ready, or the producer is closing.
+    /// Wakes the sender when a batch is ready or the producer is closing.
     work: Notify,
-    /// For users: room, or an end of everything that was outstanding.
+    /// Wakes callers when buffer space is freed or all outstanding batches have completed.
     progress: Notify,
     transactions: Option<Arc<Transactions>>,
 }
 
-/// Sends records. Must live inside a tokio runtime.
+/// A Kafka producer. Requires a Tokio runtime.
 pub struct Producer {
     client: Client,
     shared: Arc<Shared>,
 }
 
 impl Producer {
-    /// Over this client, with connections of its own. Asks for a producer id when it is to be idempotent.
+    /// Creates a producer with dedicated connections on `client`. Requests a producer ID if idempotence is enabled.
     ///
     /// # Errors
-    /// When the options contradict each other or no producer id can be had.
+    ///
+    /// Fails if the options conflict or no producer ID can be obtained.
     pub async fn new(client: Client, mut options: ProducerOptions) -> Result<Producer, Error> {
         if !(1..=5).contains(&options.in_flight_max) {
             return Err(Error::Invalid(format!(
@@ -219,10 +222,11 @@ impl Producer {
         Ok(Producer { client, shared })
     }
 
-    /// Takes a record into a batch, waiting while the buffer is full.
+    /// Adds a record to a batch, waiting while the buffer is full.
     ///
     /// # Errors
-    /// When the topic cannot be found, the record is too large, or the producer is broken.
+    ///
+    /// Fails if the topic cannot be found, the record is too large, or the producer has had a fatal error.
     pub async fn send(&self, topic: &str, record: &ToSend<'_>) -> Result<Delivery, Error> {
         if let Some(transactions) = &self.shared.transactions {
             transactions.join()?;
@@ -261,16 +265,17 @@ impl Producer {
         }
     }
 
-    /// Waits until everything taken so far is appended.
+    /// Waits until all records sent so far are appended.
     ///
     /// # Errors
-    /// The first error since the last flush.
+    ///
+    /// Returns the first error since the last flush.
     pub async fn flush(&self) -> Result<(), Error> {
         self.settle().await;
         self.shared.accumulator.lock().take_error().map_or(Ok(()), Err)
     }
 
-    /// Waits until the fate of everything taken so far is known.
+    /// Waits until all records sent so far have succeeded or failed.
     async fn settle(&self) {
         self.shared.accumulator.lock().flush();
         self.shared.work.notify_one();
@@ -285,19 +290,21 @@ impl Producer {
         }
     }
 
-    /// Begins a transaction, to which all belongs that is sent until it ends.
+    /// Begins a transaction. It includes everything sent until it is committed or aborted.
     ///
     /// # Errors
-    /// When the producer is not transactional, or has one open.
+    ///
+    /// Fails if the producer is not transactional or a transaction is already open.
     pub fn begin(&self) -> Result<(), Error> {
         self.transactions()?.begin()
     }
 
-    /// Makes the offsets of a group a part of the transaction: its members go on after what the transaction has dealt
-    /// with, or read it again when it is aborted.
+    /// Adds a group's offsets to the transaction. The group resumes after these offsets if the transaction commits, and
+    /// reads the records again if it aborts.
     ///
     /// # Errors
-    /// When the group's coordinator refuses, as it does to a member that the group has given up (KIP-447).
+    ///
+    /// Fails if the group coordinator rejects the commit, for example because the member was fenced (KIP-447).
     pub async fn commit_offsets(
         &self,
         member: &GroupMetadata,
@@ -306,11 +313,12 @@ impl Producer {
         self.transactions()?.commit_offsets(member, offsets).await
     }
 
-    /// Commits the transaction: once this returns, readers of committed records see all of it.
+    /// Commits the transaction. Once this returns, `read_committed` consumers see all of its records.
     ///
     /// # Errors
-    /// When a record of it could not be appended, or the coordinator refuses. Then the transaction is still open, and
-    /// can only be aborted.
+    ///
+    /// Fails if a record could not be appended or the coordinator rejects the commit. The transaction then stays open
+    /// and can only be aborted.
     pub async fn commit(&self) -> Result<(), Error> {
         let transactions = self.transactions()?;
         self.flush().await?;
@@ -322,10 +330,11 @@ impl Producer {
         Ok(())
     }
 
-    /// Aborts the transaction. Records that have not been sent yet never are.
+    /// Aborts the transaction. Unsent records are discarded.
     ///
     /// # Errors
-    /// PRODUCER_FENCED when another producer has the transactional id by now; this one is of no use any more then.
+    ///
+    /// Returns PRODUCER_FENCED if another producer has taken over the transactional ID. This producer is then unusable.
     pub async fn abort(&self) -> Result<(), Error> {
         let transactions = self.transactions()?;
         let why = Error::Invalid("the transaction was aborted".to_owned());
@@ -333,7 +342,7 @@ impl Producer {
         self.settle().await;
         transactions.end(false).await?;
         if !is_whole && transactions.keeps_epoch() {
-            // The broker misses sequence numbers of this epoch, and would refuse what follows.
+            // The broker has a sequence gap in this epoch and would reject later batches.
             transactions.renew().await?;
         }
         self.shared.accumulator.lock().go_on_as(transactions.producer());
@@ -345,7 +354,7 @@ impl Producer {
         transactions.ok_or_else(|| Error::Invalid("the producer has no transactional id".to_owned()))
     }
 
-    /// Records appended so far.
+    /// Returns the number of records acknowledged so far.
     #[must_use]
     pub fn acknowledged(&self) -> u64 {
         self.shared.accumulator.lock().acknowledged()
@@ -354,14 +363,14 @@ impl Producer {
 
 impl Drop for Producer {
     fn drop(&mut self) {
-        // The sender sends the records that are still outstanding, and ends after that; a caller who must know waits
-        // with `flush`.
+        // The sender sends the outstanding records and then exits. Callers that need the outcome must call `flush`
+        // first.
         self.shared.accumulator.lock().close();
         self.shared.work.notify_one();
     }
 }
 
-/// A producer id, or `None` where the broker has no such thing or does not allow it.
+/// Requests a producer ID. Returns `None` if the broker does not support or authorize InitProducerId.
 async fn init_producer_id(client: &Client) -> Result<Option<(ProducerId, ProducerEpoch)>, Error> {
     let request =
         InitProducerIdRequest { transactional_id: None, transaction_timeout_ms: i32::MAX, ..Default::default() };

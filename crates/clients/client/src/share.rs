@@ -1,7 +1,7 @@
-//! A member of a share group (KIP-932): takes records, and says what became of each.
+//! Share consumer (KIP-932): acquires records as a member of a share group and acknowledges each one.
 //!
-//! Brokers count its requests, so one at a time is on its way to each. [`ShareConsumer::poll`] sends the heartbeats:
-//! without a call for a session's time others get what it holds.
+//! Share session epochs allow only one in-flight request per broker. [`ShareConsumer::poll`] sends the heartbeats: if
+//! it is not called within the session timeout, the acquired records go to other members.
 
 mod records;
 
@@ -23,21 +23,22 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
 use types::{ErrorCode, SeededRng, Uuid};
 
-/// The epoch that begins a session, and the one that ends it.
+/// The share session epochs that open and close a session.
 const FIRST: i32 = 0;
 const FINAL: i32 = -1;
-/// From this version on a broker gives no more records than were asked for, where it is told to (KIP-1206).
+/// First ShareFetch version with the record-limit acquire mode, in which a broker returns no more records than
+/// requested (KIP-1206).
 const RECORD_LIMIT_FROM: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
 
-/// The outcome of records.
+/// The acknowledge type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// They are done with.
+    /// The records were processed successfully.
     Accepted,
-    /// Somebody is to get them again.
+    /// The records should be redelivered.
     Released,
-    /// No member can deal with them.
+    /// The records cannot be processed and should not be redelivered.
     Rejected,
 }
 
@@ -51,18 +52,18 @@ impl Fate {
     }
 }
 
-/// How a member behaves.
+/// Configuration of a share consumer.
 #[derive(Clone, Debug)]
 pub struct ShareOptions {
     /// `group.id`.
     pub group: String,
-    /// The topics that it reads.
+    /// The subscribed topics.
     pub topics: Vec<String>,
     /// `fetch.max.wait.ms`.
     pub max_wait: Duration,
     /// `max.poll.records`.
     pub max_records: i32,
-    /// A batch that unpacks to more is refused.
+    /// Maximum decompressed size of a batch in bytes. Larger batches cause an error.
     pub decompressed_bytes_max: usize,
 }
 
@@ -78,33 +79,33 @@ impl Default for ShareOptions {
     }
 }
 
-/// A topic's id, and a partition's number.
+/// A topic ID and a partition number.
 type Place = (Uuid, i32);
-/// Records from one offset to another, and what became of them.
+/// Acknowledgments: maps the first offset of a range to its last offset and acknowledge type.
 type Said = BTreeMap<i64, (i64, Fate)>;
 
-/// The session with one broker.
+/// The share session with one broker.
 #[derive(Debug, Default)]
 struct Session {
-    /// Of the next request.
+    /// Epoch of the next request.
     epoch: i32,
     partitions: BTreeSet<Place>,
-    /// The outcomes that it has not been told yet.
+    /// Acknowledgments not yet sent to the broker.
     said: BTreeMap<Place, Said>,
     is_busy: bool,
-    /// Its last answer had no records.
+    /// Whether the last response contained no records.
     is_silent: bool,
     retry_at: Option<Instant>,
 }
 
-/// A fetch that came back.
+/// A completed fetch.
 struct Fetched {
     node: i32,
     partitions: BTreeSet<Place>,
     response: Result<ResponseFrame<ShareFetchRequest<'static>>, Error>,
 }
 
-/// Reads as a member of a share group.
+/// A consumer that reads as a member of a share group.
 pub struct ShareConsumer {
     client: Client,
     lane: OwnLane,
@@ -112,7 +113,8 @@ pub struct ShareConsumer {
     member: String,
     epoch: i32,
     heartbeat_at: Instant,
-    /// Whether the last answer has come. A group tells a member its partitions again only when it says all of itself.
+    /// Whether the last heartbeat succeeded. If not, the next must be a full heartbeat, because only that makes the
+    /// coordinator resend the assignment.
     is_told: bool,
     assigned: BTreeSet<Place>,
     sessions: BTreeMap<i32, Session>,
@@ -121,10 +123,10 @@ pub struct ShareConsumer {
 }
 
 impl ShareConsumer {
-    /// Over this client, with connections of its own. The first poll joins the group.
+    /// Creates a consumer with dedicated connections on `client`. The first poll joins the group.
     #[must_use]
     pub fn new(client: Client, options: ShareOptions) -> ShareConsumer {
-        // Ids only have to differ from each other; the hasher's keys come from the system.
+        // Member IDs only need to be unique. The hasher's keys are random values from the OS.
         let seed = RandomState::new().build_hasher().finish();
         ShareConsumer {
             lane: client.new_lane(),
@@ -141,7 +143,7 @@ impl ShareConsumer {
         }
     }
 
-    /// Takes no more records than this at once from now on.
+    /// Sets the maximum number of records for subsequent fetches.
     pub fn set_max_records(&mut self, records: i32) {
         self.options.max_records = records;
     }
@@ -150,11 +152,12 @@ impl ShareConsumer {
         format!("cannot {what} share group {}", self.options.group)
     }
 
-    /// Waits for records. None at all means that no broker has any for it just now. Say of all of them what became of
-    /// them, or others get them when their lock has run out.
+    /// Waits for records. An empty result means that no broker currently has any for this member. Acknowledge all
+    /// returned records, or they are redelivered when their acquisition lock expires.
     ///
     /// # Errors
-    /// When the group refuses it, or a partition cannot be read.
+    ///
+    /// Fails if the coordinator rejects the member or a partition cannot be read.
     pub async fn poll(&mut self) -> Result<Vec<ShareRecords>, Error> {
         self.sessions.values_mut().for_each(|session| session.is_silent = false);
         loop {
@@ -180,14 +183,14 @@ impl ShareConsumer {
         }
     }
 
-    /// Says what became of records. The broker hears of it with the next poll, or with [`ShareConsumer::commit`].
+    /// Acknowledges records. The acknowledgments are sent with the next poll or [`ShareConsumer::commit`].
     pub fn acknowledge(&mut self, records: &ShareRecords, fate: Fate) {
         for taken in &records.acquired {
             self.say(records, taken.first, taken.last, fate);
         }
     }
 
-    /// As [`ShareConsumer::acknowledge`], of one record.
+    /// Acknowledges a single record. See [`ShareConsumer::acknowledge`].
     pub fn acknowledge_one(&mut self, records: &ShareRecords, offset: i64, fate: Fate) {
         self.say(records, offset, offset, fate);
     }
@@ -197,10 +200,11 @@ impl ShareConsumer {
         session.said.entry(records.place).or_default().insert(first, (last, fate));
     }
 
-    /// Tells the brokers what became of records, and waits until it is written.
+    /// Sends the pending acknowledgments and waits until they are persisted.
     ///
     /// # Errors
-    /// When a broker does not take it: others get the records again.
+    ///
+    /// Fails if a broker rejects them. The records are then redelivered.
     pub async fn commit(&mut self) -> Result<(), Error> {
         self.settle().await?;
         let nodes: Vec<i32> = self.sessions.keys().copied().collect();
@@ -215,10 +219,11 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Leaves the group: others may have at once what it holds.
+    /// Leaves the group, which immediately releases the acquired records to other members.
     ///
     /// # Errors
-    /// When a broker cannot be reached, or does not take what was said last.
+    ///
+    /// Fails if a broker cannot be reached or rejects the final acknowledgments.
     pub async fn leave(mut self) -> Result<(), Error> {
         self.settle().await?;
         let sessions = std::mem::take(&mut self.sessions);
@@ -234,7 +239,7 @@ impl ShareConsumer {
         told
     }
 
-    /// Waits for the fetches on their way: a session has one request at a time.
+    /// Waits for in-flight fetches, since a session allows only one request at a time.
     async fn settle(&mut self) -> Result<(), Error> {
         while let Some(fetched) = self.in_flight.join_next().await {
             self.take(joined(fetched)?)?;
@@ -311,14 +316,14 @@ impl ShareConsumer {
                 topics.flat_map(|topic| topic.partitions.into_iter().map(move |index| (topic.topic_id, index)));
             self.assigned = places.collect();
         }
-        // The group's first member waits until the share coordinator knows of its partitions.
+        // The group's first member gets no assignment until the share coordinator has initialized the partitions.
         if self.assigned.is_empty() {
             self.heartbeat_at = Instant::now() + BACKOFF;
         }
         Ok(())
     }
 
-    /// Tells the coordinator that it lives, and learns its partitions.
+    /// Sends a heartbeat and updates the assignment.
     async fn heartbeat(&mut self) -> Result<(), Error> {
         let request = self.heartbeat_request();
         match self.beat(&request).await {
@@ -338,7 +343,7 @@ impl ShareConsumer {
         }
     }
 
-    /// Asks every leader that is not asked already.
+    /// Sends a fetch to every leader that has none in flight.
     async fn start_fetches(&mut self) -> Result<(), Error> {
         let mut by_node: BTreeMap<i32, BTreeSet<Place>> = BTreeMap::new();
         for (id, index) in self.assigned.clone() {
@@ -350,7 +355,7 @@ impl ShareConsumer {
                         self.client.refresh_topic(&topic, false).await?;
                     }
                     let found = self.client.metadata().topic_name(id).map(str::to_owned);
-                    // It was deleted a moment ago, and goes with the next heartbeat.
+                    // The topic was just deleted. The next heartbeat removes it from the assignment.
                     let Some(found) = found else { continue };
                     found
                 }
@@ -379,7 +384,7 @@ impl ShareConsumer {
         for place in partitions.iter().filter(|place| is_first || !session.partitions.contains(place)) {
             named.insert(*place, Vec::new());
         }
-        // Nothing can be said before a session begins.
+        // The request that opens a session cannot carry acknowledgments.
         for (place, said) in std::mem::take(&mut session.said).into_iter().filter(|_| !is_first) {
             let batches = said.into_iter().map(|(first, (last, fate))| AcknowledgementBatch {
                 first_offset: first,
@@ -427,14 +432,14 @@ impl ShareConsumer {
         });
     }
 
-    /// Takes a response in.
+    /// Processes a ShareFetch response.
     fn take(&mut self, fetched: Fetched) -> Result<(), Error> {
         let what = self.what("fetch as a member of");
         let Some(session) = self.sessions.get_mut(&fetched.node) else { return Ok(()) };
         session.is_busy = false;
         let begin_again = |session: &mut Session, error: &Error| {
             tracing::debug!(%error, "resetting the share session with node {}", fetched.node);
-            // Others get what was not acknowledged.
+            // Unacknowledged records will be redelivered.
             *session = Session { retry_at: Some(Instant::now() + BACKOFF), ..Session::default() };
         };
         let frame = match fetched.response {
@@ -488,7 +493,7 @@ impl ShareConsumer {
                 }
             }
         }
-        // An answer about nothing says nothing.
+        // A fetch without partitions does not show that the broker has no records.
         session.is_silent &= !fetched.partitions.is_empty();
         Ok(())
     }
@@ -525,10 +530,10 @@ mod tests {
     use std::collections::VecDeque;
     use types::ErrorCode;
 
-    /// A group tells a member its partitions once, unless it says all of itself again. Found by the simulator: where
-    /// that one answer was lost, the member read nothing from then on.
+    /// The coordinator sends an assignment only once, unless it receives a full heartbeat. The simulator found that a
+    /// member that lost this response never read anything again.
     #[tokio::test]
-    async fn after_a_lost_answer_a_member_asks_for_its_partitions_again() {
+    async fn sends_full_heartbeat_after_lost_response() {
         let faults = [Fault::None, Fault::None, Fault::CloseAfter, Fault::Code(ErrorCode::GroupAuthorizationFailed)];
         with_broker(
             1,

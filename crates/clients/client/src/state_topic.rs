@@ -1,6 +1,6 @@
-//! A state that is a fold over a compacted topic of one partition, which many programs read and write: each reads it
-//! to its end before it decides on a change, so that a decision knows all earlier ones. Writers fence each other by a
-//! transactional id that they share; that is up to them.
+//! State built by replaying a compacted, single-partition topic that many processes read and write. Each reads to the
+//! end before deciding on a change, so every decision reflects all earlier ones. Writers are responsible for fencing
+//! each other with a shared transactional ID.
 
 use crate::{
     Admin, Client, ConfigResource, Consumer, ConsumerOptions, Error, Isolation, NewTopic, OutOfRange, PartitionRecords,
@@ -18,78 +18,80 @@ use types::ErrorCode;
 const REPLICATION_FACTOR: &str = "transaction.state.log.replication.factor";
 /// The replication factor for a client that may not read broker configs, if the cluster has that many brokers.
 const FALLBACK_REPLICATION_FACTOR: usize = 3;
-/// The pause after an error.
+/// Backoff after an error.
 const PAUSE: Duration = Duration::from_millis(500);
-/// ListOffsets' number for the end of a partition.
+/// The ListOffsets timestamp for the end of a partition.
 const LATEST: i64 = -1;
-/// So many offsets are remembered, to find out whether a record whose answer was lost is in the topic.
+/// Number of recent offsets to remember, used to check whether a record whose response was lost was committed.
 const RECENT_MAX: usize = 4096;
 
-/// The state that is made of the records.
+/// State that is built by replaying the topic's records.
 pub trait Fold {
-    /// Forgets everything: somebody has made the topic anew.
+    /// Clears the state because the topic was re-created.
     fn begin_anew(&self);
 
-    /// Takes committed records in; returns their offsets.
+    /// Applies committed records and returns their offsets.
     ///
     /// # Errors
-    /// When they cannot be read.
+    ///
+    /// Fails if the records cannot be decoded.
     fn take(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, Error>;
 
-    /// Everything that was in the topic is in the state. Said again with whatever comes later.
+    /// Called once the state has caught up with the topic, and again after every later poll.
     fn on_read(&self) {}
 }
 
-/// Such a topic, as far as this program has read it.
+/// A state topic and this process's read position in it.
 pub struct StateTopic {
     client: Client,
     name: &'static str,
-    /// The offset after the last record that is in the state; -1 until the topic was read to its end once.
+    /// The offset after the last applied record, or -1 until the topic has been read to the end once.
     position: watch::Sender<i64>,
     recent: RefCell<BTreeSet<i64>>,
 }
 
 impl StateTopic {
-    /// Nothing is read before [`StateTopic::follow`].
+    /// Creates the reader. Nothing is read until [`StateTopic::follow`] is called.
     #[must_use]
     pub fn new(client: Client, name: &'static str) -> StateTopic {
         StateTopic { client, name, position: watch::Sender::new(-1), recent: RefCell::default() }
     }
 
-    /// The client that it is read with.
+    /// Returns the client used to read the topic.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Changes with the state: the offset after its last record.
+    /// Subscribes to the offset after the last applied record, which changes with the state.
     #[must_use]
     pub fn positions(&self) -> watch::Receiver<i64> {
         self.position.subscribe()
     }
 
-    /// Whether the record at this offset was committed, of the last few thousand.
+    /// Returns whether the record at `offset` was committed. Covers only the last few thousand records.
     #[must_use]
     pub fn has(&self, offset: i64) -> bool {
         self.recent.borrow().contains(&offset)
     }
 
-    /// The end of the topic, for committed records.
+    /// Returns the topic's last stable offset.
     ///
     /// # Errors
-    /// When its leader does not say.
+    ///
+    /// Fails if the leader does not return it.
     pub async fn end(&self) -> Result<i64, Error> {
         Ok(self.client.list_offset(self.name, 0, LATEST, Isolation::ReadCommitted).await?.0)
     }
 
-    /// Waits until all before `end` is in the state, with 0 until the topic was read to its end once. False when that
-    /// takes longer than `patience`.
+    /// Waits until all records before `end` are applied. With an `end` of 0, waits until the topic has been read to the
+    /// end once. Returns `false` if that takes longer than `patience`.
     pub async fn wait_for(&self, end: i64, patience: Duration) -> bool {
         let mut position = self.position.subscribe();
         tokio::time::timeout(patience, position.wait_for(|position| *position >= end)).await.is_ok()
     }
 
-    /// Makes the topic where it is missing, and reads it for ever.
+    /// Creates the topic if it is missing, and then reads it forever.
     pub async fn follow(&self, state: &impl Fold) {
         let mut logged = String::new();
         loop {
@@ -132,7 +134,7 @@ impl StateTopic {
         }
     }
 
-    /// Makes the topic unless it is there.
+    /// Creates the topic unless it exists.
     async fn make(&self) -> Result<(), Error> {
         let admin = Admin::new(self.client.clone());
         match admin.describe_topic(self.name).await {
@@ -174,10 +176,11 @@ impl StateTopic {
     }
 }
 
-/// Shows all committed records of such a topic once; none where there is no topic.
+/// Passes all committed records of a state topic to `take` once. Does nothing if the topic does not exist.
 ///
 /// # Errors
-/// When it cannot be read, and those of `take`.
+///
+/// Fails if the topic cannot be read or `take` fails.
 pub async fn read_state(
     client: &Client,
     topic: &str,
@@ -190,10 +193,11 @@ pub async fn read_state(
     read_to_end(client, (topic, 0), Isolation::ReadCommitted, take).await
 }
 
-/// Shows all records that a partition has now.
+/// Passes all records currently in a partition to `take`.
 ///
 /// # Errors
-/// When it cannot be read, and those of `take`.
+///
+/// Fails if the partition cannot be read or `take` fails.
 pub async fn read_to_end(
     client: &Client,
     (topic, partition): (&str, i32),

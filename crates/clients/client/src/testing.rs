@@ -1,5 +1,4 @@
-//! A broker that is only a few maps, over real sockets: keeps sequence numbers as Kafka does, and fails where it is
-//! told to.
+//! An in-memory mock broker on real sockets. It checks sequence numbers as Kafka does and injects faults on request.
 
 mod transactions;
 
@@ -29,18 +28,18 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use types::ErrorCode;
 
-/// The fault in the answer to one Produce request.
+/// The fault to inject for one Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Nothing.
+    /// No fault.
     None,
-    /// It is answered with this code and not appended.
+    /// Respond with this code without appending.
     Code(ErrorCode),
-    /// The connection is closed before it is appended.
+    /// Close the connection before appending.
     CloseBefore,
-    /// The connection is closed after it is appended.
+    /// Close the connection after appending.
     CloseAfter,
-    /// It is appended and never answered.
+    /// Append but never respond.
     Silence,
 }
 
@@ -53,31 +52,31 @@ pub(crate) struct Partition {
     pub(crate) is_leaderless: bool,
     /// How often the leader has changed. It alternates between brokers 1 and 2, which share one address.
     pub(crate) leader_changes: i32,
-    /// By producer id and epoch.
+    /// The next expected sequence number, by producer ID and epoch.
     next_sequence: BTreeMap<(i64, i16), i32>,
 }
 
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) partitions: Vec<Partition>,
-    /// For the Produce requests to come; then none.
+    /// Faults for the next Produce requests, in order. Later requests succeed.
     pub(crate) faults: VecDeque<Fault>,
-    /// Fetches that are answered by closing the connection.
+    /// Number of upcoming fetches that close the connection instead of responding.
     pub(crate) drop_fetches: usize,
     pub(crate) fetches: usize,
-    /// Where clients are told that the broker is, when that is not its own address.
+    /// The advertised address, if it differs from the listening address.
     pub(crate) advertised: Option<SocketAddr>,
-    /// API keys and the newest version served; others are served in every stable one.
+    /// The highest supported version by API key. Other APIs support all stable versions.
     pub(crate) newest: BTreeMap<i16, i16>,
-    /// APIs that are not served.
+    /// Unsupported APIs.
     pub(crate) missing: Vec<ApiKey>,
     pub(crate) versions_seen: BTreeMap<i16, i16>,
     pub(crate) produces: usize,
-    /// The level of transaction.version that the cluster has agreed on.
+    /// The finalized level of `transaction.version`.
     pub(crate) transaction_version: i16,
-    /// The requests to the coordinators, in words.
+    /// Descriptions of the requests that the coordinators received.
     pub(crate) asked: Vec<String>,
-    /// Of the transactional producer.
+    /// Epoch of the transactional producer.
     epoch: i16,
 }
 
@@ -136,7 +135,7 @@ impl Broker {
         ApiVersionsResponse { api_keys: ranges.collect(), finalized_features, ..ApiVersionsResponse::default() }
     }
 
-    /// Decides as Kafka's producer state does: append, duplicate, or out of order.
+    /// Appends a batch, or rejects it as duplicate or out of order, as Kafka's producer state does.
     fn append(partition: &mut Partition, bytes: &[u8]) -> Result<i64, ErrorCode> {
         let header = BatchHeader::parse(bytes).map_err(|_| ErrorCode::CorruptMessage)?;
         if header.has_producer_id() {
@@ -154,7 +153,7 @@ impl Broker {
         Ok(base)
     }
 
-    /// The producers of the first partition, each with its newest epoch.
+    /// Returns the producers of the first partition, each with its latest epoch.
     fn producers(&self) -> DescribeProducersResponse<'static> {
         let state = self.state.borrow();
         let sequences = state.partitions[0].next_sequence.iter();
@@ -258,7 +257,7 @@ impl Broker {
 }
 
 impl Partition {
-    /// Appends a batch as a leader does: with the next offset.
+    /// Appends a batch and assigns it the next offset, as a leader does.
     pub(crate) fn push(&mut self, batch: &[u8]) {
         let header = BatchHeader::parse(batch).expect("a batch");
         let mut bytes = batch.to_vec();
@@ -267,8 +266,8 @@ impl Partition {
         self.log.extend(bytes);
     }
 
-    /// The batches from the one with this offset on; like a broker's answer, cut where the limit is, but not in the
-    /// first.
+    /// Returns the batches starting with the one that contains `offset`. Like a broker, truncates at `bytes_max` but
+    /// never within the first batch.
     fn from(&self, offset: i64, bytes_max: usize) -> Vec<u8> {
         let mut position = 0;
         for batch in Batches::new(&self.log) {
@@ -282,7 +281,7 @@ impl Partition {
         Vec::new()
     }
 
-    /// The values of all records.
+    /// Returns the values of all records.
     pub(crate) fn values(&self) -> Vec<String> {
         let mut values = Vec::new();
         let mut scratch = Vec::new();
@@ -296,7 +295,7 @@ impl Partition {
     }
 }
 
-/// The broker as a service; a type of its own because `Rc` is not ours.
+/// The broker as a network service. A newtype is needed because `Rc` is a foreign type.
 struct Serving(Rc<Broker>);
 
 impl Service for Serving {
@@ -368,7 +367,7 @@ fn encode(key: ApiKey, version: i16, id: i32, response: &impl Encode) -> Outgoin
     Outgoing::from_bytes(writer.buf)
 }
 
-/// Runs `test` with a broker that has this many partitions, and a client of it.
+/// Runs `test` with a broker that has `partitions` partitions and a client connected to it.
 pub(crate) async fn with_broker(
     partitions: usize,
     prepare: impl FnOnce(&mut State),
@@ -377,7 +376,7 @@ pub(crate) async fn with_broker(
     let local = tokio::task::LocalSet::new();
     let mut state = State::default();
     state.partitions.resize_with(partitions, Partition::default);
-    // Topics have no ids here, so that answers name them.
+    // Topics have no IDs here, so responses identify them by name.
     prepare(&mut state);
     let broker = Rc::new(Broker { state: RefCell::new(state), address: RefCell::new(None) });
     let run = async {

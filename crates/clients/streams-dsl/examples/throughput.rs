@@ -1,8 +1,9 @@
-//! `time cargo run --release --example throughput -p thalweg-streams-dsl -- count 1000000`: what the core costs for
-//! each record.
+//! `time cargo run --release --example throughput -p thalweg-streams-dsl -- count 1000000`: measures the per-record
+//! cost of the core.
 //!
-//! Feeds one task so many records of 100 bytes with 100,000 keys, and commits every 10,000. The operation is `pass`,
-//! `count`, `window` (a count by key and 10 s) or `join` (with a table that has all keys).
+//! Feeds one task the given number of 100-byte records with 100,000 distinct keys, and commits every 10,000 records.
+//! The operation is `pass`, `count`, `window` (count by key in 10 s windows) or `join` (with a table that has all
+//! keys).
 
 use std::time::Duration;
 use thalweg_streams_dsl::{
@@ -41,7 +42,7 @@ fn main() {
     let value = [b'x'; 100];
     let mut written = 0;
     let mut feed = |topic: usize, number: u64| {
-        // Any odd factor visits all keys, in an order that is not theirs.
+        // A factor coprime to the key count visits all keys in scrambled order.
         let key = format!("key-{:06}", number * 77_773 % KEYS);
         let timestamp = Timestamp(i64::try_from(number / 100).expect("a small number"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(&value[..]), Headers::NONE);

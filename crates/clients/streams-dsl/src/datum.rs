@@ -1,24 +1,27 @@
-//! How a type stands in topics and stores.
+//! Serialization of keys and values for topics and stores.
 //!
-//! A [`Datum`] has one form in bytes, so the compiler finds the serializer and a wrong one does not compile. Kafka's
-//! null is a type, too: the value of a `KStream<K, Option<V>>` may be null, that of a `KStream<K, V>` may not.
+//! A [`Datum`] has exactly one encoding, so the compiler selects the serializer and a mismatch does not compile.
+//! Nullability is also part of the type: the value of a `KStream<K, Option<V>>` may be null, while that of a
+//! `KStream<K, V>` may not.
 
 use std::sync::Arc;
 
-/// Bytes that are not what a type says.
+/// A deserialization error: the bytes are not a valid encoding of the type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Undecodable(pub String);
 
-/// A type with a form in bytes. The form is part of an application's state: changing it makes old rows unreadable.
+/// A type with a binary encoding. The encoding is part of an application's state: changing it makes existing rows
+/// unreadable.
 pub trait Datum: Sized + Clone + Send + Sync + 'static {
-    /// Appends the bytes of `self`.
+    /// Appends the encoding of `self` to `bytes`.
     fn encode(&self, bytes: &mut Vec<u8>);
 
-    /// Reads what [`Datum::encode`] wrote.
+    /// Decodes bytes written by [`Datum::encode`].
     ///
     /// # Errors
-    /// When `bytes` are something else.
+    ///
+    /// Fails if `bytes` is not a valid encoding.
     fn decode(bytes: &[u8]) -> Result<Self, Undecodable>;
 }
 
@@ -64,18 +67,18 @@ macro_rules! number {
 
 number!(i16 i32 i64 f32 f64);
 
-/// A [`Datum`] that may be Kafka's null: `T` never is, `Option<T>` is when it is `None`.
+/// A [`Datum`] that may be null in Kafka: `T` is never null, and `Option<T>` is null when it is `None`.
 pub trait Value: Send + Sync + 'static {
-    /// The type without null.
+    /// The non-null type.
     type Some: Datum;
 
-    /// The value unless it is null.
+    /// Returns a reference to the value, or `None` if it is null.
     fn some(&self) -> Option<&Self::Some>;
 
-    /// The value unless it is null.
+    /// Returns the value, or `None` if it is null.
     fn into_some(self) -> Option<Self::Some>;
 
-    /// The value read from a topic, `None` for a null where the type has none.
+    /// Converts a value read from a topic. Returns `None` if it is null and the type is not nullable.
     fn from_topic(value: Option<Self::Some>) -> Option<Self>
     where
         Self: Sized;
@@ -118,13 +121,13 @@ pub trait Key: Clone + Send + Sync + 'static {}
 
 impl<K: Clone + Send + Sync + 'static> Key for K {}
 
-/// The form of a key where its type alone does not say it: that of a window needs the window's size.
+/// A key encoding that the type alone does not determine. For example, a windowed key needs the window size.
 pub(crate) trait Coding<K>: Send + Sync {
     fn encode(&self, key: &K, bytes: &mut Vec<u8>);
     fn decode(&self, bytes: &[u8]) -> Result<K, Undecodable>;
 }
 
-/// The form of keys that a stream or table hands down.
+/// The key encoding that a stream or table passes downstream.
 pub(crate) type Codec<K> = Arc<dyn Coding<K>>;
 
 struct ByType;
@@ -139,7 +142,7 @@ impl<K: Datum> Coding<K> for ByType {
     }
 }
 
-/// The codec of a type that has one form.
+/// Returns the codec of a type that has a single encoding.
 pub(crate) fn by_type<K: Datum>() -> Codec<K> {
     Arc::new(ByType)
 }

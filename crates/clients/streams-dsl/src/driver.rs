@@ -1,7 +1,7 @@
-//! Tests a topology without a broker: records in, results out.
+//! Test driver: runs a topology without a broker.
 //!
-//! The driver is a shell around the same tasks that an application runs. It feeds them one record at a time until
-//! nothing moves any more, and commits after each.
+//! The driver wraps the same tasks that an application runs. It feeds them one record at a time until none is left to
+//! process, and commits after each.
 
 use crate::datum::{Datum, Undecodable, Value};
 use crate::fault::Fault;
@@ -18,35 +18,35 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{Offset, PartitionId, Timestamp};
 
-/// A record as bytes.
+/// A serialized record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TestRecord {
     /// The key.
     pub key: Option<Vec<u8>>,
     /// The value.
     pub value: Option<Vec<u8>>,
-    /// The time; [`Timestamp::NONE`] where it was left to the producer.
+    /// The timestamp, or [`Timestamp::NONE`] if it was left to the producer.
     pub timestamp: Timestamp,
     /// The headers.
     pub headers: Headers,
 }
 
-/// A topic's partition.
+/// A topic index and a partition.
 type Partition = (usize, PartitionId);
 
-/// Runs a topology on records that a test hands in.
+/// Runs a topology on records supplied by a test.
 pub struct TestDriver {
     topology: Arc<Topology>,
     partitions: i32,
     tasks: BTreeMap<(usize, PartitionId), Task>,
-    /// The sub-topology that reads a topic.
+    /// The subtopology that reads each topic.
     readers: BTreeMap<usize, usize>,
     globals: GlobalStores,
     waiting: PartitionGroup<Partition, (Offset, TestRecord)>,
     ends: BTreeMap<Partition, Offset>,
-    /// All that was written, in order, until it is read.
+    /// Output records not yet read by the test, in order.
     written: BTreeMap<usize, Vec<TestRecord>>,
-    /// All that was written to the changelogs.
+    /// All records written to the changelogs.
     changelogs: BTreeMap<Partition, Vec<TestRecord>>,
     now: Timestamp,
     aborts: bool,
@@ -54,16 +54,17 @@ pub struct TestDriver {
 }
 
 impl TestDriver {
-    /// Runs `topology` with one partition for each topic, on a clock that begins at 0 and stands still.
+    /// Creates a driver with one partition per topic. Its wall clock starts at 0 and advances only on request.
     #[must_use]
     pub fn new(topology: &Arc<Topology>) -> TestDriver {
         TestDriver::with_partitions(topology, 1)
     }
 
-    /// The same with several partitions for each topic.
+    /// Creates a driver with `partitions` partitions per topic.
     ///
     /// # Panics
-    /// When there is no partition.
+    ///
+    /// Panics if `partitions` is not positive.
     #[must_use]
     pub fn with_partitions(topology: &Arc<Topology>, partitions: i32) -> TestDriver {
         assert!(partitions > 0, "a topic has at least one partition, not {partitions}");
@@ -94,24 +95,25 @@ impl TestDriver {
         driver
     }
 
-    /// From now on tells of a table's rows once for each record that comes in, as an application with a record cache
-    /// does for each commit.
+    /// Enables the record cache: a changed table row is emitted once per input record, as an application with a cache
+    /// emits it once per commit.
     pub fn cache_changes(&mut self) {
         self.tasks.values_mut().for_each(Task::cache_changes);
         self.caches = true;
     }
 
-    /// From now on works on each record twice, and forgets the first time, as after a transaction that failed. The
-    /// results have to be the same; they are not where a processor keeps state outside of its stores.
+    /// Makes the driver process each record twice and abort the first attempt, as after a failed transaction. The
+    /// results should not change; they do if a processor keeps state outside its stores.
     pub fn abort_first(&mut self) {
         self.aborts = true;
     }
 
-    /// Ends all tasks and makes them again. Their stores are gone, and restored from their changelogs, as on another
+    /// Re-creates all tasks with empty stores and restores them from their changelogs, as after a move to another
     /// machine.
     ///
     /// # Errors
-    /// When a changelog cannot be read.
+    ///
+    /// Fails if a changelog cannot be decoded.
     pub fn restart(&mut self) -> Result<(), Fault> {
         for (&(subtopology, partition), task) in &mut self.tasks {
             let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
@@ -133,10 +135,11 @@ impl TestDriver {
         Ok(())
     }
 
-    /// Writes a record to a topic that the topology reads, and runs until nothing moves.
+    /// Writes a record to an input topic and processes it to completion.
     ///
     /// # Panics
-    /// When the topology does not read the topic, or cannot read the record.
+    ///
+    /// Panics if the topology does not read the topic or cannot decode the record.
     pub fn pipe<K: Value, V: Value>(&mut self, topic: &str, key: impl Into<K>, value: impl Into<V>, millis: i64) {
         let (key, value) = (encode(&key.into()), encode(&value.into()));
         let record = TestRecord { key, value, timestamp: Timestamp(millis), headers: Headers::default() };
@@ -145,13 +148,15 @@ impl TestDriver {
         }
     }
 
-    /// Writes a record of bytes to a topic that the topology reads, and runs until nothing moves.
+    /// Writes a serialized record to an input topic and processes it to completion.
     ///
     /// # Errors
-    /// When the topology cannot read it.
+    ///
+    /// Fails if the topology cannot decode the record.
     ///
     /// # Panics
-    /// When the topology does not read the topic.
+    ///
+    /// Panics if the topology does not read the topic.
     pub fn pipe_record(&mut self, topic: &str, record: TestRecord) -> Result<(), Fault> {
         let id = self.topology.topics().iter().position(|name| **name == *topic);
         let id = id.filter(|id| self.readers.contains_key(id));
@@ -159,10 +164,11 @@ impl TestDriver {
         self.run()
     }
 
-    /// Moves the clock on the wall, and calls the processors that wanted to be called by then.
+    /// Advances the wall clock and runs the punctuations that are due.
     ///
     /// # Errors
-    /// When one of them cannot go on.
+    ///
+    /// Fails if a processor fails.
     pub fn advance_wall_clock(&mut self, by: Duration) -> Result<(), Fault> {
         self.now = self.now.plus_millis(crate::window::millis(by));
         for task in self.tasks.keys().copied().collect::<Vec<_>>() {
@@ -173,19 +179,22 @@ impl TestDriver {
         self.run()
     }
 
-    /// Keys and values that were written to a topic since it was last read.
+    /// Returns the keys and values written to a topic since it was last read.
     ///
     /// # Panics
-    /// When they are not of these types.
+    ///
+    /// Panics if they cannot be decoded as `K` and `V`.
     pub fn read<K: Value, V: Value>(&mut self, topic: &str) -> Vec<(K, V)> {
         let records = self.read_records(topic).into_iter();
         records.map(|record| (decode(topic, record.key.as_deref()), decode(topic, record.value.as_deref()))).collect()
     }
 
-    /// The same for a topic whose keys have tumbling, hopping or sliding windows of this size.
+    /// Returns the unread keys and values of a topic whose keys have tumbling, hopping or sliding windows of the given
+    /// size.
     ///
     /// # Panics
-    /// When they are not of these types.
+    ///
+    /// Panics if they cannot be decoded as `K` and `V`.
     pub fn read_windowed<K: Datum, V: Value>(&mut self, topic: &str, size: Duration) -> Vec<(Windowed<K>, V)> {
         let windowed = |record: TestRecord| {
             let (key, [start]) =
@@ -197,14 +206,14 @@ impl TestDriver {
         self.read_records(topic).into_iter().map(windowed).collect()
     }
 
-    /// The records that were written to a topic since it was last read. Changelogs and other internal topics can be
-    /// read, too.
+    /// Returns the records written to a topic since it was last read. Also works for changelogs and other internal
+    /// topics.
     pub fn read_records(&mut self, topic: &str) -> Vec<TestRecord> {
         let id = self.topology.topics().iter().position(|name| **name == *topic);
         id.and_then(|id| self.written.remove(&id)).unwrap_or_default()
     }
 
-    /// The names of the topics that have unread records, in order.
+    /// Returns the sorted names of the topics that have unread records.
     #[must_use]
     pub fn written_topics(&self) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> =
@@ -213,7 +222,7 @@ impl TestDriver {
         topics
     }
 
-    /// How many records went no further: without a key where one is needed, or too late.
+    /// Returns the number of records dropped because they were late or lacked a required key.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.tasks.values().map(Task::dropped).sum::<u64>() + self.globals.dropped()
@@ -237,7 +246,7 @@ impl TestDriver {
         Ok(())
     }
 
-    /// Any function of the key will do: the driver is the only one who writes.
+    /// Chooses a partition. Any function of the key works, because the driver is the only producer.
     fn partition_of(&self, key: Option<&[u8]>) -> PartitionId {
         let hash = hash128(key.unwrap_or_default());
         PartitionId(i32::from(hash[0]) % self.partitions)
@@ -259,7 +268,7 @@ impl TestDriver {
         Ok(())
     }
 
-    /// Takes over what a task has written, and keeps its state.
+    /// Collects a task's output and commits its state.
     fn commit(&mut self, id: (usize, PartitionId)) -> Result<(), Fault> {
         let task = self.tasks.get_mut(&id).expect("tasks are never removed");
         task.flush(&self.globals, self.now)?;

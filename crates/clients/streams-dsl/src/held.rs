@@ -1,32 +1,32 @@
-//! Records that an operator holds back, in the form that Kafka Streams gives them in its buffers' changelogs.
+//! Records buffered by an operator, in the format that Kafka Streams uses in its buffer changelogs.
 //!
-//! With a row stands where its record came from, and its headers: it goes on later as if it came now.
+//! Each row stores its record's origin and headers, so that it can later be forwarded with its original context.
 
 use crate::datum::Undecodable;
 use crate::record::Headers;
 use types::{Offset, PartitionId, Timestamp};
 
-/// A change that is held back.
+/// A buffered change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
     pub(crate) timestamp: Timestamp,
-    /// The topic and offset of the record that it came from.
+    /// The topic and offset of the source record.
     pub(crate) topic: String,
     pub(crate) offset: Offset,
     pub(crate) headers: Headers,
-    /// The row that those below know of.
+    /// The last value that downstream operators have seen.
     pub(crate) prior: Option<Vec<u8>>,
     pub(crate) old: Option<Vec<u8>>,
     pub(crate) new: Option<Vec<u8>>,
 }
 
-/// A length that stands for null.
+/// The length that encodes null.
 const NULL: i32 = -1;
-/// A length that stands for the value before.
+/// The length that means "same as the previous value".
 const SAME: i32 = -2;
 
 impl Held {
-    /// The form in the changelog, with the time by which the buffer is ordered at its end.
+    /// Encodes the changelog value. It ends with `order`, the timestamp by which the buffer is sorted.
     pub(crate) fn encode(&self, partition: PartitionId, order: Timestamp) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(96);
         bytes.extend_from_slice(&self.timestamp.0.to_be_bytes());
@@ -95,7 +95,7 @@ impl Reader<'_> {
         String::from_utf8(self.value(None)?.ok_or_else(damaged)?).map_err(|_| damaged())
     }
 
-    /// A value after its length; `before` is the one that [`SAME`] stands for.
+    /// Reads a length-prefixed value. `before` is the value that [`SAME`] refers to.
     fn value(&mut self, before: Option<&Vec<u8>>) -> Result<Option<Vec<u8>>, Undecodable> {
         match i32::from_be_bytes(self.array()?) {
             NULL => Ok(None),

@@ -1,7 +1,8 @@
-//! The pure core of the streams library: topics become other topics and tables, as in Kafka Streams, record by record.
+//! The I/O-free core of the streams library. It transforms topics into other topics and tables one record at a time, as
+//! Kafka Streams does.
 //!
-//! A [`Topology`] is built from the calls of a [`StreamsBuilder`], runs as [`Task`]s, and is tested without a broker by
-//! a [`TestDriver`].
+//! A [`Topology`] is defined with a [`StreamsBuilder`], runs as [`Task`]s, and can be tested without a broker using a
+//! [`TestDriver`].
 //!
 //! ```
 //! use thalweg_streams_dsl::{StreamsBuilder, TestDriver, Topology};
@@ -23,8 +24,8 @@
 //! # Ok::<(), topology::Invalid>(())
 //! ```
 //!
-//! Nothing here reads a clock, a topic or a file, or starts a thread: all of that is the application's, which hands
-//! records to tasks and writes what they leave in their [`Output`].
+//! This crate never reads a clock, topic or file, and starts no threads. The application does that: it passes records
+//! to tasks and produces what they leave in their [`Output`].
 
 mod datum;
 mod driver;

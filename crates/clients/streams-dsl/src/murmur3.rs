@@ -1,5 +1,5 @@
-//! The hash by which a foreign-key join knows a row again: MurmurHash3 x64 128 (Appleby) with the seed of Kafka
-//! Streams.
+//! MurmurHash3 x64 128 (Appleby) with the Kafka Streams seed. Foreign-key joins use it to detect that a row has
+//! changed.
 
 const SEED: u64 = 104_729;
 const C1: u64 = 0x87c3_7b91_1142_53d5;
@@ -53,9 +53,9 @@ fn mix(mut k: u64) -> u64 {
 mod tests {
     use super::hash128;
 
-    /// Seen in the topics of Kafka Streams 4.4.0.
+    /// The expected values were taken from topics written by Kafka Streams 4.4.0.
     #[test]
-    fn hashes_are_those_of_kafka_streams() {
+    fn hashes_match_kafka_streams() {
         let hash = |text: &str| format!("{:032x}", u128::from_be_bytes(hash128(text.as_bytes())));
         assert_eq!(hash("x,p"), "984ce0610f1fa11961a098b7e1e49a22");
         assert_eq!(hash("y,p"), "369a5ce58c3041fa67bf43fd05a869dd");

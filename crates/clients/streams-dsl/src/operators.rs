@@ -1,4 +1,4 @@
-//! The types of the DSL, which return each other, and the operators that they add to a topology.
+//! The DSL types and the operators that they add to a topology.
 
 pub(crate) mod builder;
 pub(crate) mod cogroup;

@@ -1,7 +1,7 @@
-//! The records that a task wants to be written: results, regrouped records, and every change of its stores.
+//! A task's output: result records, repartition records and changelog records.
 //!
-//! All of it stands in one buffer, so that a record costs no allocation. The application hands it to its producer and
-//! clears it.
+//! All records share one buffer, so adding one does not allocate. The application passes them to its producer and then
+//! clears the buffer.
 
 use crate::Headers;
 use std::ops::Range;
@@ -28,21 +28,21 @@ struct Entry {
 /// A record to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Produced<'a> {
-    /// The topic, by its place in [`crate::Topology::topics`].
+    /// The topic's index in [`crate::Topology::topics`].
     pub topic: usize,
-    /// The partition; `None` means the one of the key.
+    /// The partition, or `None` to partition by key.
     pub partition: Option<PartitionId>,
     /// The key.
     pub key: Option<&'a [u8]>,
-    /// The value; `None` deletes.
+    /// The value, or `None` for a tombstone.
     pub value: Option<&'a [u8]>,
-    /// The time; [`Timestamp::NONE`] leaves it to the producer.
+    /// The timestamp. [`Timestamp::NONE`] leaves it to the producer.
     pub timestamp: Timestamp,
     /// The headers.
     pub headers: &'a Headers,
 }
 
-/// Where a record goes, and with what.
+/// A record's destination, timestamp and headers.
 #[derive(Clone, Copy)]
 pub(crate) struct Envelope<'a> {
     pub(crate) topic: usize,
@@ -52,7 +52,7 @@ pub(crate) struct Envelope<'a> {
 }
 
 impl Output {
-    /// The records to write.
+    /// Returns the records to write.
     pub fn records(&self) -> impl ExactSizeIterator<Item = Produced<'_>> {
         self.entries.iter().map(|entry| Produced {
             topic: entry.topic,
@@ -64,13 +64,13 @@ impl Output {
         })
     }
 
-    /// Forgets the records; the buffer stays.
+    /// Removes all records but keeps the allocated buffer.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.entries.clear();
     }
 
-    /// Appends a record; each closure appends the bytes that it stands for. The value's bytes are given back.
+    /// Appends a record whose key and value are written by the closures. Returns the value's bytes.
     pub(crate) fn push(
         &mut self,
         envelope: Envelope<'_>,

@@ -1,16 +1,16 @@
-//! Which of a task's records comes next: the one with the smallest timestamp among the first ones of its partitions.
+//! Chooses a task's next record: the one with the lowest timestamp among the heads of its partitions.
 
 use std::collections::{BTreeMap, VecDeque};
 use types::Timestamp;
 
-/// Records that were read and wait, by partition.
+/// Fetched records waiting to be processed, by partition.
 ///
-/// Among equal timestamps the order is that of Java's `PriorityQueue`, as Kafka Streams has it. An application that
-/// takes over from one in Java so gets the same results.
+/// Ties between timestamps are broken as in Java's `PriorityQueue`, which Kafka Streams uses. An application migrated
+/// from Java therefore produces the same results.
 #[derive(Debug)]
 pub struct PartitionGroup<P, R> {
     queues: BTreeMap<P, VecDeque<(Timestamp, R)>>,
-    /// A binary heap of the partitions that have records, by the timestamps of their first ones.
+    /// A binary heap of the non-empty partitions, ordered by the timestamp of their first record.
     heap: Vec<(Timestamp, P)>,
 }
 
@@ -21,7 +21,7 @@ impl<P, R> Default for PartitionGroup<P, R> {
 }
 
 impl<P: Ord + Copy, R> PartitionGroup<P, R> {
-    /// Adds a record after those of its partition.
+    /// Appends a record to its partition's queue.
     pub fn add(&mut self, partition: P, timestamp: Timestamp, record: R) {
         let queue = self.queues.entry(partition).or_default();
         queue.push_back((timestamp, record));
@@ -30,7 +30,7 @@ impl<P: Ord + Copy, R> PartitionGroup<P, R> {
         }
     }
 
-    /// Takes the record that comes next.
+    /// Removes and returns the next record to process.
     pub fn take_next(&mut self) -> Option<(P, Timestamp, R)> {
         let (_, partition) = self.poll()?;
         let queue = self.queues.get_mut(&partition)?;

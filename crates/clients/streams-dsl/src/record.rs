@@ -1,6 +1,6 @@
-//! The two kinds of edges in a topology: events between streams, changes of rows between tables.
+//! The two kinds of data that flow through a topology: events between streams, and row changes between tables.
 //!
-//! Both are borrowed: an operator that passes a record on copies nothing.
+//! Both are borrowed, so forwarding a record copies nothing.
 
 use types::Timestamp;
 
@@ -16,13 +16,13 @@ impl Headers {
 /// An event of a stream.
 #[derive(Debug)]
 pub struct Record<'a, K, V> {
-    /// The key; Kafka's null is `None`.
+    /// The key, or `None` if it is null.
     pub key: Option<&'a K>,
     /// The value.
     pub value: &'a V,
-    /// The time of the event.
+    /// The event time.
     pub timestamp: Timestamp,
-    /// The headers of the record that it came with.
+    /// The headers of the source record.
     pub headers: &'a Headers,
 }
 
@@ -35,19 +35,19 @@ impl<K, V> Clone for Record<'_, K, V> {
 impl<K, V> Copy for Record<'_, K, V> {}
 
 impl<'a, K, V> Record<'a, K, V> {
-    /// The same record with another value.
+    /// Returns this record with a different value.
     #[must_use]
     pub fn with_value<R>(self, value: &'a R) -> Record<'a, K, R> {
         Record { key: self.key, value, timestamp: self.timestamp, headers: self.headers }
     }
 
-    /// The same record with another key.
+    /// Returns this record with a different key.
     #[must_use]
     pub fn with_key<R>(self, key: Option<&'a R>) -> Record<'a, R, V> {
         Record { key, value: self.value, timestamp: self.timestamp, headers: self.headers }
     }
 
-    /// The same record at another time.
+    /// Returns this record with a different timestamp.
     #[must_use]
     pub fn at(self, timestamp: Timestamp) -> Record<'a, K, V> {
         Record { timestamp, ..self }
@@ -58,12 +58,12 @@ impl<'a, K, V> Record<'a, K, V> {
 #[derive(Debug)]
 pub(crate) struct Change<'a, K, V> {
     pub(crate) key: &'a K,
-    /// The row now, `None` when it is deleted.
+    /// The new value, or `None` if the row was deleted.
     pub(crate) new: Option<&'a V>,
-    /// The row before. `None` also where no operator below asked for it, and some act differently by that, as Kafka
-    /// Streams' do.
+    /// The old value. Also `None` if no downstream operator requested old values, which changes the behavior of some
+    /// operators, as in Kafka Streams.
     pub(crate) old: Option<&'a V>,
-    /// False for a late update of a versioned table, which does not change the newest row.
+    /// False for an out-of-order update of a versioned table, which does not change the latest row.
     pub(crate) latest: bool,
     pub(crate) timestamp: Timestamp,
     pub(crate) headers: &'a Headers,
@@ -78,7 +78,7 @@ impl<K, V> Clone for Change<'_, K, V> {
 impl<K, V> Copy for Change<'_, K, V> {}
 
 impl<'a, K, V> Change<'a, K, V> {
-    /// A change to another value of the same row.
+    /// Returns a change of the same row with different values.
     pub(crate) fn to<R>(self, new: Option<&'a R>, old: Option<&'a R>) -> Change<'a, K, R> {
         Change { key: self.key, new, old, latest: self.latest, timestamp: self.timestamp, headers: self.headers }
     }

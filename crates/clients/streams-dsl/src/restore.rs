@@ -1,7 +1,7 @@
-//! A store from its changelog: how the rows follow from what stands there.
+//! Restores a store from its changelog.
 //!
-//! The changelogs are Kafka Streams', so a store of an application in Java can be restored, too. Their changes come in
-//! the order in which they were made, and one that is read twice does no harm.
+//! The changelogs use the Kafka Streams formats, so a Java application's stores can be restored too. Changes are
+//! applied in their original order, and applying one twice is harmless.
 
 use crate::datum::Undecodable;
 use crate::operators::suppress;
@@ -12,7 +12,7 @@ use crate::store::Rows;
 use crate::window::split;
 use types::Timestamp;
 
-/// Takes a record of the changelog.
+/// Applies a changelog record.
 pub(crate) fn restore(
     spec: &StoreSpec,
     rows: &mut Rows,

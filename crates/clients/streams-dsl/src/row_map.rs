@@ -1,7 +1,7 @@
-//! Changed rows in memory: a hash table over one buffer.
+//! In-memory map of changed rows: a hash table over a single buffer.
 //!
-//! Most stores are only read by key, so a row costs one hash and no allocation. The keys are sorted when a range is
-//! first asked for, and are kept sorted from then on. The order of the hash table never shows.
+//! Most stores are read only by key, so a row costs one hash and no allocation. The keys are sorted on the first range
+//! query and kept sorted afterwards. The hash table's order is never exposed.
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
@@ -10,20 +10,20 @@ use std::hash::BuildHasher;
 use std::ops::Bound;
 use std::sync::OnceLock;
 
-/// Three lengths stand before each row: of its key, of the room for its value, and of its value.
+/// Size of a row's header, which holds the key length, value capacity and value length.
 const HEAD_BYTES: usize = 12;
-/// As the length of a value: the row is deleted.
+/// The value length that marks a deleted row.
 const DELETED: u32 = u32::MAX;
-/// As the length of a value: the row has outgrown its room, and stands further on in the buffer.
+/// The value length that marks a row that outgrew its capacity and was moved later in the buffer.
 const MOVED: u32 = u32::MAX - 1;
-/// About the memory that a key takes among the sorted ones.
+/// Approximate memory use of one key in the sorted index.
 const SORTED_KEY_BYTES: usize = 96;
 
-/// New values of rows by key. A value of `None` says that the row is deleted.
+/// Updated rows by key. A value of `None` marks a deletion.
 #[derive(Debug, Default)]
 pub struct RowMap {
     buffer: Vec<u8>,
-    /// Where each row begins in the buffer.
+    /// The offset of each row in the buffer.
     starts: HashTable<usize>,
     /// Bytes of the buffer that moved rows have left behind.
     unused: usize,
@@ -32,26 +32,26 @@ pub struct RowMap {
 }
 
 impl RowMap {
-    /// How many rows it has, deleted ones included.
+    /// Returns the number of rows, including deleted ones.
     #[must_use]
     pub fn len(&self) -> usize {
         self.starts.len()
     }
 
-    /// Whether it has no rows.
+    /// Returns whether the map has no rows.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.starts.is_empty()
     }
 
-    /// About how much memory it takes.
+    /// Returns the approximate memory use in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let sorted = self.sorted.get().map_or(0, BTreeSet::len);
         self.buffer.len() + self.starts.allocation_size() + sorted * SORTED_KEY_BYTES
     }
 
-    /// The value of a row: `None` when the map does not have the key, `Some(None)` when the row is deleted.
+    /// Returns a row's value: `None` if the key is not in the map, or `Some(None)` if the row is deleted.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         if self.is_empty() {
@@ -66,7 +66,7 @@ impl RowMap {
         self.insert_joined(key, value.as_ref().map(std::slice::from_ref));
     }
 
-    /// Sets the value of a row to the joined `parts`; `None` deletes it.
+    /// Sets a row's value to the concatenation of `parts`; `None` deletes it.
     pub(crate) fn insert_joined(&mut self, key: &[u8], parts: Option<&[&[u8]]>) {
         let RowMap { buffer, starts, unused, sorted, hasher } = self;
         let hash = hasher.hash_one(key);
@@ -89,7 +89,7 @@ impl RowMap {
         }
     }
 
-    /// The rows in the order in which they stand in the buffer. A row whose value never grew stands where it came.
+    /// Iterates over the rows in buffer order, which is insertion order for rows whose values never grew.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let mut next = 0;
         let starts = std::iter::from_fn(move || {
@@ -101,7 +101,7 @@ impl RowMap {
         starts.filter(|&start| head(&self.buffer, start)[2] != MOVED).map(|start| row_at(&self.buffer, start))
     }
 
-    /// The rows from `from` on, in the order of their keys.
+    /// Iterates over the rows in key order, starting at `from`.
     pub fn range<'m>(&'m self, from: Bound<&[u8]>) -> impl Iterator<Item = (&'m [u8], Option<&'m [u8]>)> + use<'m> {
         let sorted = self.sorted.get_or_init(|| self.iter().map(|(key, _)| Bytes::from_slice(key)).collect());
         let keys = sorted.range::<[u8], _>((from, Bound::Unbounded));
@@ -144,7 +144,7 @@ fn length_of(parts: &[&[u8]]) -> u32 {
     length.ok().filter(|length| *length < MOVED).expect("a key or value is smaller than 4 GiB")
 }
 
-/// Puts a row at the end of the buffer, and gives its start.
+/// Appends a row to the buffer and returns its offset.
 fn append(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
     let (start, length) = (buffer.len(), parts.map(length_of));
     let head = [length_of(&[key]), length.unwrap_or(0), length.unwrap_or(DELETED)];
@@ -154,7 +154,7 @@ fn append(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
     start
 }
 
-/// Replaces the value of a row; false when there is no room for it.
+/// Overwrites a row's value in place. Returns `false` if the new value does not fit.
 fn overwrite(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
     let ([key, room, _], length) = (head(buffer, start), parts.map(length_of));
     if length.is_some_and(|length| length > room) {
@@ -169,7 +169,7 @@ fn overwrite(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
     true
 }
 
-/// A key or value in memory. Most are so short that they stand beside each other, and a search follows no pointers.
+/// An in-memory key or value. Most are short enough to be stored inline, so a search follows no pointers.
 pub type Bytes = smallvec::SmallVec<[u8; 32]>;
 
 #[cfg(test)]
@@ -178,9 +178,9 @@ mod tests {
     use std::collections::BTreeMap;
     use std::ops::Bound;
 
-    /// Values shrink, grow and go at random. Ranges are only asked for in the second half.
+    /// Values shrink, grow and are deleted at random. Range queries start only in the second half.
     #[test]
-    fn it_has_the_rows_of_a_plain_map() {
+    fn matches_btree_map() {
         let (mut rows, mut map, mut seed) = (RowMap::default(), BTreeMap::new(), 1_u32);
         for step in 0..4_000_u32 {
             seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_keeps_growing_leaves_little_behind() {
+    fn growing_row_wastes_little_memory() {
         let mut rows = RowMap::default();
         for length in 0..1_000 {
             rows.insert(b"list", Some(&vec![7; length]));

@@ -1,4 +1,4 @@
-//! The machinery that the operators of a task run on: the graph, their context, stores and caches.
+//! The runtime of a task's operators: the graph, processing context, stores and caches.
 
 pub(crate) mod cache;
 pub(crate) mod changelog_form;

@@ -1,8 +1,8 @@
-//! Where a task keeps its state: bytes by key, with what the running transaction changed apart from what was committed.
+//! A task's state stores: byte values by key, with uncommitted changes kept separate from committed state.
 //!
-//! Operators read through [`Rows`], which looks into the changes first. A commit hands the changes to the
-//! [`StateStore`] as one piece, with the changelog's offset; an abort forgets them. So a store never holds what was not
-//! committed, and may lag behind its changelog.
+//! Operators read through [`Rows`], which checks the uncommitted changes first. A commit applies the changes to the
+//! [`StateStore`] atomically, together with the changelog offset; an abort discards them. A store therefore never
+//! contains uncommitted data, but may lag behind its changelog.
 
 use crate::row_map::{Bytes, RowMap};
 use std::borrow::Cow;
@@ -13,34 +13,34 @@ use types::Offset;
 /// A row: key and value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// Rows in order.
+/// An iterator over rows in key order.
 pub type Scan<'a> = Box<dyn Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)> + 'a>;
 
-/// The committed state of one store of one task, in memory or on a disk. Keys are ordered by their bytes.
+/// The committed state of one store of one task, in memory or on disk. Keys are ordered by their bytes.
 pub trait StateStore: Send {
-    /// The value of `key`.
+    /// Returns the value of `key`.
     fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>>;
 
-    /// The rows from `from` on, in order.
+    /// Iterates over the rows in key order, starting at `from`.
     fn scan<'a>(&'a self, from: Bound<&[u8]>) -> Scan<'a>;
 
-    /// Takes over changes as one piece, with the offset of the changelog from which on it lacks records.
+    /// Applies `changes` atomically. `changelog` is the offset of the first changelog record not yet in the store.
     fn apply(&mut self, changes: Changes, changelog: Offset);
 
-    /// The offset of the changelog from which on this store lacks records.
+    /// Returns the offset of the first changelog record not yet in this store.
     fn changelog(&self) -> Offset;
 }
 
 /// Changes of a store.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// Keys below this one are gone, also those that `rows` has.
+    /// All keys below this one are deleted, including those in `rows`.
     pub floor: Vec<u8>,
     /// The new values; `None` deletes.
     pub rows: RowMap,
 }
 
-/// A store in memory. After a restart it is empty, and restored from its changelog.
+/// An in-memory store. It is empty after a restart and is restored from its changelog.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     rows: BTreeMap<Bytes, Bytes>,
@@ -75,7 +75,7 @@ impl StateStore for MemoryStore {
     }
 }
 
-/// Rows in order with changes over them, which are in order, too.
+/// Merges sorted changes over sorted rows.
 pub fn overlay<'a>(
     rows: impl Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)>,
     changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
@@ -96,7 +96,7 @@ pub fn overlay<'a>(
     })
 }
 
-/// A store as operators see it: committed rows with the changes since.
+/// A store as operators see it: committed rows plus uncommitted changes.
 pub(crate) struct Rows {
     committed: Box<dyn StateStore>,
     changes: Changes,
@@ -117,24 +117,24 @@ impl Rows {
         }
     }
 
-    /// Sets the value of `key` to the joined `parts`; `None` deletes it.
+    /// Sets the value of `key` to the concatenation of `parts`; `None` deletes it.
     pub(crate) fn put(&mut self, key: &[u8], parts: Option<&[&[u8]]>) {
         self.changes.rows.insert_joined(key, parts);
     }
 
-    /// Forgets all rows below `floor`, which never falls.
+    /// Deletes all rows below `floor`. The floor never decreases.
     pub(crate) fn forget_below(&mut self, floor: &[u8]) {
         if floor > &self.changes.floor[..] {
             self.changes.floor = floor.to_vec();
         }
     }
 
-    /// The first row at or after a key.
+    /// Returns the first row within the lower bound `from`.
     pub(crate) fn first(&self, from: Bound<&[u8]>) -> Option<Row> {
         self.scan(from).next().map(|(key, value)| (key.into_owned(), value.into_owned()))
     }
 
-    /// The rows whose keys are at least `from` and at most `to`, in order.
+    /// Returns the rows with keys from `from` to `to` inclusive, in order.
     pub(crate) fn range(&self, from: &[u8], to: &[u8]) -> Vec<Row> {
         if from > to {
             return Vec::new();
@@ -143,13 +143,13 @@ impl Rows {
         rows.map(|(key, value)| (key.into_owned(), value.into_owned())).collect()
     }
 
-    /// The rows whose keys begin with `prefix`, in order.
+    /// Returns the rows whose keys start with `prefix`, in order.
     pub(crate) fn with_prefix(&self, prefix: &[u8]) -> Vec<Row> {
         let rows = self.scan(Bound::Included(prefix)).take_while(|(key, _)| key.starts_with(prefix));
         rows.map(|(key, value)| (key.into_owned(), value.into_owned())).collect()
     }
 
-    /// The rows from a key on: those that were committed, with the changes over them.
+    /// Iterates over the rows starting at `from`, including uncommitted changes.
     pub(crate) fn scan(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Cow<'_, [u8]>, Cow<'_, [u8]>)> {
         let from = match from {
             Bound::Included(key) | Bound::Excluded(key) if key < &self.changes.floor[..] => {
@@ -161,12 +161,12 @@ impl Rows {
         overlay(self.committed.scan(from), self.changes.rows.range(from))
     }
 
-    /// The keys from `from` on that were changed since the last commit, with their values now.
+    /// Iterates over the keys changed since the last commit and their current values, starting at `from`.
     pub(crate) fn changed(&self, from: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.changes.rows.range(Bound::Included(from))
     }
 
-    /// The memory that the changes since the last commit take.
+    /// Returns the memory used by uncommitted changes, in bytes.
     pub(crate) fn uncommitted_bytes(&self) -> usize {
         self.changes.rows.memory_bytes()
     }
@@ -181,7 +181,7 @@ impl Rows {
         self.changes = Changes::default();
     }
 
-    /// The offset of the changelog from which on the committed rows lack records.
+    /// Returns the offset of the first changelog record not yet in the committed rows.
     pub(crate) fn changelog(&self) -> Offset {
         self.committed.changelog()
     }
@@ -194,9 +194,9 @@ mod tests {
     use std::ops::Bound;
     use types::Offset;
 
-    /// Changes at random, with commits and aborts, beside a plain map.
+    /// Applies random changes, commits and aborts, and compares the result with a plain map.
     #[test]
-    fn rows_are_those_of_a_map_with_transactions() {
+    fn rows_match_map_across_commits_and_aborts() {
         let mut rows = Rows::new(Box::new(MemoryStore::default()));
         let (mut map, mut committed) = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), BTreeMap::new());
         let mut seed = 1_u32;
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_forgotten_stays_so_after_a_commit() {
+    fn rows_below_floor_stay_deleted_after_commit() {
         let mut rows = Rows::new(Box::new(MemoryStore::default()));
         for key in 0..10 {
             rows.put(&[key], Some(&[&[key]]));

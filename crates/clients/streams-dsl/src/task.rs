@@ -1,8 +1,8 @@
-//! A task: one partition number of one sub-topology, as a state machine.
+//! A task: a state machine that processes one partition number of one subtopology.
 //!
-//! It takes one record at a time and leaves in its [`Output`] all that is to be written because of it. It reads no
-//! clock and no topic, and keeps nothing outside its stores and clocks. So an application may run many of them, commit
-//! them together, and after an abort go on from the last commit.
+//! It processes one record at a time and puts all resulting records in its [`Output`]. It reads no clock or topic, and
+//! keeps no state outside its stores and clocks. An application can therefore run many tasks, commit them together, and
+//! resume from the last commit after an abort.
 
 use crate::Topology;
 use crate::datum::Undecodable;
@@ -22,14 +22,14 @@ use types::{Offset, PartitionId, Timestamp};
 
 /// The stores of a topology's global tables, which every task reads.
 pub struct GlobalStores {
-    /// The store of each topic.
+    /// The store index for each topic.
     topics: BTreeMap<usize, usize>,
     pub(crate) stores: Vec<Option<Rows>>,
     dropped: u64,
 }
 
 impl GlobalStores {
-    /// The stores of the global tables. `open` opens the one of a name.
+    /// Opens the stores of the global tables. `open` opens a store by name.
     pub fn new(topology: &Topology, mut open: impl FnMut(&str) -> Box<dyn StateStore>) -> GlobalStores {
         let mut stores: Vec<Option<Rows>> = topology.stores.iter().map(|_| None).collect();
         let mut topics = BTreeMap::new();
@@ -43,8 +43,8 @@ impl GlobalStores {
         GlobalStores { topics, stores, dropped: 0 }
     }
 
-    /// Takes a record of a global table's topic, given by its place in [`Topology::topics`]. Any other topic is none of
-    /// its own, and the answer is false.
+    /// Applies a record from a global table's topic, identified by its index in [`Topology::topics`]. Returns `false`
+    /// for any other topic.
     pub fn process(&mut self, topic: usize, incoming: Incoming<'_>) -> bool {
         let Some(&store) = self.topics.get(&topic) else { return false };
         let rows = self.stores[store].as_mut().expect("every global topic has a store");
@@ -58,7 +58,7 @@ impl GlobalStores {
         true
     }
 
-    /// How many records had no key.
+    /// Returns the number of records dropped because they had no key.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped
@@ -71,7 +71,7 @@ pub struct Task {
     subtopology: usize,
     partition: PartitionId,
     slots: Vec<Option<Slot>>,
-    /// By the topic.
+    /// Source operators by topic index.
     sources: Vec<Option<Box<dyn Source>>>,
     stores: Vec<Option<Rows>>,
     clocks: Vec<i64>,
@@ -83,10 +83,10 @@ pub struct Task {
 }
 
 impl Task {
-    /// The task of a sub-topology and a partition number. `open` opens the store of a name. `clocks` are those that
-    /// [`Task::committed_clocks`] gave at the last commit, and empty for a task that never ran.
+    /// Creates the task for a subtopology and partition. `open` opens a store by name. `clocks` is the value of
+    /// [`Task::committed_clocks`] at the last commit, or empty for a task that has never run.
     ///
-    /// Before the first record the stores are to be brought up to date with [`Task::restore`].
+    /// Bring the stores up to date with [`Task::restore`] before processing the first record.
     pub fn new(
         topology: &Arc<Topology>,
         subtopology: usize,
@@ -94,7 +94,7 @@ impl Task {
         clocks: &[i64],
         mut open: impl FnMut(&str) -> Box<dyn StateStore>,
     ) -> Task {
-        // Clocks of another topology say nothing about this one.
+        // Ignore clocks that were saved by a different topology.
         let clocks = if clocks.len() == topology.clocks { clocks.to_vec() } else { vec![-1; topology.clocks] };
         let mut task = Task {
             topology: topology.clone(),
@@ -130,13 +130,16 @@ impl Task {
         }
     }
 
-    /// Takes a record of `topic`, given by its place in [`Topology::topics`]. `now` is the wall clock.
+    /// Processes a record of `topic`, identified by its index in [`Topology::topics`]. `now` is the wall-clock time.
     ///
     /// # Errors
-    /// When the record or a row that it needs cannot be read. In the second case the task is to be aborted.
+    ///
+    /// Fails if the record or a row that it needs cannot be decoded. In the second case, the caller must abort the
+    /// task.
     ///
     /// # Panics
-    /// When the sub-topology does not read the topic.
+    ///
+    /// Panics if the subtopology does not read the topic.
     pub fn process(
         &mut self,
         globals: &GlobalStores,
@@ -162,10 +165,11 @@ impl Task {
         self.punctuate(globals, PunctuationType::StreamTime, Timestamp(self.clocks[STREAM_TIME]), now)
     }
 
-    /// Tells the operators of the user's own what time it is on the wall clock.
+    /// Runs the wall-clock punctuations that are due at `now`.
     ///
     /// # Errors
-    /// When a row that they need cannot be read.
+    ///
+    /// Fails if a row that a processor needs cannot be decoded.
     pub fn advance_wall_clock(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), Fault> {
         self.punctuate(globals, PunctuationType::WallClockTime, now, now)
     }
@@ -184,8 +188,8 @@ impl Task {
         Ok(())
     }
 
-    /// The node whose time has come first, if one's has. It is due again after its interval, once for all that were
-    /// missed.
+    /// Returns the node with the earliest due punctuation, if any, and reschedules it. Missed intervals are coalesced
+    /// into one call.
     fn due(&mut self, by: PunctuationType, now: Timestamp) -> Option<usize> {
         let topology = &self.topology;
         let mine = topology.schedules.iter().filter(|scheduled| {
@@ -195,7 +199,7 @@ impl Task {
         for scheduled in mine {
             let next = &mut self.clocks[scheduled.next];
             if *next < 0 {
-                // Stream time counts from 0 and the wall clock from now, as in Kafka Streams.
+                // As in Kafka Streams, stream-time schedules start at 0 and wall-clock schedules start now.
                 *next = if by == PunctuationType::StreamTime { 0 } else { now.0 + scheduled.schedule.every_ms };
             }
             if *next <= now.0 && first.is_none_or(|(at, _)| *next < at) {
@@ -224,33 +228,34 @@ impl Task {
         }
     }
 
-    /// All that is to be written since [`Output::clear`].
+    /// Returns the records to write that have accumulated since [`Output::clear`].
     pub fn output(&mut self) -> &mut Output {
         &mut self.output
     }
 
-    /// From now on tells of the changes of a row only in [`Task::flush`], and only of the last one.
+    /// Enables the record cache: only a row's latest change is emitted, and only in [`Task::flush`].
     pub fn cache_changes(&mut self) {
         self.cache.get_or_insert_default();
     }
 
-    /// How many changed rows wait for [`Task::flush`]. An application bounds their number.
+    /// Returns the number of changed rows waiting for [`Task::flush`]. The application must bound this number.
     #[must_use]
     pub fn cached_changes(&self) -> usize {
         self.cache.as_ref().map_or(0, Cache::len)
     }
 
-    /// The memory that the changes of its stores since the last commit take. An application bounds it by committing.
+    /// Returns the memory used by uncommitted store changes, in bytes. The application bounds it by committing.
     #[must_use]
     pub fn uncommitted_bytes(&self) -> usize {
         self.stores.iter().flatten().map(Rows::uncommitted_bytes).sum()
     }
 
-    /// Tells of the changes that wait, and writes out all that operators held back from their changelogs. Comes before
-    /// the transaction ends, and [`Task::commit`] after it.
+    /// Emits the cached changes and writes all deferred changelog records. Call this before ending the transaction, and
+    /// [`Task::commit`] afterwards.
     ///
     /// # Errors
-    /// When a row that is needed cannot be read.
+    ///
+    /// Fails if a required row cannot be decoded.
     pub fn flush(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), Fault> {
         let origin = Origin { topic: None, offset: Offset::NONE };
         tell_all(&mut self.context(globals, origin, now))?;
@@ -263,8 +268,7 @@ impl Task {
         Ok(())
     }
 
-    /// Keeps all changes of the stores. `end` gives the offset after the last record of a changelog, by its place in
-    /// [`Topology::topics`].
+    /// Commits all store changes. `end` returns the end offset of a changelog, given its index in [`Topology::topics`].
     pub fn commit(&mut self, end: impl Fn(usize) -> Offset) {
         for (spec, rows) in self.topology.stores.iter().zip(&mut self.stores) {
             if let Some(rows) = rows {
@@ -275,7 +279,7 @@ impl Task {
         self.committed_dropped = self.dropped;
     }
 
-    /// Forgets all that was changed since the last commit.
+    /// Discards all changes since the last commit.
     pub fn abort(&mut self) {
         self.stores.iter_mut().flatten().for_each(Rows::abort);
         self.clocks.clone_from(&self.committed_clocks);
@@ -285,20 +289,22 @@ impl Task {
         self.make_operators();
     }
 
-    /// The changelogs of the task's stores, by their places in [`Topology::topics`], each with the offset from which on
-    /// the store lacks records.
+    /// Returns the changelog of each store as its index in [`Topology::topics`], with the offset of the first record
+    /// not yet in the store.
     pub fn changelogs(&self) -> impl Iterator<Item = (usize, Offset)> {
         let stores = self.topology.stores.iter().zip(&self.stores);
         stores.filter_map(|(spec, rows)| Some((spec.changelog, rows.as_ref()?.changelog())))
     }
 
-    /// Takes a record of a changelog into its store. The next commit keeps it.
+    /// Applies a changelog record to its store. The next commit persists it.
     ///
     /// # Errors
-    /// When it is none that the store could have written.
+    ///
+    /// Fails if the record is not in the store's changelog format.
     ///
     /// # Panics
-    /// When the task has no store with this changelog.
+    ///
+    /// Panics if the task has no store with this changelog.
     pub fn restore(&mut self, changelog: usize, incoming: Incoming<'_>) -> Result<(), Fault> {
         let mut stores = self.topology.stores.iter().zip(&mut self.stores);
         let (spec, rows) =
@@ -308,20 +314,20 @@ impl Task {
         restore(spec, rows, &mut self.clocks, key, incoming.value, incoming.timestamp).map_err(Fault::Row)
     }
 
-    /// The times that the operators remember, as of the last commit. An application keeps them beside its committed
-    /// offsets.
+    /// Returns the timestamps that the operators track, as of the last commit. The application stores them with its
+    /// committed offsets.
     #[must_use]
     pub fn committed_clocks(&self) -> &[i64] {
         &self.committed_clocks
     }
 
-    /// The same with what has happened since then: to be committed with the offsets.
+    /// Returns the current timestamps that the operators track, to be committed with the offsets.
     #[must_use]
     pub fn clocks(&self) -> &[i64] {
         &self.clocks
     }
 
-    /// How many records went no further: without a key where one is needed, or too late.
+    /// Returns the number of records dropped because they were late or lacked a required key.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped

@@ -1,4 +1,4 @@
-//! A built topology: what its sub-topologies read, write and keep, under the names that Kafka Streams gives them.
+//! A built topology: the sources, sinks and stores of its subtopologies, named as in Kafka Streams.
 
 use crate::datum::Undecodable;
 use crate::operators::builder::name_of_pattern;
@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 use types::Timestamp;
 
-/// The work of an application on its topics. Tasks are made from it, in any number and on any thread.
+/// An application's processing graph. Any number of tasks can be created from it, on any thread.
 #[derive(Clone)]
 pub struct Topology {
     pub(crate) nodes: Arc<[Node]>,
@@ -21,53 +21,55 @@ pub struct Topology {
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Arc<str>>,
     undecorated: Vec<Topic>,
-    /// By their places in `topics`.
+    /// Source patterns by their index in `topics`.
     patterns: BTreeMap<usize, Regex>,
-    /// The place of each topic that a pattern matches, with that of the pattern.
+    /// Maps the index of each matched topic to the index of its pattern.
     matched: BTreeMap<usize, usize>,
-    /// By the place of the topic or the pattern.
+    /// Timestamp extractors by topic or pattern index.
     extractors: BTreeMap<usize, Extractor>,
     pub(crate) clocks: usize,
     copartitioned: Vec<BTreeSet<String>>,
 }
 
-/// A part of a topology that runs on its own, as one task for each partition number.
+/// An independent part of a topology, which runs as one task per partition number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subtopology {
-    /// The topics that it reads, by their places in [`Topology::topics`].
+    /// The source topics, as indexes into [`Topology::topics`].
     pub sources: Vec<usize>,
-    /// The topics that it writes, without changelogs.
+    /// The sink topics, excluding changelogs.
     pub sinks: Vec<usize>,
-    /// Its stores.
+    /// The state stores.
     pub stores: Vec<Store>,
-    /// Topics of [`Subtopology::sources`] that have to have the same number of partitions.
+    /// Groups of [`Subtopology::sources`] that must have the same number of partitions.
     pub copartitioned: Vec<Vec<usize>>,
-    /// It only fills the store of a global table: every instance reads all partitions, and no task is made.
+    /// Whether it only populates a global table's store. Every instance then reads all partitions, and no task is
+    /// created.
     pub is_global: bool,
 }
 
 /// A store of a sub-topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Store {
-    /// Its name.
+    /// The store name.
     pub name: String,
-    /// How its changelog is to be made.
+    /// The store kind, which determines the changelog's configuration.
     pub kind: StoreKind,
-    /// Its changelog, by its place in [`Topology::topics`].
+    /// The changelog topic's index in [`Topology::topics`].
     pub changelog: usize,
 }
 
 impl Topology {
-    /// Whether something in it is called by the clock on the wall.
+    /// Returns whether any processor has a wall-clock punctuation.
     #[must_use]
     pub fn has_wall_clock(&self) -> bool {
         self.schedules.iter().any(|scheduled| scheduled.schedule.by == PunctuationType::WallClockTime)
     }
 
-    /// Builds what `define` defines. The names of internal topics begin with `application_id`.
+    /// Builds the topology that `define` describes. Internal topic names are prefixed with `application_id`.
     ///
     /// # Errors
-    /// When it cannot run, with the cause and the fix.
+    ///
+    /// Fails if the topology is invalid. The message gives the cause and the fix.
     pub fn build(application_id: &str, define: impl FnOnce(&StreamsBuilder)) -> Result<Arc<Topology>, Invalid> {
         let builder = StreamsBuilder::new();
         define(&builder);
@@ -93,7 +95,7 @@ impl Topology {
         }))
     }
 
-    /// The same topology where these topics exist: it reads those that its patterns match, too.
+    /// Returns a copy of this topology that also reads those of `names` that match its patterns.
     #[must_use]
     pub fn with_topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Arc<Topology> {
         let mut with = self.clone();
@@ -108,12 +110,12 @@ impl Topology {
         Arc::new(with)
     }
 
-    /// The places of its patterns in [`Topology::topics`].
+    /// Returns the indexes of the source patterns in [`Topology::topics`].
     pub fn patterns(&self) -> impl Iterator<Item = usize> {
         self.patterns.keys().copied()
     }
 
-    /// The places of the topics that are read for a place: those that a pattern matches, or else the topic itself.
+    /// Returns the indexes of the topics that an index stands for: the matches of a pattern, or else the topic itself.
     #[must_use]
     pub fn topics_at(&self, place: usize) -> Vec<usize> {
         if !self.patterns.contains_key(&place) {
@@ -122,7 +124,7 @@ impl Topology {
         self.matched.iter().filter(|(_, pattern)| **pattern == place).map(|(topic, _)| *topic).collect()
     }
 
-    /// The sub-topology whose pattern matches a topic, whether or not the topic is known to exist.
+    /// Returns the subtopology whose pattern matches `topic`, whether or not the topic is known to exist.
     #[must_use]
     pub fn subtopology_matching(&self, topic: &str) -> Option<usize> {
         let pattern = self.pattern_of(topic)?;
@@ -130,11 +132,12 @@ impl Topology {
         self.nodes.iter().position(reads).map(|node| self.groups[node])
     }
 
-    /// The time of a record of the topic at this place: its timestamp, unless the topic has an extractor. Tasks are
-    /// given records with this time, and in its order.
+    /// Returns a record's event time: its timestamp, unless the topic has an extractor. Tasks receive records with this
+    /// time and in this order.
     ///
     /// # Errors
-    /// When the extractor cannot read the value.
+    ///
+    /// Fails if the extractor cannot decode the value.
     pub fn time_of(&self, topic: usize, value: Option<&[u8]>, timestamp: Timestamp) -> Result<Timestamp, Undecodable> {
         match (self.extractors.get(&self.source_of(topic)), value) {
             (Some(extract), Some(value)) => extract(value, timestamp),
@@ -146,32 +149,32 @@ impl Topology {
         self.patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(place, _)| *place)
     }
 
-    /// The place under which the source of a topic is known: that of its pattern, or its own.
+    /// Returns the index that identifies a topic's source: that of its pattern, or else its own.
     pub(crate) fn source_of(&self, topic: usize) -> usize {
         self.matched.get(&topic).copied().unwrap_or(topic)
     }
 
-    /// The names of topics by their places. [`Topology::subtopologies`] says which of them are read and written. A
-    /// pattern stands here between slashes.
+    /// Returns the topic names by index. A pattern appears between slashes. [`Topology::subtopologies`] shows which
+    /// topics are read and written.
     #[must_use]
     pub fn topics(&self) -> &[Arc<str>] {
         &self.topics
     }
 
-    /// Whether the topic at this place is made for the application.
+    /// Returns whether the topic at this index is an internal topic of the application.
     #[must_use]
     pub fn is_internal(&self, topic: usize) -> bool {
         self.undecorated[topic].internal
     }
 
-    /// How many clocks a task has: [`Task::committed_clocks`](crate::Task::committed_clocks). The first is its stream
-    /// time.
+    /// Returns the number of clocks in a task; see [`Task::committed_clocks`](crate::Task::committed_clocks). The first
+    /// one is the stream time.
     #[must_use]
     pub fn clocks(&self) -> usize {
         self.clocks
     }
 
-    /// The sub-topologies, by their numbers.
+    /// Returns the subtopologies in ID order.
     #[must_use]
     pub fn subtopologies(&self) -> Vec<Subtopology> {
         let count = self.groups.iter().max().map_or(0, |last| last + 1);
@@ -245,7 +248,7 @@ fn check_stores(graph: &Graph) -> Result<(), Invalid> {
     }
 }
 
-/// Nodes that are linked or share a store are one sub-topology. They are numbered in the order of their first nodes.
+/// Groups nodes that are connected or share a store into subtopologies, numbered in the order of their first nodes.
 fn group(nodes: &[Node]) -> Vec<usize> {
     let mut groups: Vec<usize> = (0..nodes.len()).collect();
     let mut first_with_store = BTreeMap::new();
@@ -267,7 +270,7 @@ fn group(nodes: &[Node]) -> Vec<usize> {
     groups
 }
 
-/// As `TopologyDescription` of Kafka Streams prints it.
+/// Formats the topology like Kafka Streams' `TopologyDescription`.
 impl fmt::Display for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Topologies:")?;
@@ -275,7 +278,7 @@ impl fmt::Display for Topology {
             let what = if subtopology.is_global { " for global store (will not generate tasks)" } else { "" };
             let indent = if id == 0 { "   " } else { "  " };
             writeln!(f, "{indent}Sub-topology: {id}{what}")?;
-            // Nodes with more below them come first, and among equals their names decide.
+            // Sort by the number of downstream nodes, largest first, and then by name.
             let mut nodes: Vec<usize> = self.nodes_of(id).collect();
             nodes.sort_by_key(|&node| (std::cmp::Reverse(self.size(node)), &self.nodes[node].name));
             for node in nodes {
@@ -288,7 +291,7 @@ impl fmt::Display for Topology {
 }
 
 impl Topology {
-    /// A node's paths downwards.
+    /// Counts a node and its descendants, once for each path that reaches them.
     fn size(&self, node: usize) -> usize {
         1 + self.nodes[node].children.iter().map(|&child| self.size(child)).sum::<usize>()
     }

@@ -1,4 +1,4 @@
-//! Windows over time: which there are, and for how long they take late records.
+//! Window definitions and their grace periods.
 
 use crate::datum::{Codec, Coding, Undecodable};
 use std::time::Duration;
@@ -11,11 +11,11 @@ pub struct Windowed<K> {
     pub key: K,
     /// The first millisecond of the window.
     pub start: Timestamp,
-    /// The end: the first millisecond after a tumbling or hopping window, the last one of a sliding window or session.
+    /// The end of the window: exclusive for tumbling and hopping windows, inclusive for sliding and session windows.
     pub end: Timestamp,
 }
 
-/// Tumbling or hopping windows, and how long they take late records.
+/// Tumbling or hopping windows with a grace period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeWindows {
     pub(crate) size_ms: i64,
@@ -24,11 +24,11 @@ pub struct TimeWindows {
 }
 
 impl TimeWindows {
-    /// Tumbling windows of a size of at least a millisecond. Late records are dropped unless there is a
-    /// [`TimeWindows::grace`].
+    /// Creates tumbling windows of the given size. Late records are dropped unless [`TimeWindows::grace`] is set.
     ///
     /// # Panics
-    /// When the size is below a millisecond.
+    ///
+    /// Panics if `size` is less than a millisecond.
     #[must_use]
     pub fn of_size(size: Duration) -> TimeWindows {
         let size_ms = millis(size);
@@ -36,16 +36,17 @@ impl TimeWindows {
         TimeWindows { size_ms, advance_ms: size_ms, grace_ms: 0 }
     }
 
-    /// A window takes records until stream time is so far after its end.
+    /// Sets the grace period: a window accepts records until stream time is `grace` past its end.
     #[must_use]
     pub fn grace(self, grace: Duration) -> TimeWindows {
         TimeWindows { grace_ms: millis(grace), ..self }
     }
 
-    /// Hopping windows: one begins so long after the other.
+    /// Turns these into hopping windows that start every `advance`.
     ///
     /// # Panics
-    /// When that is below a millisecond or more than the size.
+    ///
+    /// Panics if `advance` is less than a millisecond or greater than the window size.
     #[must_use]
     pub fn advance_by(self, advance: Duration) -> TimeWindows {
         let advance_ms = millis(advance);
@@ -57,14 +58,14 @@ impl TimeWindows {
         TimeWindows { advance_ms, ..self }
     }
 
-    /// The starts of the windows that have `time`, in order.
+    /// Returns the start times of the windows that contain `time`, in order.
     pub(crate) fn starts(self, time: i64) -> impl Iterator<Item = i64> {
         let first = (time - self.size_ms + self.advance_ms).max(0) / self.advance_ms * self.advance_ms;
         (0..).map(move |n| first + n * self.advance_ms).take_while(move |&start| start <= time)
     }
 }
 
-/// Windows that begin and end at records: each has all records of a key that are at most so far apart.
+/// Windows aligned to record timestamps. Each contains all records of a key within a maximum time difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlidingWindows {
     pub(crate) difference_ms: i64,
@@ -72,20 +73,20 @@ pub struct SlidingWindows {
 }
 
 impl SlidingWindows {
-    /// Windows of records that are at most `difference` apart.
+    /// Creates windows of records that are at most `difference` apart.
     #[must_use]
     pub fn of_time_difference(difference: Duration) -> SlidingWindows {
         SlidingWindows { difference_ms: millis(difference), grace_ms: 0 }
     }
 
-    /// A window takes records until stream time is so far after its end.
+    /// Sets the grace period: a window accepts records until stream time is `grace` past its end.
     #[must_use]
     pub fn grace(self, grace: Duration) -> SlidingWindows {
         SlidingWindows { grace_ms: millis(grace), ..self }
     }
 }
 
-/// Sessions: windows that grow as long as records come, and end with a gap.
+/// Session windows, which grow while records keep arriving and end after an inactivity gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionWindows {
     pub(crate) gap_ms: i64,
@@ -93,20 +94,20 @@ pub struct SessionWindows {
 }
 
 impl SessionWindows {
-    /// Records that are at most `gap` apart are of one session.
+    /// Creates session windows in which records at most `gap` apart belong to the same session.
     #[must_use]
     pub fn of_inactivity_gap(gap: Duration) -> SessionWindows {
         SessionWindows { gap_ms: millis(gap), grace_ms: 0 }
     }
 
-    /// A session takes records until stream time is so far after its end and the gap.
+    /// Sets the grace period: a session accepts records until stream time is `grace` past its end plus the gap.
     #[must_use]
     pub fn grace(self, grace: Duration) -> SessionWindows {
         SessionWindows { grace_ms: millis(grace), ..self }
     }
 }
 
-/// How far apart two records of two streams may be to be joined.
+/// The maximum time difference between two records in a stream-stream join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinWindows {
     pub(crate) before_ms: i64,
@@ -116,47 +117,47 @@ pub struct JoinWindows {
 }
 
 impl JoinWindows {
-    /// Records that are at most `difference` apart.
+    /// Creates a join window for records that are at most `difference` apart.
     #[must_use]
     pub fn of_time_difference(difference: Duration) -> JoinWindows {
         let ms = millis(difference);
         JoinWindows { before_ms: ms, after_ms: ms, grace_ms: 0, eager: false }
     }
 
-    /// Late records are joined until stream time is so far after the end of their window.
+    /// Sets the grace period: late records are joined until stream time is `grace` past the end of their window.
     #[must_use]
     pub fn grace(self, grace: Duration) -> JoinWindows {
         JoinWindows { grace_ms: millis(grace), ..self }
     }
 
-    /// The other stream's record may be at most so much earlier than this one's.
+    /// Sets how much earlier the other stream's record may be.
     #[must_use]
     pub fn before(self, before: Duration) -> JoinWindows {
         JoinWindows { before_ms: millis(before), ..self }
     }
 
-    /// The other stream's record may be at most so much later than this one's.
+    /// Sets how much later the other stream's record may be.
     #[must_use]
     pub fn after(self, after: Duration) -> JoinWindows {
         JoinWindows { after_ms: millis(after), ..self }
     }
 
-    /// A left or outer join tells at once of a record without a partner, even if one comes later. Kafka Streams does so
-    /// for the old `JoinWindows.of`, and ksqlDB for a join without GRACE PERIOD. The grace is then a day, less the
-    /// window.
+    /// Makes a left or outer join emit an unmatched record immediately, even if a match arrives later. Kafka Streams
+    /// does this for the old `JoinWindows.of`, and ksqlDB for a join without GRACE PERIOD. The grace period becomes one
+    /// day minus the window size.
     #[must_use]
     pub fn eager(self) -> JoinWindows {
         const DAY_MS: i64 = 24 * 60 * 60 * 1000;
         JoinWindows { grace_ms: (DAY_MS - self.before_ms - self.after_ms).max(0), eager: true, ..self }
     }
 
-    /// How long a record is kept for partners.
+    /// Returns how long a record is retained for matching, in milliseconds.
     pub(crate) fn retention_ms(self) -> i64 {
         self.before_ms + self.after_ms + self.grace_ms
     }
 }
 
-/// When a windowed aggregation tells of its results.
+/// When a windowed aggregation emits its results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EmitStrategy {
     /// After every record.
@@ -166,7 +167,7 @@ pub enum EmitStrategy {
     OnWindowClose,
 }
 
-/// No duration is longer, in milliseconds, so that a few of them and a [`TIMESTAMP_MAX`] have a sum.
+/// Upper bound for durations in milliseconds, so that adding a few of them to [`TIMESTAMP_MAX`] cannot overflow.
 const DURATION_MAX: i64 = 1 << 59;
 
 /// The greatest timestamp that a record may have.
@@ -176,7 +177,7 @@ pub(crate) fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).map_or(DURATION_MAX, |millis| millis.min(DURATION_MAX))
 }
 
-/// Kafka's form of a key with a time window: key, start. The end follows from the size.
+/// The Kafka Streams format of a time-windowed key: key, start. The end is derived from the size.
 struct TimeWindowKeys<K> {
     keys: Codec<K>,
     size_ms: i64,
@@ -195,7 +196,7 @@ impl<K> Coding<Windowed<K>> for TimeWindowKeys<K> {
     }
 }
 
-/// Kafka's form of a key with a session: key, end, start.
+/// The Kafka Streams format of a session key: key, end, start.
 struct SessionKeys<K>(Codec<K>);
 
 impl<K> Coding<Windowed<K>> for SessionKeys<K> {
@@ -211,7 +212,7 @@ impl<K> Coding<Windowed<K>> for SessionKeys<K> {
     }
 }
 
-/// A key and the `N` times after it.
+/// Splits a windowed key into the key and the `N` timestamps that follow it.
 pub(crate) fn split<const N: usize>(bytes: &[u8]) -> Result<(&[u8], [i64; N]), Undecodable> {
     let short =
         || Undecodable(format!("windowed key is too short: expected at least {} bytes, got {}", N * 8, bytes.len()));

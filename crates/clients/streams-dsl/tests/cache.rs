@@ -1,4 +1,4 @@
-//! A task with a record cache tells of a row once for each commit, however many records changed it.
+//! A task with a record cache emits each row once per commit, no matter how many records changed it.
 
 use thalweg_streams_dsl::{GlobalStores, Headers, Incoming, MemoryStore, StateStore, Task, Topology};
 use types::{Offset, PartitionId, Timestamp};
@@ -10,7 +10,7 @@ fn feed(task: &mut Task, globals: &GlobalStores, topology: &Topology, key: &str)
     task.process(globals, events, incoming, Timestamp(1)).expect("it can be read");
 }
 
-/// Topics and values that were written, the counts as numbers.
+/// Returns the topic and count of each output record.
 fn written(task: &mut Task, topology: &Topology) -> Vec<(String, i64)> {
     let number = |value: Option<&[u8]>| value.and_then(|value| value.try_into().ok()).map_or(-1, i64::from_be_bytes);
     let records = task.output().records();
@@ -20,7 +20,7 @@ fn written(task: &mut Task, topology: &Topology) -> Vec<(String, i64)> {
 }
 
 #[test]
-fn a_row_that_changed_often_is_told_once() {
+fn cached_row_is_emitted_once_per_commit() {
     let topology = Topology::build("app", |builder| {
         builder.stream::<String, String>("events").group_by_key().count("counts").to_stream().to("out");
     });
@@ -37,7 +37,7 @@ fn a_row_that_changed_often_is_told_once() {
     task.commit(|_| Offset::ZERO);
     let both = |count| [("app-counts-changelog".to_owned(), count), ("out".to_owned(), count)];
     assert_eq!(written(&mut task, &topology), [both(1), both(3)].concat());
-    // An abort forgets the changes that wait.
+    // An abort discards the cached changes.
     feed(&mut task, &globals, &topology, "a");
     task.abort();
     task.flush(&globals, Timestamp(1)).expect("rows that can be read");

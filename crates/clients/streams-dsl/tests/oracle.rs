@@ -1,4 +1,5 @@
-//! Our engine beside Kafka Streams 4.4.0, record by record: `testdata/README.md` says where the answers come from.
+//! Compares the engine with Kafka Streams 4.4.0, record by record. `testdata/README.md` explains where the expected
+//! results come from.
 
 #[path = "../examples/oracle/case.rs"]
 mod case;
@@ -9,21 +10,21 @@ use case::Trouble;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The records of each topic, in order.
+/// Groups the records by topic, preserving their order.
 fn by_topic(answer: &Json, part: &str) -> BTreeMap<String, Vec<Json>> {
     let mut topics: BTreeMap<String, Vec<Json>> = BTreeMap::new();
     for record in answer[part].as_array().into_iter().flatten() {
         let topic = record["t"].as_str().expect("each record has its topic");
         topics.entry(topic.to_owned()).or_default().push(record.clone());
     }
-    // The changes that a buffer writes in one commit have no order: Kafka Streams takes it from a hash set.
+    // A buffer's changelog records within one commit are unordered, because Kafka Streams iterates over a hash set.
     for (_, records) in topics.iter_mut().filter(|(topic, _)| topic.contains("SUPPRESS")) {
         records.sort_by_key(|record| (record["by"].as_u64(), record["kx"].as_str().map(str::to_owned)));
     }
     topics
 }
 
-/// The lines of a description. Names in one line are a set.
+/// Parses the lines of a topology description. The names within a line are compared as a set.
 fn names(answer: &Json) -> Vec<(String, BTreeSet<String>)> {
     let lines = answer["topology"].as_str().unwrap_or_default().lines().map(str::trim);
     let parted = lines.filter(|line| !line.is_empty()).map(|line| {
@@ -33,7 +34,7 @@ fn names(answer: &Json) -> Vec<(String, BTreeSet<String>)> {
     parted.collect()
 }
 
-/// Checks every case against its answer; the message names all that differ.
+/// Checks every case against its expected result, and reports all differences together.
 fn judge(cases: &str, answers: &str, trouble: Trouble) -> usize {
     let mut differ = Vec::new();
     for (case, answer) in cases.lines().zip(answers.lines()) {
@@ -52,7 +53,7 @@ fn judge(cases: &str, answers: &str, trouble: Trouble) -> usize {
         if want["topology"].is_string() && names(&want) != names(&got) {
             differ.push(format!("{}: names\n{}\n{}", case["id"], want["topology"], got["topology"]));
         }
-        // A count since the start begins again with a restart.
+        // A restart resets the count of dropped records.
         if trouble != Trouble::Restarts && want["dropped"] != got["dropped"] {
             differ.push(format!("{}: dropped {}, not {}", case["id"], got["dropped"], want["dropped"]));
         }
@@ -68,23 +69,23 @@ const RANDOM_CASES: &str = include_str!("../testdata/random.jsonl");
 const RANDOM_ANSWERS: &str = include_str!("../testdata/random-answers.jsonl");
 
 #[test]
-fn written_cases_are_answered_as_by_kafka_streams() {
+fn handwritten_cases_match_kafka_streams() {
     assert!(judge(CASES, ANSWERS, Trouble::None) >= 70);
 }
 
 #[test]
-fn random_cases_are_answered_as_by_kafka_streams() {
+fn random_cases_match_kafka_streams() {
     assert_eq!(judge(RANDOM_CASES, RANDOM_ANSWERS, Trouble::None), 300);
 }
 
 #[test]
-fn an_aborted_transaction_is_not_seen_in_the_answers() {
+fn aborted_transactions_do_not_change_results() {
     judge(CASES, ANSWERS, Trouble::Aborts);
     judge(RANDOM_CASES, RANDOM_ANSWERS, Trouble::Aborts);
 }
 
 #[test]
-fn stores_that_were_restored_from_their_changelogs_are_not_seen_in_the_answers() {
+fn restoring_stores_from_changelogs_does_not_change_results() {
     judge(CASES, ANSWERS, Trouble::Restarts);
     judge(RANDOM_CASES, RANDOM_ANSWERS, Trouble::Restarts);
 }

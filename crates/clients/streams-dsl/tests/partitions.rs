@@ -1,4 +1,4 @@
-//! Several partitions: each has a task of its own, and the results are those of one.
+//! With several partitions, each has its own task, and the results equal those of a single partition.
 
 use std::collections::BTreeMap;
 use thalweg_streams_dsl::{StreamsBuilder, TestDriver, Topology};
@@ -13,13 +13,13 @@ fn rides(builder: &StreamsBuilder) {
     drivers.group_by(|driver, city| (city.clone(), driver.clone())).count("by-city").to_stream().to("counts");
 }
 
-/// The last value of each key.
+/// Returns the latest value of each key.
 fn latest<V: thalweg_streams_dsl::Value>(driver: &mut TestDriver, topic: &str) -> BTreeMap<String, V> {
     driver.read::<String, V>(topic).into_iter().collect()
 }
 
 #[test]
-fn many_partitions_give_the_results_of_one() {
+fn results_are_independent_of_partition_count() {
     let topology = Topology::build("rides", rides).expect("a sound topology");
     let results = [1, 7].map(|partitions| {
         let mut driver = TestDriver::with_partitions(&topology, partitions);

@@ -1,11 +1,11 @@
-//! State of a processor belongs into a store. The driver shows where it does not: so the tests that abort and restart
-//! would see it, too.
+//! Processor state belongs in a store. These tests show that the driver exposes state kept elsewhere, so the abort and
+//! restart tests would detect it too.
 
 use thalweg_streams_dsl::{
     Fault, KeyValueStore, Processor, ProcessorContext, Record, StreamsBuilder, TestDriver, Topology,
 };
 
-/// Numbers all events, in a field of its own or in a store.
+/// Numbers all events, keeping the counter in a field or in a store.
 struct Numbering {
     in_field: i64,
     in_store: Option<KeyValueStore<String, i64>>,
@@ -47,13 +47,13 @@ fn numbers(has_store: bool, trouble: impl Fn(&mut TestDriver)) -> Vec<i64> {
 }
 
 #[test]
-fn state_in_a_store_outlives_aborts_and_restarts() {
+fn store_state_survives_aborts_and_restarts() {
     assert_eq!(numbers(true, TestDriver::abort_first), [1, 2, 3]);
     assert_eq!(numbers(true, |driver| driver.restart().expect("a sound changelog")), [1, 2, 3]);
 }
 
 #[test]
-fn state_in_a_field_is_lost_and_the_driver_shows_it() {
+fn field_state_is_lost_on_abort_and_restart() {
     assert_eq!(numbers(false, |_| ()), [1, 2, 3]);
     assert_eq!(numbers(false, TestDriver::abort_first), [1, 1, 1]);
     assert_eq!(numbers(false, |driver| driver.restart().expect("a sound changelog")), [1, 1, 1]);

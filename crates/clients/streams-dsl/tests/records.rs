@@ -1,11 +1,11 @@
-//! Records that no topology can use are refused, and those after them are not harmed.
+//! Invalid records are rejected without affecting later records.
 
 use std::time::Duration;
 use thalweg_streams_dsl::{Fault, StreamsBuilder, TestDriver, TestRecord, TimeWindows, Topology, Undecodable};
 use types::Timestamp;
 
 fn sums(builder: &StreamsBuilder) {
-    // Windows as long as a duration can be do not overflow.
+    // The maximum duration must not cause an overflow.
     let windows = TimeWindows::of_size(Duration::from_secs(1)).grace(Duration::MAX);
     let amounts = builder.stream::<String, i64>("amounts").group_by_key();
     amounts.windowed_by(windows).reduce(|sum, amount| sum + amount, "sums").to_stream().to("out");
@@ -21,7 +21,7 @@ fn pipe(driver: &mut TestDriver, value: Option<&[u8]>, timestamp: i64) -> Result
 }
 
 #[test]
-fn an_unreadable_record_is_refused_and_changes_nothing() {
+fn undecodable_record_is_rejected_without_side_effects() {
     let mut driver = TestDriver::new(&Topology::build("app", sums).expect("a sound topology"));
     let five = 5_i64.to_be_bytes();
     assert_eq!(pipe(&mut driver, Some(&five), 10), Ok(()));

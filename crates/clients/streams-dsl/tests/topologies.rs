@@ -1,4 +1,4 @@
-//! Topologies that cannot run say why, and what an application learns from one that can.
+//! Tests the errors for invalid topologies and the description of valid ones.
 
 use std::time::Duration;
 use thalweg_streams_dsl::{Invalid, StoreKind, StreamsBuilder, Topology};
@@ -9,7 +9,7 @@ fn fault(define: impl FnOnce(&StreamsBuilder)) -> String {
 }
 
 #[test]
-fn a_topic_is_a_stream_or_a_table() {
+fn topic_cannot_be_both_stream_and_table() {
     let why = fault(|builder| {
         builder.stream::<String, String>("rides").to("out");
         builder.table::<String, String>("rides").to_stream().to("rows");
@@ -21,7 +21,7 @@ fn a_topic_is_a_stream_or_a_table() {
 }
 
 #[test]
-fn a_store_has_a_name_of_its_own() {
+fn duplicate_store_name_is_rejected() {
     let why = fault(|builder| {
         let rides = builder.stream::<String, String>("rides").group_by_key();
         rides.count("rides").to_stream().to("a");
@@ -31,7 +31,7 @@ fn a_store_has_a_name_of_its_own() {
 }
 
 #[test]
-fn a_processor_names_stores_that_are_there() {
+fn processor_with_unknown_store_is_rejected() {
     struct Silent;
     impl thalweg_streams_dsl::Processor<String, String> for Silent {
         type Key = String;
@@ -49,7 +49,7 @@ fn a_processor_names_stores_that_are_there() {
 }
 
 #[test]
-fn events_wait_only_for_a_table_that_remembers() {
+fn join_grace_period_requires_versioned_table() {
     let why = fault(|builder| {
         let table = builder.table::<String, String>("drivers");
         let rides = builder.stream::<String, String>("rides");
@@ -59,7 +59,7 @@ fn events_wait_only_for_a_table_that_remembers() {
 }
 
 #[test]
-fn a_subtopology_says_what_it_reads_writes_and_keeps() {
+fn subtopology_lists_sources_sinks_and_stores() {
     let topology = Topology::build("app", |builder| {
         let rides = builder.stream::<String, String>("rides");
         rides.group_by(|_, cell| cell.clone()).count("demand").to_stream().to("counts");
@@ -81,7 +81,7 @@ fn a_subtopology_says_what_it_reads_writes_and_keeps() {
 }
 
 #[test]
-fn a_pattern_reads_the_topics_that_match_it_and_that_the_topology_does_not_name() {
+fn pattern_reads_matching_topics_not_named_in_topology() {
     let topology = Topology::build("app", |builder| {
         builder
             .stream_matching::<String, String>("clicks-.*")
@@ -102,13 +102,13 @@ fn a_pattern_reads_the_topics_that_match_it_and_that_the_topology_does_not_name(
 }
 
 #[test]
-fn a_pattern_that_is_no_regular_expression_is_refused() {
+fn invalid_topic_pattern_is_rejected() {
     let built = Topology::build("app", |builder| builder.stream_matching::<String, String>("a)(b").to("out"));
     assert!(built.is_err_and(|why| why.0.contains("no regular expression")));
 }
 
 #[test]
-fn an_extractor_gives_records_the_time_in_their_values() {
+fn timestamp_extractor_takes_time_from_value() {
     let topology = Topology::build("app", |builder| {
         builder.timestamp_extractor("times-.*", |seconds: &i64, own| seconds * 1_000 + own);
         builder.stream_matching::<String, Option<i64>>("times-.*").to("out");
@@ -126,7 +126,7 @@ fn an_extractor_gives_records_the_time_in_their_values() {
 }
 
 #[test]
-fn an_extractor_of_a_topic_that_is_not_read_is_refused() {
+fn timestamp_extractor_for_unread_topic_is_rejected() {
     let built = Topology::build("app", |builder| {
         builder.timestamp_extractor("out", |millis: &i64, _| *millis);
         builder.stream::<String, i64>("in").to("out");

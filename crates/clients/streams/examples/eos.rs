@@ -1,5 +1,5 @@
-//! The application of Apache Kafka's system test of exactly once, `StreamsEosTest`: after any number of kills each
-//! record of `data` has counted once.
+//! The application for Apache Kafka's exactly-once system test, `StreamsEosTest`: after any number of kills, each
+//! record of `data` must be counted exactly once.
 //!
 //! `cargo run --release --example eos -p thalweg-streams -- BOOTSTRAP`
 
@@ -25,7 +25,7 @@ fn eos(builder: &StreamsBuilder) {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let bootstrap = std::env::args().nth(1).ok_or_else(|| Error::Invalid("usage: eos BOOTSTRAP".to_owned()))?;
-    // The verdict wants one result for each record, and asks for the application as a consumer group.
+    // The verifier expects one result per record, and looks up the application as a consumer group.
     let options = Options { cache_entries_max: 0, group_protocol: GroupProtocol::Classic, ..Options::at(&bootstrap) };
     App::new("EosTest", eos, options)?.run().await
 }

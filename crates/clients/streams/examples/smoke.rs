@@ -1,5 +1,5 @@
-//! The application of Apache Kafka's system test of streams, `StreamsSmokeTest`: its driver feeds the topic `data` and
-//! checks nine others.
+//! The application for Apache Kafka's Streams system test, `StreamsSmokeTest`. The test's driver produces to the topic
+//! `data` and checks nine others.
 //!
 //! `cargo run --release --example smoke -p thalweg-streams -- BOOTSTRAP [at_least_once]`
 
@@ -7,16 +7,16 @@ use std::time::Duration;
 use thalweg_streams::dsl::{Datum, KStream, KTable, Key, Materialized, StreamsBuilder, TimeWindows, Windowed};
 use thalweg_streams::{App, Error, Guarantee, Options};
 
-/// Ends a key's records, and belongs to no result.
+/// Marks the end of a key's records. It is excluded from all results.
 const END: i32 = i32::MAX;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 fn is_result<K: AsRef<str>>(key: Option<&K>) -> bool {
-    // The driver moves time on with this key.
+    // The driver uses this key to advance stream time.
     key.is_some_and(|key| key.as_ref() != "flush")
 }
 
-/// Writes windowed results with keys as Java prints them.
+/// Writes windowed results with keys formatted as in Java.
 fn print<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) {
     let results = table.to_stream().filter(|windowed, _| is_result(windowed.map(|windowed| &windowed.key)));
     let key = |windowed: Option<&Windowed<String>>| {
@@ -31,8 +31,8 @@ fn unwindow<V: Datum>(table: &KTable<Windowed<String>, V>, topic: &str) {
     results.filter(|key, _| is_result(key)).to(topic);
 }
 
-/// Stands where the application in Java prints what it sees. So both give their stores the same numbers, and one can go
-/// on where the other has stopped.
+/// Placeholder for the Java application's print operators. It keeps the generated store names identical, so that either
+/// application can resume where the other stopped.
 fn pass_over<K: Key, V: Send + Sync + 'static>(stream: &KStream<K, V>) {
     stream.for_each(|_, _| {});
 }

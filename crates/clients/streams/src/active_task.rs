@@ -1,4 +1,4 @@
-//! A task with the records that wait for it, and how far it is in each of its topics.
+//! An active task, with its buffered input records and its position in each input topic.
 
 use crate::dead_letters::DeadLetter;
 use crate::error::Error;
@@ -11,22 +11,22 @@ use std::sync::Arc;
 use streams_dsl::{Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology, Undecodable};
 use types::{Offset, Timestamp};
 
-/// A record of the input: its topic by its place in [`Topology::topics`], its partition and its offset.
+/// Identifies an input record by its topic's index in [`Topology::topics`], its partition and its offset.
 pub(crate) type Position = (usize, i32, i64);
 /// Records whose processing has failed, each with the reason.
 pub(crate) type GivenUp = BTreeMap<Position, String>;
 
-/// A record that was read and waits: key and value stand one after the other.
+/// A fetched record waiting to be processed. Its key and value share one allocation.
 struct Waiting {
     offset: i64,
-    /// Its own timestamp. An extractor may give it another time.
+    /// The record's own timestamp. An extractor may assign a different event time.
     timestamp: Timestamp,
     bytes: Box<[u8]>,
-    /// Where the key ends, and whether there is one.
+    /// The key's length, or `None` for a null key.
     key: Option<usize>,
     has_value: bool,
     headers: Headers,
-    /// Why its extractor could not read it.
+    /// The timestamp extractor's error, if it failed.
     timeless: Option<Box<Undecodable>>,
 }
 
@@ -61,7 +61,7 @@ impl Waiting {
     }
 }
 
-/// The headers of a record, which most have none of.
+/// Copies a record's headers. Most records have none.
 pub(crate) fn headers_of(record: &RecordView<'_>) -> Headers {
     let header =
         |(name, value): (std::borrow::Cow<'_, str>, Option<&[u8]>)| (name.into_owned(), value.map(<[u8]>::to_vec));
@@ -70,19 +70,19 @@ pub(crate) fn headers_of(record: &RecordView<'_>) -> Headers {
 
 /// A partition that the task reads.
 pub(crate) struct Input {
-    /// The topic, by its place in [`Topology::topics`].
+    /// The topic's index in [`Topology::topics`].
     pub(crate) topic: usize,
     pub(crate) name: Arc<str>,
     waiting: usize,
-    /// The bytes of the keys and values of the records that wait.
+    /// Total size of the buffered keys and values in bytes.
     waiting_bytes: usize,
-    /// The offset after the last record that was worked on.
+    /// The offset after the last processed record.
     next: i64,
-    /// The offset after the last record that was read.
+    /// The offset after the last fetched record.
     read_to: i64,
     /// The group's committed offset, or 0 if there is none. A restart resumes here.
     pub(crate) committed: i64,
-    /// Whether the broker has no more than was read.
+    /// Whether everything available on the broker has been fetched.
     pub(crate) is_at_end: bool,
     pub(crate) is_paused: bool,
 }
@@ -102,9 +102,9 @@ impl Input {
         self.waiting_bytes
     }
 
-    /// The offset to go on from after a commit.
+    /// Returns the offset to commit.
     pub(crate) fn committable(&self) -> i64 {
-        // Behind the last record there may be the end of a transaction, which is no record.
+        // The last record may be followed by a transaction marker, which the commit should skip.
         if self.waiting == 0 { self.read_to } else { self.next }
     }
 }
@@ -114,15 +114,15 @@ pub(crate) struct ActiveTask {
     pub(crate) task: Task,
     pub(crate) inputs: Vec<Input>,
     queue: PartitionGroup<usize, Waiting>,
-    /// The end of each changelog after the last commit.
+    /// The end offset of each changelog at the last commit.
     pub(crate) changelogs: BTreeMap<usize, Offset>,
-    /// The last record that was sent to each changelog since then.
+    /// The last record sent to each changelog since the last commit.
     pub(crate) sent: BTreeMap<usize, Delivery>,
-    /// Whether it has worked since the last commit.
+    /// Whether the task has processed anything since the last commit.
     pub(crate) is_dirty: bool,
-    /// Records that could not be read or processed since they were last sent away.
+    /// Records that could not be decoded or processed and have not been handled yet.
     pub(crate) dead: Vec<DeadLetter>,
-    /// The record that it has taken last.
+    /// The record most recently taken for processing.
     pub(crate) last: Option<Position>,
 }
 
@@ -133,7 +133,7 @@ impl ActiveTask {
         ActiveTask { id, task, inputs, queue, changelogs, sent, is_dirty: false, dead: Vec::new(), last: None }
     }
 
-    /// Queues records of one of its topics.
+    /// Queues records from one of the task's topics.
     pub(crate) fn take(&mut self, topology: &Topology, topic: usize, records: &PartitionRecords) -> Result<(), Error> {
         let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else { return Ok(()) };
         records.for_each(&mut |record| {
@@ -148,23 +148,23 @@ impl ActiveTask {
         Ok(())
     }
 
-    /// Whether the order of the next record is known: no topic is behind that the broker has more of
+    /// Returns whether the next record in timestamp order is known: every input has buffered records or is at its end
     /// (`max.task.idle.ms=0`).
     fn is_ready(&self) -> bool {
         self.inputs.iter().all(|input| input.waiting > 0 || input.is_at_end)
     }
 
-    /// Whether a record waits whose turn has come.
+    /// Returns whether a buffered record is ready to be processed.
     pub(crate) fn has_work(&self) -> bool {
         self.is_ready() && self.inputs.iter().any(|input| input.waiting > 0)
     }
 
-    /// Whether it has something to work on, or to commit.
+    /// Returns whether the task has anything to process or commit.
     pub(crate) fn is_at_work(&self) -> bool {
         self.is_dirty || self.inputs.iter().any(|input| input.waiting > 0)
     }
 
-    /// Works on up to `limit` records; gives how many there were.
+    /// Processes up to `limit` records and returns how many it processed.
     pub(crate) fn work(
         &mut self,
         topology: &Topology,
@@ -204,7 +204,7 @@ impl ActiveTask {
         Ok(count)
     }
 
-    /// Whether it has yet to work on this record.
+    /// Returns whether this task has yet to process the given record.
     pub(crate) fn has_ahead(&self, (topic, partition, offset): Position) -> bool {
         let is_before = |input: &Input| input.topic == topic && input.committable() <= offset;
         self.id.partition == partition && self.inputs.iter().any(is_before)
@@ -214,11 +214,11 @@ impl ActiveTask {
         Error::Task { task: self.id, fault }
     }
 
-    /// Keeps the state of the commit that stands now.
+    /// Commits the local state after a successful commit on the cluster.
     pub(crate) fn keep(&mut self) {
         for (changelog, delivery) in std::mem::take(&mut self.sent) {
-            // A broker that had appended a batch before does not say where. The store then reads those records again
-            // after a restart, which does no harm.
+            // The broker returns no offset for a duplicate batch. The store then replays those records after a restart,
+            // which is harmless.
             if let Some((Ok(at), _)) = delivery.known().filter(|(at, _)| at.as_ref().is_ok_and(|at| at.offset >= 0)) {
                 self.changelogs.insert(changelog, Offset(at.offset + 1));
             }

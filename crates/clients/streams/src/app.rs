@@ -1,4 +1,4 @@
-//! An application: a topology, an id, and all that has to be there before it runs.
+//! A streams application: its topology, its ID, and the setup needed before it runs.
 
 use crate::error::Error;
 use crate::layout::Layout;
@@ -21,7 +21,7 @@ use streams_dsl::{StreamsBuilder, Topology};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// Runs a topology. Programs with the same application id share its work.
+/// Runs a topology. Processes with the same application ID share the work.
 pub struct App {
     application: String,
     topology: Arc<Topology>,
@@ -30,10 +30,12 @@ pub struct App {
 }
 
 impl App {
-    /// An application of what `define` defines. Its id names its group and the topics that it makes.
+    /// Creates an application with the topology that `define` describes. The application ID names its group and
+    /// prefixes its internal topics.
     ///
     /// # Errors
-    /// When the topology cannot run, or the options cannot work.
+    ///
+    /// Fails if the topology or the options are invalid.
     pub fn new(application: &str, define: impl FnOnce(&StreamsBuilder), mut options: Options) -> Result<App, Error> {
         options.check()?;
         let topology = Topology::build(application, define)?;
@@ -41,16 +43,17 @@ impl App {
         Ok(App { application: application.to_owned(), topology, options, handle: Handle::new() })
     }
 
-    /// Asks and steers the application while it runs.
+    /// Returns a handle for querying and controlling the running application.
     #[must_use]
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// Runs until the process is told to end, by SIGTERM or Ctrl-C.
+    /// Runs until the process receives SIGTERM or Ctrl-C.
     ///
     /// # Errors
-    /// When it cannot go on. Others with the same id take over its tasks.
+    ///
+    /// Returns any fatal error. Other instances with the same ID then take over the tasks.
     pub async fn run(self) -> Result<(), Error> {
         let hear =
             |kind| signal(kind).map_err(|error| Error::State(format!("failed to install signal handlers: {error}")));
@@ -64,22 +67,24 @@ impl App {
         .await
     }
 
-    /// Runs until `stop` is there, and commits what was worked on.
+    /// Runs until `stop` completes, and then commits the processed records.
     ///
     /// # Errors
-    /// As [`App::run`].
+    ///
+    /// See [`App::run`].
     pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {
         let client = Client::connect(&self.options.bootstrap, self.options.client.clone()).await?;
         self.run_with(&client, stop, on_own_threads).await
     }
 
-    /// Runs until `stop` is there on the calling thread, where many applications have room beside each other. Must live
-    /// inside a `LocalSet`, to whose runtime `client` belongs.
+    /// Runs on the calling thread until `stop` completes, so that many applications can share one thread. Must be
+    /// called inside a `LocalSet` on the runtime that `client` belongs to.
     ///
     /// # Errors
-    /// As [`App::run`].
+    ///
+    /// See [`App::run`].
     pub async fn run_beside_others(mut self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
-        // Members of classic groups space their heartbeats out, so that a thousand of them cost next to nothing.
+        // Classic group members space out their heartbeats, so even a thousand of them cost very little.
         if self.options.group_protocol == GroupProtocol::Auto {
             self.options.group_protocol = GroupProtocol::Classic;
         }
@@ -87,7 +92,8 @@ impl App {
         self.run_with(&client, stop, run).await
     }
 
-    /// Has `run` work until its second argument turns true, and again whenever other topics match the patterns.
+    /// Calls `run`, which works until its second argument becomes true. Restarts it whenever the set of topics matching
+    /// the patterns changes.
     async fn run_with(
         &self,
         client: &Client,
@@ -98,7 +104,7 @@ impl App {
         let (patterns, state, mut stop) =
             (Patterns { application, topology, options, client }, self.open_state()?, pin!(stop));
         loop {
-            // Boxed, since it ends before the work begins, which may rest for long.
+            // Boxed so that this short-lived setup does not enlarge a future that may stay idle for a long time.
             let shared = tokio::select! {
                 biased;
                 shared = Box::pin(self.prepare(&patterns, &state)) => Arc::new(shared?),
@@ -118,12 +124,12 @@ impl App {
             if is_last {
                 return Ok(());
             }
-            // A handle may keep the old stores open for a moment, and they must have nothing left to write.
+            // A handle may keep the old stores open briefly, so they must have no pending writes.
             state.stores.write_out();
         }
     }
 
-    /// Makes the topics that are missing.
+    /// Creates the missing internal topics and builds the shared state.
     async fn prepare(&self, patterns: &Patterns<'_>, state: &State) -> Result<Shared, Error> {
         let (topology, client) = (patterns.resolve().await?, patterns.client);
         let is_topic = |place: &usize| topology.patterns().all(|pattern| pattern != *place);
@@ -166,7 +172,7 @@ impl App {
     }
 }
 
-/// The stores stand first, so that they are closed before their folder is given up.
+/// The stores are declared first so that they are closed before their directory is unlocked.
 struct State {
     stores: Arc<Stores>,
     folder: Arc<StateDir>,
@@ -182,9 +188,9 @@ mod tests {
         size_of::<F>()
     }
 
-    /// A thousand of them rest in a node with SQL.
+    /// A node that runs SQL may host a thousand idle applications.
     #[test]
-    fn an_application_beside_others_is_small() {
+    fn embedded_application_future_is_small() {
         let bytes = size(App::run_beside_others);
         assert!(bytes <= 4 * 1024, "{bytes} bytes");
     }

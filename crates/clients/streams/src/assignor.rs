@@ -1,11 +1,10 @@
-//! Shares the tasks of an application out among its members: each goes where its state is, and all members get equally
-//! many.
+//! Task assignor: distributes an application's tasks evenly among its members, preferring those that have a task's
+//! state.
 //!
-//! Other processes may keep a copy of the state, to go on at once when one is gone.
+//! Other processes may keep standby replicas of the state for immediate failover.
 //!
-//! A member tells the leader its process, which tasks it has state of, and how far that is. The bytes are our own;
-//! Kafka Streams has others. The coordinator refuses members of both in one group, since their assignors have other
-//! names.
+//! Each member sends the leader its process ID and the offsets of its local task state. The encoding differs from that
+//! of Kafka Streams. The assignor names differ too, so the coordinator rejects a group that mixes both.
 
 use crate::layout::Layout;
 use crate::task_id::TaskId;
@@ -16,23 +15,23 @@ use std::sync::Arc;
 use types::Uuid;
 
 const VERSION: u8 = 1;
-/// Sub-topology, partition and offset.
+/// Size of one encoded entry: subtopology, partition and offset.
 const ENTRY_BYTES: usize = 4 + 4 + 8;
 
-/// How far the state of a task is: the sum of the offsets of its changelogs.
+/// The progress of each task's local state, as the sum of its changelog offsets.
 pub(crate) type Stored = BTreeMap<TaskId, i64>;
 
 pub(crate) struct TaskAssignor {
-    /// The topics of each sub-topology that has tasks.
+    /// The source topics of each subtopology that has tasks.
     sources: BTreeMap<usize, Vec<Arc<str>>>,
     /// The sub-topologies with state.
     stateful: BTreeSet<usize>,
-    /// How many copies there are to be of each state.
+    /// The number of standby replicas per stateful task.
     standbys: usize,
     told: Told,
 }
 
-/// A member's words for the leader.
+/// The subscription data that a member sends to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(crate) process: Uuid,
@@ -57,13 +56,13 @@ impl TaskAssignor {
             (0..partitions).map(move |partition| TaskId { subtopology, partition })
         };
         let mut tasks: Vec<TaskId> = self.sources.iter().flat_map(of).collect();
-        // The tasks of one sub-topology are alike, and so go to different members.
+        // Tasks of one subtopology have similar load, so interleave them to spread them across members.
         tasks.sort_by_key(|task| (task.partition, task.subtopology));
         tasks
     }
 }
 
-/// A member while tasks are shared out.
+/// A member's state during assignment.
 struct Member<'m> {
     id: &'m str,
     told: Told,
@@ -114,18 +113,19 @@ impl<'m> Member<'m> {
     }
 }
 
-/// The tasks of which a member is to keep a copy of the state, in its assignment.
+/// Decodes the standby tasks from an assignment's user data.
 pub(crate) fn standbys(user_data: &[u8]) -> BTreeSet<TaskId> {
     read(user_data).stored.into_keys().collect()
 }
 
-/// Each task goes to the member with the most of its state that still has room, and the rest to those with the fewest.
+/// Assigns each task to the member with the most up-to-date state that still has capacity. The remaining tasks go to
+/// the least loaded members.
 fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> {
     if members.is_empty() {
         return members;
     }
     let least = tasks.len() / members.len();
-    // So many members have one more than the least.
+    // The number of members that get one task more than the minimum.
     let mut larger = tasks.len() % members.len();
     let mut rest = Vec::new();
     for task in tasks {
@@ -150,8 +150,8 @@ fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> 
     members
 }
 
-/// Has so many other processes keep a copy of a task's state: those with the most of it, and then those with the fewest
-/// copies.
+/// Assigns a task's standby replicas to other processes, preferring the most up-to-date state and then the fewest
+/// standbys.
 fn copy(members: &mut [Member<'_>], task: TaskId, standbys: usize) {
     let has = |member: &Member<'_>| member.tasks.contains(&task) || member.standbys.contains(&task);
     for _ in 0..standbys {
@@ -176,7 +176,7 @@ fn write(told: &Told) -> Vec<u8> {
     bytes
 }
 
-/// Bytes of another form say nothing: their member begins without state.
+/// Decodes user data. An unknown format is treated as a member without state.
 fn read(bytes: &[u8]) -> Told {
     let Some((&VERSION, rest)) = bytes.split_first() else { return Told::default() };
     let Some((process, entries)) = rest.split_first_chunk::<16>() else { return Told::default() };
@@ -211,19 +211,19 @@ mod tests {
     }
 
     #[test]
-    fn tasks_stay_where_their_state_is() {
+    fn tasks_are_assigned_to_members_with_their_state() {
         let members = vec![member("a", &[(1, 10), (3, 10)]), member("b", &[(0, 10), (2, 10), (3, 5)])];
         assert_eq!(shared(members, 4), [vec![1, 3], vec![0, 2]]);
     }
 
     #[test]
-    fn a_new_member_gets_its_share_and_no_more_moves_than_has_to() {
+    fn new_member_gets_its_share_with_minimal_movement() {
         let all: Vec<(i32, i64)> = (0..5).map(|partition| (partition, 7)).collect();
         assert_eq!(shared(vec![member("a", &all), member("b", &[])], 5), [vec![0, 1, 2], vec![3, 4]]);
     }
 
     #[test]
-    fn no_member_has_two_more_than_another() {
+    fn task_counts_differ_by_at_most_one() {
         for (count, members) in [(1, 3), (4, 3), (7, 3), (9, 4)] {
             let all: Vec<(i32, i64)> = (0..count).map(|partition| (partition, 1)).collect();
             let held = (0..members).map(|id| member("m", if id == 0 { &all } else { &[] })).collect();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_in_other_processes_and_where_state_is() {
+    fn standbys_go_to_other_processes_and_prefer_existing_state() {
         // Two threads of process a, and one each of b and c.
         let mut members =
             share(vec![member("a", &[]), member("a", &[]), member("b", &[]), member("c", &[(0, 5)])], &[]);
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn words_for_the_leader_come_back_and_foreign_ones_say_nothing() {
+    fn user_data_round_trips_and_unknown_formats_are_ignored() {
         let told = Told { process: Uuid(7), stored: [(TaskId { subtopology: 2, partition: 7 }, 99)].into() };
         assert_eq!(read(&write(&told)), told);
         assert_eq!(read(&write(&told)[..20]), Told { process: Uuid(7), ..Told::default() });

@@ -1,34 +1,34 @@
-//! Records that cannot be read or processed. They may go to a topic of their own with the reason in their headers,
-//! while the application goes on.
+//! Dead-letter handling. Records that cannot be decoded or processed can go to a dead-letter topic, with the reason in
+//! their headers, while the application continues.
 //!
-//! The headers are those of Kafka Streams (KIP-1034).
+//! The headers match Kafka Streams (KIP-1034).
 
 use crate::error::Error;
 use client::{Producer, ToSend};
 use record::Header;
 use streams_dsl::Headers;
 
-/// The fate of a record that cannot be read or processed.
+/// The error policy for a record that cannot be decoded or processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It goes to this topic (`errors.dead.letter.queue.topic.name`), which is made with the first one. `None` is the
-    /// application's id with `-dead`.
+    /// Send the record to this topic (`errors.dead.letter.queue.topic.name`), which is created on first use. `None`
+    /// means the application ID plus `-dead`.
     DeadLetter(Option<String>),
-    /// It is left out, and the log says so.
+    /// Log and skip the record.
     Skip,
-    /// The application stops, as Kafka Streams does.
+    /// Stop the application, as Kafka Streams does.
     Stop,
 }
 
 impl Fate {
-    /// The topic that such records go to, if there is one.
+    /// Returns the dead-letter topic, if the policy uses one.
     pub(crate) fn topic(&self, application: &str) -> Option<String> {
         let Fate::DeadLetter(name) = self else { return None };
         Some(name.clone().unwrap_or_else(|| format!("{application}-dead")))
     }
 }
 
-/// A record that could not be read or processed, from where and why.
+/// A record that could not be decoded or processed, with its origin and the reason.
 pub(crate) struct DeadLetter {
     pub(crate) is_unreadable: bool,
     pub(crate) topic: String,
@@ -42,7 +42,7 @@ pub(crate) struct DeadLetter {
 }
 
 impl DeadLetter {
-    /// Sends it to `topic`, in the transaction that is open.
+    /// Sends the record to `topic` in the open transaction.
     pub(crate) async fn send(&self, producer: &Producer, topic: &str) -> Result<(), Error> {
         let (partition, offset) = (self.partition.to_string(), self.offset.to_string());
         let reasons = [

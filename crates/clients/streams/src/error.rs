@@ -1,4 +1,4 @@
-//! Why an application cannot start or go on, each as one sentence with the cause and the fix.
+//! Application errors. Each displays as one sentence with the cause and the fix.
 
 use crate::task_id::TaskId;
 use streams_dsl::{Fault, Invalid};
@@ -7,25 +7,25 @@ use types::ErrorCode;
 /// An error of an application.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The topology cannot run.
+    /// The topology is invalid.
     #[error(transparent)]
     Topology(#[from] Invalid),
-    /// The cluster refuses something, or cannot be reached.
+    /// The cluster rejected a request or is unreachable.
     #[error(transparent)]
     Client(#[from] client::Error),
-    /// A record cannot be read, and the application is told to stop then.
+    /// A record cannot be decoded, and the error policy is to stop.
     #[error("{topic}-{partition} at offset {offset}: {why}")]
     Record {
         /// The topic of the record.
         topic: String,
-        /// Its partition.
+        /// The partition of the record.
         partition: i32,
-        /// Its offset.
+        /// The offset of the record.
         offset: i64,
         /// The reason.
         why: String,
     },
-    /// A stored row cannot be read.
+    /// A stored row cannot be decoded.
     #[error("task {task}: {fault}")]
     Task {
         /// The task.
@@ -33,7 +33,7 @@ pub enum Error {
         /// The reason.
         fault: Fault,
     },
-    /// An operator has panicked, and the application could not get past the record.
+    /// An operator panicked, and the application could not skip the record.
     #[error("task {task}: an operator panicked: {message}")]
     Panic {
         /// The task.
@@ -41,22 +41,22 @@ pub enum Error {
         /// The panic's message.
         message: String,
     },
-    /// Another process has the rows that were asked for, or none has yet.
+    /// The queried rows belong to a task that runs in another process or is not assigned yet.
     #[error("task {task} is running in another process or is being migrated")]
     Elsewhere {
-        /// The task that has the rows.
+        /// The task that owns the rows.
         task: TaskId,
     },
     /// The state on disk cannot be read or written.
     #[error("{0}")]
     State(String),
-    /// The topics of the cluster do not fit the topology, or a config is wrong.
+    /// The cluster's topics do not match the topology, or the configuration is invalid.
     #[error("{0}")]
     Invalid(String),
 }
 
 impl Error {
-    /// Whether the application may get past it by leaving out one record.
+    /// Returns whether skipping a single record may resolve this error.
     pub(crate) fn is_caused_by_a_record(&self) -> bool {
         use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
         match self {
@@ -68,8 +68,8 @@ impl Error {
         }
     }
 
-    /// Whether the application goes on after it from its last commit: others took its place, a transaction ended
-    /// without it, or a broker did not answer in time.
+    /// Returns whether the application can resume from its last commit: it was fenced, its transaction was aborted, or
+    /// a broker timed out.
     pub(crate) fn is_passing(&self) -> bool {
         use ErrorCode::{
             FencedInstanceId, FencedMemberEpoch, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping,

@@ -1,5 +1,5 @@
-//! The state of a process with many small applications: one folder and one database for all, where each alone would
-//! have its own with threads and files.
+//! Shared state for a process with many small applications: one directory and one database for all, instead of one each
+//! with its own threads and files.
 
 use crate::error::Error;
 use crate::memory::Memory;
@@ -9,7 +9,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// A folder with the state of all applications that name it in their options. Cheap to clone.
+/// A state directory shared by all applications that set it in their options. Cheap to clone.
 #[derive(Clone)]
 pub struct Home {
     folder: Arc<StateDir>,
@@ -23,20 +23,22 @@ impl fmt::Debug for Home {
 }
 
 impl Home {
-    /// Takes a folder below `root` that no other process holds: the one of a process that has ended, if there is any.
+    /// Locks a directory under `root` that no other process holds, reusing that of an exited process if there is one.
     ///
     /// # Errors
-    /// When nothing can be kept there.
+    ///
+    /// Fails if the directory or its database cannot be opened.
     pub fn open(root: &Path) -> Result<Home, Error> {
         let folder = Arc::new(StateDir::take(root, "shared")?);
         let files = Files::open(&folder.path().join("stores"), Memory::default())?;
         Ok(Home { folder, files })
     }
 
-    /// Deletes the state of an application that does not run any more.
+    /// Deletes the state of an application that is no longer running.
     ///
     /// # Errors
-    /// When the disk fails.
+    ///
+    /// Fails on a disk error.
     pub fn forget(&self, application: &str) -> Result<(), Error> {
         self.files.forget(&prefix(application))
     }
@@ -63,7 +65,7 @@ mod tests {
     use types::{Offset, Uuid};
 
     #[test]
-    fn applications_have_rows_of_their_own_and_leave_none() {
+    fn applications_have_separate_state_and_can_delete_it() {
         let scratch = Scratch::new("home");
         let home = Home::open(&scratch).expect("a folder");
         let task = TaskId { subtopology: 0, partition: 1 };

@@ -1,11 +1,11 @@
-//! Types of the user's own in topics and stores, as JSON.
+//! JSON serialization of user-defined types for topics and stores.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::ops::Deref;
 use streams_dsl::{Datum, Undecodable};
 
-/// A value that stands in topics and stores as JSON. It can be used as what it holds.
+/// A value that is stored as JSON in topics and stores. Dereferences to the inner value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Json<T>(pub T);
 
@@ -19,7 +19,8 @@ impl<T> Deref for Json<T> {
 
 impl<T: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Datum for Json<T> {
     /// # Panics
-    /// When the type has no form in JSON, as a map whose keys are no text.
+    ///
+    /// Panics if the value cannot be represented in JSON, such as a map with non-string keys.
     fn encode(&self, bytes: &mut Vec<u8>) {
         serde_json::to_writer(bytes, &self.0).expect("the type is serializable as JSON");
     }
@@ -37,7 +38,7 @@ mod tests {
     use streams_dsl::Datum;
 
     #[test]
-    fn a_value_comes_back_and_other_text_is_refused() {
+    fn value_round_trips_and_mismatched_json_is_rejected() {
         let mut bytes = Vec::new();
         Json(vec![1, 2]).encode(&mut bytes);
         assert_eq!(bytes, b"[1,2]");

@@ -1,5 +1,5 @@
-//! How a topology lies on the topics of a cluster: how many partitions its own topics have, how they are configured,
-//! and which tasks follow. Pure; the numbers and configs are those of Kafka Streams.
+//! Maps a topology onto a cluster's topics: the partition counts and configs of its internal topics, and the resulting
+//! tasks. Performs no I/O. The counts and configs match Kafka Streams.
 
 use crate::error::Error;
 use crate::task_id::TaskId;
@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams_dsl::{StoreKind, Subtopology, Topology};
 
-/// Kafka Streams keeps the changelogs of windows for this much longer than the windows
+/// Extra changelog retention that Kafka Streams adds for window stores
 /// (`windowstore.changelog.additional.retention.ms`).
 const ADDITIONAL_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// A topic that is made for the application.
+/// A repartition or changelog topic created for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InternalTopic {
     pub(crate) name: Arc<str>,
@@ -20,14 +20,14 @@ pub(crate) struct InternalTopic {
 }
 
 impl InternalTopic {
-    /// Its configs, with those of the user over them.
+    /// Returns the topic's configs with the user's overrides applied.
     pub(crate) fn configs_with(&self, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let own = self.configs.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
         own.chain(given.clone()).collect()
     }
 }
 
-/// A topology on its topics. Topics are numbers, places in [`Topology::topics`].
+/// A topology resolved against its topics. Topics are identified by their index in [`Topology::topics`].
 #[derive(Debug)]
 pub(crate) struct Layout {
     pub(crate) subtopologies: Vec<Subtopology>,
@@ -37,12 +37,12 @@ pub(crate) struct Layout {
     /// The sub-topology that a changelog belongs to.
     pub(crate) changelogs: BTreeMap<usize, usize>,
     pub(crate) internal: Vec<InternalTopic>,
-    /// How many tasks each sub-topology has.
+    /// The number of tasks of each subtopology.
     tasks: Vec<i32>,
 }
 
 impl Layout {
-    /// `count` knows how many partitions a topic of the user's has, if it exists.
+    /// Computes the layout. `count` returns the partition count of a user topic, or `None` if it does not exist.
     pub(crate) fn new(topology: &Topology, count: impl Fn(&str) -> Option<i32>) -> Result<Layout, Error> {
         let subtopologies = topology.subtopologies();
         let counts = Counts::find(topology, &subtopologies, count)?;
@@ -77,7 +77,7 @@ impl Layout {
         })
     }
 
-    /// The tasks of an application that nobody shares.
+    /// Returns all tasks, as needed by an application with a single instance.
     pub(crate) fn all_tasks(&self) -> BTreeSet<TaskId> {
         let of =
             |(subtopology, &count): (usize, &i32)| (0..count).map(move |partition| TaskId { subtopology, partition });
@@ -85,13 +85,13 @@ impl Layout {
         with_tasks.flat_map(of).collect()
     }
 
-    /// Whether the topology has this task, and it has stores. A disk may have state of an older topology.
+    /// Returns whether this task exists in the topology and has stores. The disk may hold state from an older topology.
     pub(crate) fn has_state(&self, task: TaskId) -> bool {
         let has_stores = self.subtopologies.get(task.subtopology).is_some_and(|part| !part.stores.is_empty());
         has_stores && task.partition < self.tasks[task.subtopology]
     }
 
-    /// Refuses tasks that came with new partitions of a topic, and have no place for their state.
+    /// Rejects stateful tasks for partitions added since startup, because their state has no changelog partition.
     pub(crate) fn check_grown(&self, topology: &Topology, tasks: &BTreeSet<TaskId>) -> Result<(), Error> {
         let is_new = |task: &&TaskId| {
             task.partition >= self.tasks[task.subtopology] && !self.subtopologies[task.subtopology].stores.is_empty()
@@ -105,7 +105,7 @@ impl Layout {
         )))
     }
 
-    /// The sub-topology with this store of rows by key, and how many tasks it has.
+    /// Returns the subtopology that has the named key-value store, and its number of tasks.
     pub(crate) fn find_store(&self, name: &str) -> Option<(usize, usize)> {
         let has = |subtopology: &Subtopology| {
             let mut stores = subtopology.stores.iter();
@@ -116,7 +116,7 @@ impl Layout {
     }
 }
 
-/// The partitions of the topics that are read.
+/// The partition count of each source topic.
 struct Counts(BTreeMap<usize, i32>);
 
 impl Counts {
@@ -152,7 +152,7 @@ impl Counts {
         Ok(counts)
     }
 
-    /// A topic that regroups records has as many partitions as the largest one that they come from.
+    /// Gives each repartition topic the partition count of its largest upstream topic.
     fn derive(
         &mut self,
         topology: &Topology,
@@ -169,7 +169,8 @@ impl Counts {
             };
             let mut found: Vec<(usize, i32)> = unknown.iter().filter_map(|topic| from_above(topic, true)).collect();
             if found.is_empty() {
-                // The two topics of a foreign-key join feed each other. They take the size of what else feeds them.
+                // The two topics of a foreign-key join feed each other, so they take their size from their other
+                // inputs.
                 found = unknown.iter().filter_map(|topic| from_above(topic, false)).collect();
             }
             if found.is_empty() {
@@ -185,7 +186,7 @@ impl Counts {
         Ok(())
     }
 
-    /// Topics that are joined need the same number of partitions. Ours follow those of the user.
+    /// Enforces co-partitioning of joined topics. Internal topics adopt the partition count of the user's topics.
     fn level(&mut self, topology: &Topology, together: &[usize]) -> Result<(), Error> {
         let (ours, given): (Vec<usize>, Vec<usize>) = together.iter().partition(|&&topic| topology.is_internal(topic));
         let numbers: BTreeSet<i32> = given.iter().map(|topic| self.0[topic]).collect();
@@ -205,7 +206,7 @@ impl Counts {
         Ok(())
     }
 
-    /// One task for each partition number.
+    /// Returns the number of tasks, which is one per partition number.
     fn tasks(&self, subtopology: &Subtopology) -> i32 {
         subtopology.sources.iter().map(|topic| self.0[topic]).max().unwrap_or(0)
     }
@@ -215,7 +216,7 @@ fn repartition_configs() -> BTreeMap<&'static str, String> {
     BTreeMap::from([
         ("cleanup.policy", "delete".to_owned()),
         ("message.timestamp.type", "CreateTime".to_owned()),
-        // The application deletes what it has dealt with.
+        // The application deletes records once it has processed them.
         ("retention.ms", "-1".to_owned()),
         ("segment.bytes", (50 * 1024 * 1024).to_string()),
     ])

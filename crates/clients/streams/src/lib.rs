@@ -1,14 +1,14 @@
-//! Runs a topology on the topics of a cluster: Thalweg, or any other Kafka.
+//! Runs a topology against a Thalweg or any other Kafka cluster.
 //!
-//! An [`App`] is a library inside a program, not a cluster of its own. Programs with the same application id share the
-//! work as a group. Results, changes of state and consumed offsets are one transaction, so each record counts once,
-//! also when a program is killed. State stands on disk with the offset of its changelog, and a restart reads only the
-//! rest of that.
+//! An [`App`] is a library embedded in a process, not a separate cluster. Processes with the same application ID share
+//! the work as a group. Results, state changes and consumed offsets are committed in one transaction, so each record is
+//! processed exactly once, even if a process is killed. State is stored on disk with its changelog offset, so a restart
+//! replays only the tail of the changelog.
 //!
-//! The topology decides what is done, here is only how: nothing in this crate knows an operator.
+//! The topology defines the processing; this crate only executes it and knows nothing about individual operators.
 //!
-//! A running application draws no random numbers, so that a simulation follows from its seed: its `select!`s, also
-//! those in the client, are `biased`.
+//! A running application uses no randomness, so a simulation is determined by its seed. For this reason every
+//! `select!`, including those in the client, is `biased`.
 
 mod active_task;
 mod app;

@@ -1,11 +1,11 @@
-//! How an application's one limit on memory is divided among all that grows with its records and its state.
+//! Divides an application's single memory limit among everything that grows with its records and state.
 
-/// The limit where none is given.
+/// The default memory limit.
 pub(crate) const DEFAULT_BYTES: usize = 128 * 1024 * 1024;
 /// A lower limit would leave no room for a batch of records.
 pub(crate) const BYTES_MIN: usize = 1024 * 1024;
 
-/// The parts of a limit. Stores share theirs; the others are for each thread.
+/// A memory limit and its shares. The store shares are common to all stores; the others are per thread.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Memory {
     pub(crate) bytes_max: usize,
@@ -19,32 +19,32 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Committed rows that stores keep in memory.
+    /// Returns the budget for committed rows that stores keep in memory.
     pub(crate) fn rows_bytes(self) -> usize {
         self.bytes_max / 2
     }
 
-    /// Blocks of the files of stores.
+    /// Returns the size of the block cache for store files.
     pub(crate) fn block_cache_bytes(self) -> usize {
         self.bytes_max / 8
     }
 
-    /// Changes of state that wait for a commit. With more, a thread commits early.
+    /// Returns the budget for uncommitted state changes. A thread that exceeds it commits early.
     pub(crate) fn uncommitted_bytes(self) -> usize {
         self.bytes_max / 8 / self.threads
     }
 
-    /// Records that a producer has not sent yet.
+    /// Returns the size of the producer's buffer.
     pub(crate) fn producer_bytes(self) -> usize {
         self.bytes_max / 8 / self.threads
     }
 
-    /// Records that wait for their turn. With more, their partitions are not read further.
+    /// Returns the budget for buffered input records. Partitions that exceed it are paused.
     pub(crate) fn waiting_bytes(self) -> usize {
         self.bytes_max / 16 / self.threads
     }
 
-    /// The answer to one fetch.
+    /// Returns the maximum size of a fetch response.
     pub(crate) fn fetch_bytes(self) -> i32 {
         i32::try_from(self.bytes_max / 16 / self.threads).unwrap_or(i32::MAX)
     }

@@ -1,30 +1,30 @@
-//! The counts of an application's work, for its program to publish.
+//! Application metrics, for the embedding process to publish.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The work of this process since it began. Work that is done again after a failure counts again.
+/// Metrics of this process since it started. Work repeated after a failure is counted again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metrics {
-    /// The tasks that it works on now (`active-tasks`).
+    /// The number of currently active tasks (`active-tasks`).
     pub tasks: usize,
-    /// Records that its tasks have taken, those of repartition topics among them (`process-total`).
+    /// Records processed, including those from repartition topics (`process-total`).
     pub processed: u64,
-    /// Records that went no further: without a key where one is needed, or too late (`dropped-records-total`).
+    /// Records dropped because they were late or lacked a required key (`dropped-records-total`).
     pub dropped: u64,
-    /// Records that could not be read.
+    /// Records that could not be decoded.
     pub unreadable: u64,
-    /// Records that were left out because their processing failed.
+    /// Records skipped because their processing failed.
     pub failed: u64,
-    /// Commits that have succeeded (`commit-total`).
+    /// Successful commits (`commit-total`).
     pub commits: u64,
-    /// How often a thread went back to its last commit after an error.
+    /// The number of times a thread rolled back to its last commit after an error.
     pub recoveries: u64,
-    /// Records that it has read from changelogs and from the topics of global tables (`restore-total`).
+    /// Records read from changelogs and from the topics of global tables (`restore-total`).
     pub restored: u64,
 }
 
-/// The same while the threads count.
+/// The live counters behind the metrics, shared by all threads.
 #[derive(Default)]
 pub(crate) struct Counters {
     pub(crate) processed: Counter,

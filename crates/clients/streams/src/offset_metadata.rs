@@ -1,20 +1,20 @@
-//! A task's clocks as text beside its committed offsets, in the form of Kafka Streams (`TopicPartitionMetadata`).
+//! Encodes a task's clocks as offset commit metadata, in the Kafka Streams format (`TopicPartitionMetadata`).
 //!
-//! Kafka Streams writes a version, the stream time, and named numbers of its operators, all in Base64. We name ours by
-//! their places. So either application goes on at the stream time of the other, and takes no notice of names that it
-//! does not know.
+//! Kafka Streams writes a version, the stream time and named per-operator numbers, all in Base64. Thalweg names its
+//! clocks by index. Each implementation can therefore resume at the other's stream time, and ignores names that it does
+//! not know.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::collections::BTreeMap;
 
 const VERSION: u8 = 2;
-/// Names our clocks: this and the place.
+/// Prefix of a clock's name, followed by its index.
 const PREFIX: &str = "t";
-/// Has the number of clocks, which tells ours from those of another topology.
+/// Name of the entry with the number of clocks, used to detect metadata from a different topology.
 const COUNT: &str = "clocks";
 
-/// The clocks as text; the first is the stream time.
+/// Encodes the clocks. The first one is the stream time.
 pub(crate) fn write(clocks: &[i64]) -> String {
     let set = clocks.iter().enumerate().skip(1).filter(|(_, clock)| **clock >= 0);
     let mut numbers: Vec<(String, i64)> = set.map(|(place, clock)| (format!("{PREFIX}{place}"), *clock)).collect();
@@ -32,8 +32,7 @@ pub(crate) fn write(clocks: &[i64]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// The clocks that stand in a text, `count` of them. One that it does not have is -1: it runs again with the next
-/// records.
+/// Decodes `count` clocks. A missing clock is -1 and restarts with the next records.
 pub(crate) fn read(text: &str, count: usize) -> Vec<i64> {
     let mut clocks = vec![-1; count];
     let Ok(bytes) = STANDARD.decode(text) else { return clocks };
@@ -53,7 +52,7 @@ pub(crate) fn read(text: &str, count: usize) -> Vec<i64> {
     clocks
 }
 
-/// Named numbers, up to the first that is damaged.
+/// Decodes named numbers, stopping at the first corrupt entry.
 fn read_numbers(bytes: &[u8]) -> BTreeMap<&str, i64> {
     let mut numbers = BTreeMap::new();
     let Some((_, mut rest)) = bytes.split_first_chunk::<4>() else { return numbers };
@@ -74,22 +73,22 @@ mod tests {
     use super::{read, write};
 
     #[test]
-    fn clocks_come_back_and_those_of_another_topology_do_not() {
+    fn clocks_round_trip_unless_topology_differs() {
         let clocks = [1_700_000_000_000, -1, 42, 7];
         assert_eq!(read(&write(&clocks), 4), clocks);
         assert_eq!(read(&write(&clocks), 3), [1_700_000_000_000, -1, -1]);
     }
 
     #[test]
-    fn the_stream_time_of_kafka_streams_is_read() {
-        // Version 2, time 1000, no numbers; and version 1, which had none.
+    fn reads_stream_time_written_by_kafka_streams() {
+        // Version 2 with time 1000 and no entries, and version 1, which has no entries.
         assert_eq!(read("AgAAAAAAAAPoAAAAAA==", 2), [1000, -1]);
         assert_eq!(read("AQAAAAAAAAPo", 2), [1000, -1]);
         assert_eq!(write(&[1000, -1]), "AgAAAAAAAAPoAAAAAA==");
     }
 
     #[test]
-    fn other_text_says_nothing() {
+    fn unknown_metadata_is_ignored() {
         for text in ["", "AQ==", "CQAAAAAAAAPo", "hello", "AgAAAAAAAAPof////w=="] {
             assert_eq!(read(text, 2)[1], -1, "{text}");
         }

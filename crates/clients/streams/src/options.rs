@@ -1,4 +1,4 @@
-//! How an application runs, under the names that Kafka Streams gives the same things.
+//! Application configuration, using the Kafka Streams names for equivalent settings.
 
 use crate::dead_letters::Fate;
 use crate::error::Error;
@@ -14,41 +14,41 @@ use streams_dsl::Topology;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How often a record counts (`processing.guarantee`).
+/// The processing guarantee (`processing.guarantee`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Guarantee {
-    /// Once, whatever fails: results, state and consumed offsets are one transaction.
+    /// Each record is processed exactly once: results, state and consumed offsets are committed in one transaction.
     #[default]
     ExactlyOnce,
-    /// Once, and again after a failure. Results are seen without waiting for a commit.
+    /// Records may be reprocessed after a failure. Results are visible without waiting for a commit.
     AtLeastOnce,
 }
 
-/// The kind of group in which instances share their tasks (`group.protocol`).
+/// The group protocol that instances use to share tasks (`group.protocol`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupProtocol {
-    /// A streams group where that can be, else a classic one; the log says why. It is a classic one also when
-    /// [`Options::standbys`] or [`Options::session_timeout`] is set, since a streams group has these among its own
-    /// configs, and for an application that has a pattern or runs beside others.
+    /// Use a streams group if possible, and otherwise a classic group, logging the reason. A classic group is also used
+    /// if [`Options::standbys`] or [`Options::session_timeout`] is set, since a streams group takes these from its
+    /// group configs, and if the application has a source pattern or shares its thread with other applications.
     #[default]
     Auto,
-    /// A streams group (KIP-1071): the coordinator shares the tasks out.
+    /// A streams group (KIP-1071), in which the coordinator assigns the tasks.
     Streams,
-    /// A consumer group of the classic protocol, which every Kafka has: one of the members shares the tasks out.
+    /// A classic consumer group, which every Kafka version supports. One of the members assigns the tasks.
     Classic,
 }
 
-/// Where the state of tasks stands.
+/// Where task state is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StateOn {
-    /// On disk: a restart reads the rest of the changelogs.
+    /// On disk: a restart replays only the tail of the changelogs.
     #[default]
     Disk,
-    /// In memory: a restart reads all of them.
+    /// In memory: a restart replays the changelogs in full.
     Memory,
 }
 
-/// How an application runs.
+/// Application configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// `bootstrap.servers`.
@@ -57,48 +57,49 @@ pub struct Options {
     pub guarantee: Guarantee,
     /// `group.protocol`.
     pub group_protocol: GroupProtocol,
-    /// `commit.interval.ms`: the least time between two commits. The first record after a rest is committed at once.
+    /// `commit.interval.ms`: the minimum time between commits. The first record after an idle period is committed
+    /// immediately.
     pub commit_interval: Duration,
     /// `repartition.purge.interval.ms`: how often records below the committed offsets are deleted from repartition
     /// topics.
     pub purge_interval: Duration,
     /// `num.stream.threads`.
     pub threads: usize,
-    /// Where state stands.
+    /// Where state is stored.
     pub state_on: StateOn,
     /// `state.dir`. Several processes on one machine may share it.
     pub state_dir: PathBuf,
-    /// The place of the state in a process with many applications; `state_on` and `state_dir` mean nothing then.
+    /// The shared state directory of a process with many applications. If set, `state_on` and `state_dir` are ignored.
     pub home: Option<Home>,
     /// `replication.factor` of the topics that the application creates. `None` uses the highest replication factor
     /// among its source topics. Kafka Streams uses the broker's default instead, which is often 1.
     pub replication_factor: Option<i16>,
-    /// `topic.*`: configs of the topics that the application makes.
+    /// `topic.*`: configs for the topics that the application creates.
     pub topic_configs: BTreeMap<String, String>,
-    /// `auto.offset.reset`: where reading begins, and where it goes on when records that were not read yet are gone.
-    /// `None` begins with the first record, and stops rather than leave any out.
+    /// `auto.offset.reset`: where to start reading, and where to continue if unread records have been deleted. `None`
+    /// starts at the earliest record, and stops the application rather than skip records.
     pub start: Option<Start>,
-    /// `metadata.max.age.ms`: how often an application with a pattern looks for topics that match it.
+    /// `metadata.max.age.ms`: how often an application with a source pattern checks for matching topics.
     pub metadata_max_age: Duration,
-    /// `session.timeout.ms`: others take the tasks of a process that was silent for so long.
+    /// `session.timeout.ms`: the time without heartbeats after which a process's tasks are reassigned.
     pub session_timeout: Duration,
-    /// `statestore.cache.max.entries`: changed rows that a task holds back until a commit, which tells only of the last
-    /// change. 0 tells of every change.
+    /// `statestore.cache.max.entries`: how many changed rows a task caches until a commit, which emits only the latest
+    /// change of each. 0 emits every change.
     pub cache_entries_max: usize,
-    /// `memory.max.bytes`: the memory for rows and records, of all stores and threads together; at least 1 MiB. State
-    /// on [`StateOn::Memory`] comes on top of it. The stores in a [`Home`] share the default with each other.
+    /// `memory.max.bytes`: the total memory for rows and records across all stores and threads, at least 1 MiB. State
+    /// in [`StateOn::Memory`] is not included. The stores in a [`Home`] share the default limit.
     pub memory_bytes_max: usize,
-    /// The fate of a record that cannot be read (`deserialization.exception.handler`).
+    /// The policy for a record that cannot be decoded (`deserialization.exception.handler`).
     pub unreadable: Fate,
-    /// The fate of a record for which an operator panics, or whose result cannot be written
-    /// (`processing.exception.handler`). Nothing that it has changed stays. With [`Guarantee::AtLeastOnce`], results
-    /// and changes that were sent since the last commit stay and come again, as after a crash.
+    /// The policy for a record that makes an operator panic or whose result cannot be written
+    /// (`processing.exception.handler`). The record's state changes are rolled back. With [`Guarantee::AtLeastOnce`],
+    /// results and changes sent since the last commit remain and are produced again, as after a crash.
     pub failed: Fate,
-    /// `store.questions.enable`: whether instances answer each other's [`crate::Handle::ask`].
+    /// `store.questions.enable`: whether instances serve each other's [`crate::Handle::ask`] queries.
     pub answers_questions: bool,
-    /// `num.standby.replicas`: other processes that keep the state of each task up to date, to go on with it at once.
+    /// `num.standby.replicas`: how many other processes keep a replica of each task's state for immediate failover.
     pub standbys: usize,
-    /// Of the connections.
+    /// Connection options.
     pub client: ClientOptions,
 }
 
@@ -131,16 +132,17 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The defaults, on this cluster.
+    /// Returns the default options with the given bootstrap servers.
     #[must_use]
     pub fn at(bootstrap: &str) -> Options {
         Options { bootstrap: bootstrap.to_owned(), ..Options::default() }
     }
 
-    /// Reads a file of Java properties.
+    /// Reads the options from a Java properties file.
     ///
     /// # Errors
-    /// When it cannot be read, or as [`Options::from_properties`].
+    ///
+    /// Fails if the file cannot be read. See also [`Options::from_properties`].
     pub fn read(path: impl AsRef<Path>) -> Result<Options, Error> {
         let path = path.as_ref();
         let text = std::fs::read_to_string(path)
@@ -149,11 +151,12 @@ impl Options {
         Options::from_properties(&properties.map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?)
     }
 
-    /// Takes over the configs of a Kafka Streams application, those of TLS and of logins among them. One that changes
-    /// nothing here is warned of.
+    /// Parses the configs of a Kafka Streams application, including TLS and SASL settings. Logs a warning for each
+    /// config that has no effect.
     ///
     /// # Errors
-    /// When a value is wrong or missing.
+    ///
+    /// Fails if a value is invalid or missing.
     pub fn from_properties(properties: &Properties) -> Result<Options, Error> {
         let mut options = Options::default();
         for (name, value) in properties.iter() {
@@ -165,7 +168,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Refuses options that cannot work.
+    /// Rejects invalid options.
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.memory_bytes_max < memory::BYTES_MIN {
             let (given, least) = (self.memory_bytes_max, memory::BYTES_MIN);
@@ -174,7 +177,7 @@ impl Options {
         Ok(())
     }
 
-    /// The kind of group that can run this topology with these options.
+    /// Returns the group protocol that can run this topology with these options.
     pub(crate) fn group_protocol_for(&self, topology: &Topology) -> Result<GroupProtocol, Error> {
         let why = if topology.patterns().next().is_some() {
             "streams groups do not support topic patterns"
@@ -265,7 +268,7 @@ impl Options {
                 }
             }
             "store.questions.enable" => self.answers_questions = value.parse().map_err(|_| wrong("true or false"))?,
-            // These are read together.
+            // Security settings are parsed together elsewhere.
             _ if ["security.", "sasl.", "ssl.", "config.providers"].iter().any(|prefix| name.starts_with(prefix)) => {}
             _ => match name.strip_prefix("topic.") {
                 Some(config) => {
@@ -285,7 +288,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_file_of_an_application_in_java_is_read() {
+    fn parses_kafka_streams_properties() {
         let text = "bootstrap.servers=a:1,b:2\nprocessing.guarantee=at_least_once\ncommit.interval.ms=250\n\
                     replication.factor=-1\ntopic.min.insync.replicas=2\nstatestore.cache.max.bytes=0\n\
                     security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=org.apache.kafka.common.\
@@ -298,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_streams_group_cannot_do_gets_a_classic_one_or_is_refused() {
+    fn unsupported_streams_group_options_use_classic_or_fail() {
         let plain = Topology::build("app", |builder| builder.stream::<String, String>("in").to("out"));
         let pattern = Topology::build("app", |builder| builder.stream_matching::<String, String>("in.*").to("out"));
         let (plain, pattern) = (plain.expect("a topology"), pattern.expect("a topology"));
@@ -318,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_values_are_refused() {
+    fn invalid_values_are_rejected() {
         for (text, word) in
             [("security.protocol=SASL_NONE", "security.protocol"), ("commit.interval.ms=soon", "a number")]
         {

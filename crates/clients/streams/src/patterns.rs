@@ -1,6 +1,6 @@
-//! Topics by pattern: which topics match, and when that changes.
+//! Pattern subscriptions: finds the matching topics and detects changes.
 //!
-//! Tasks read a fixed set of topics. When the set changes, the application commits, leaves its group and begins again.
+//! Tasks read a fixed set of topics. When the set changes, the application commits, leaves its group and restarts.
 
 use crate::error::Error;
 use crate::options::Options;
@@ -9,7 +9,7 @@ use client::Client;
 use std::sync::Arc;
 use streams_dsl::Topology;
 
-/// Finds the topics of a topology's patterns.
+/// Resolves a topology's source patterns to topics.
 pub(crate) struct Patterns<'a> {
     pub(crate) application: &'a str,
     pub(crate) topology: &'a Arc<Topology>,
@@ -18,7 +18,7 @@ pub(crate) struct Patterns<'a> {
 }
 
 impl Patterns<'_> {
-    /// The topology with the topics that match now. Waits until each pattern has one.
+    /// Returns the topology with the currently matching topics. Waits until every pattern has a match.
     pub(crate) async fn resolve(&self) -> Result<Arc<Topology>, Error> {
         if self.topology.patterns().next().is_none() {
             return Ok(self.topology.clone());
@@ -33,7 +33,7 @@ impl Patterns<'_> {
         }
     }
 
-    /// Returns when other topics match than those that `running` reads; never where there is no pattern.
+    /// Waits until the matching topics differ from those that `running` reads. Never returns if there is no pattern.
     pub(crate) async fn changed(&self, running: &Topology) {
         if self.topology.patterns().next().is_none() {
             return std::future::pending().await;
@@ -50,7 +50,7 @@ impl Patterns<'_> {
 
     async fn look(&self) -> Result<Arc<Topology>, Error> {
         let cluster = self.client.refresh_all().await?;
-        // Dead letters would go round for ever, and questions are no input.
+        // Exclude the dead-letter topics, whose records would loop forever, and the query topic, which is not input.
         let [unreadable, failed] =
             [&self.options.unreadable, &self.options.failed].map(|fate| fate.topic(self.application));
         let own = [unreadable, failed, Some(questions::topic(self.application))];

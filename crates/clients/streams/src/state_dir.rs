@@ -1,7 +1,7 @@
-//! The folder in which a process keeps its state, and by which it is known again.
+//! A process's state directory, which also gives it a stable identity.
 //!
-//! Processes of one application may run on one machine with the same `state.dir`. Each takes the first folder that no
-//! other one holds, so a process that was killed and begins again finds its own, or one that is as good.
+//! Several processes of one application may run on one machine with the same `state.dir`. Each locks the first free
+//! subdirectory, so a restarted process finds its own or an equivalent one.
 
 use crate::error::Error;
 use std::fs::{File, TryLockError};
@@ -9,18 +9,18 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use types::{SeededRng, Uuid};
 
-/// More processes of one application on one machine are taken for a mistake.
+/// Maximum number of processes of one application on one machine. More are assumed to be a mistake.
 const PROCESSES_MAX: usize = 1000;
 
 pub(crate) struct StateDir {
     path: PathBuf,
     process: Uuid,
-    /// Held until the end of the process, however it ends.
+    /// The directory lock, held until the process exits for any reason.
     _lock: File,
 }
 
 impl StateDir {
-    /// Takes a folder below `root`.
+    /// Locks the first free state directory under `root`.
     pub(crate) fn take(root: &Path, application: &str) -> Result<StateDir, Error> {
         for number in 0..PROCESSES_MAX {
             let path = root.join(application).join(number.to_string());
@@ -53,18 +53,18 @@ impl StateDir {
         &self.path
     }
 
-    /// Names the process to the group and to the coordinator of its transactions, also after a restart.
+    /// Returns the process ID used with the group and the transaction coordinator. It is stable across restarts.
     pub(crate) fn process(&self) -> Uuid {
         self.process
     }
 }
 
-/// The id in a file, made up if there is none.
+/// Reads the process ID from a file, generating one if there is none.
 fn process_id(path: &Path) -> std::io::Result<Uuid> {
     match std::fs::read_to_string(path) {
         Ok(text) => match text.trim().parse() {
             Ok(id) => return Ok(id),
-            // A power cut has left it empty.
+            // A power loss left the file empty.
             Err(error) => tracing::warn!("{}: {error}; generating a new process id", path.display()),
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -83,7 +83,7 @@ mod tests {
     use test_util::Scratch;
 
     #[test]
-    fn each_process_has_a_folder_and_finds_it_again() {
+    fn each_process_locks_its_own_directory_and_reuses_it() {
         let scratch = Scratch::new("state-dir");
         let first = StateDir::take(&scratch, "app").expect("a folder");
         let second = StateDir::take(&scratch, "app").expect("another one");

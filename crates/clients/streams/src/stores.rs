@@ -1,10 +1,10 @@
-//! The state of a process: the stores of its tasks, on disk or in memory, which stay while tasks come and go.
+//! The state stores of a process, on disk or in memory. They persist as tasks are assigned and revoked.
 //!
-//! A store on disk has the offset of its changelog in the same atomic write as the rows. So after a kill it is as of
-//! some commit, and reads the rest. The same holds after a power cut.
+//! A store on disk writes its changelog offset atomically with its rows. After a kill or a power loss, it is therefore
+//! consistent with some commit and replays the rest of the changelog.
 //!
-//! [`StateStore`] has no errors, since no operator could do anything about them. A fault of the disk is kept here
-//! instead, and [`Stores::check`] stands before every commit: nothing that was computed from a failed read gets out.
+//! [`StateStore`] returns no errors, since operators could not handle them. A disk error is recorded here instead, and
+//! [`Stores::check`] runs before every commit, so nothing computed from a failed read is published.
 
 mod disk;
 mod shared;
@@ -24,10 +24,10 @@ use std::sync::{Arc, OnceLock};
 use streams_dsl::{MemoryStore, StateStore};
 use types::{Offset, Uuid};
 
-/// The first fault of the disk.
+/// The first disk error.
 type Fault = Arc<OnceLock<String>>;
 
-/// A store of a task.
+/// A task ID and a store name.
 type Name = (TaskId, String);
 
 pub(crate) struct Stores {
@@ -45,18 +45,19 @@ impl Stores {
         Stores { on: On::Memory(Mutex::default()), fault: Fault::default() }
     }
 
-    /// The stores in a folder, made if there are none.
+    /// Opens or creates the stores in a directory.
     pub(crate) fn on_disk(folder: &Path, memory: Memory) -> Result<Stores, Error> {
         Ok(Stores::within(Files::open(folder, memory)?, String::new()))
     }
 
-    /// The stores whose names begin so in a database that others use, too.
+    /// Returns the stores with the given name prefix in a shared database.
     pub(crate) fn within(files: Files, prefix: String) -> Stores {
         let fault = Fault::default();
         Stores { on: On::Disk(Disk::new(files, prefix, &fault)), fault }
     }
 
-    /// Opens a store. It is empty unless it was filled from the changelog with this id, of which `end` is the end.
+    /// Opens a store. It is empty unless it was filled from the changelog with this topic ID and is not ahead of the
+    /// changelog's end offset, `end`.
     pub(crate) fn open(
         &self,
         task: TaskId,
@@ -77,8 +78,8 @@ impl Stores {
         }
     }
 
-    /// Opens the store of a global table. It is empty unless it was filled from the topic with this id, whose
-    /// partitions end at `ends`.
+    /// Opens a global table's store. It is empty unless it was filled from the topic with this ID and is not ahead of
+    /// the partitions' end offsets, `ends`.
     pub(crate) fn open_global(&self, store: &str, topic: Uuid, ends: &[Offset]) -> Result<GlobalStore, Error> {
         Ok(GlobalStore(match &self.on {
             On::Disk(disk) => Global::Disk(disk.store(&format!("global/{store}"), topic, ends)?),
@@ -86,14 +87,14 @@ impl Stores {
         }))
     }
 
-    /// Writes out the changes that stores hold back from the disk.
+    /// Flushes the stores' buffered changes to disk.
     pub(crate) fn write_out(&self) {
         if let On::Disk(disk) = &self.on {
             disk.write_out();
         }
     }
 
-    /// The tasks that it has state of, and how far that is.
+    /// Returns the tasks that have local state, with the progress of each.
     pub(crate) fn stored(&self) -> Result<Stored, Error> {
         match &self.on {
             On::Disk(disk) => disk.stored(),
@@ -107,7 +108,7 @@ impl Stores {
         }
     }
 
-    /// A committed row of a task that runs.
+    /// Returns a committed row of a running task.
     pub(crate) fn read(&self, task: TaskId, store: &str, key: &[u8]) -> Option<Vec<u8>> {
         match &self.on {
             On::Disk(disk) => disk.read(&format!("{task}/{store}"), key),
@@ -118,7 +119,7 @@ impl Stores {
         }
     }
 
-    /// The first fault of the disk, since which nothing that was read can be trusted.
+    /// Returns the first disk error, if any. No read after it can be trusted.
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.fault.get().map_or(Ok(()), |why| Err(Error::State(why.clone())))
     }
@@ -133,7 +134,7 @@ enum Global {
 }
 
 impl GlobalStore {
-    /// The store for the reader of a partition: it has all rows, and keeps the offset of this partition.
+    /// Returns the store for one partition's reader. It contains all rows and tracks that partition's offset.
     pub(crate) fn of_partition(&self, partition: usize) -> Box<dyn StateStore> {
         match &self.0 {
             Global::Disk(store) => Box::new(store.of_partition(partition)),
@@ -141,7 +142,7 @@ impl GlobalStore {
         }
     }
 
-    /// The offset from which on a partition has to be read when the store was just opened.
+    /// Returns the offset at which to resume reading a partition after the store is opened.
     pub(crate) fn offset(&self, partition: usize) -> Offset {
         match &self.0 {
             Global::Disk(store) => store.of_partition(partition).changelog(),

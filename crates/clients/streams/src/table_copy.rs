@@ -1,7 +1,7 @@
-//! A copy of a topic that holds a table, kept up to date, so that rows can be read by key.
+//! A continuously updated local replica of a table topic, for lookups by key.
 //!
-//! It has what was committed a moment ago. It begins anew with the process: the deletions that a copy has missed may be
-//! gone from the topic.
+//! It lags slightly behind the committed records. It is rebuilt on every process start, because tombstones that it
+//! missed may have been compacted away.
 
 use crate::error::Error;
 use crate::home::Home;
@@ -14,31 +14,31 @@ use streams_dsl::{Changes, StateStore};
 use tokio::sync::watch;
 use types::{Offset, SeededRng, Uuid};
 
-/// Readers wait while so many changes are taken over.
+/// Maximum number of changes applied at a time, during which readers block.
 const TOGETHER_MAX: usize = 256;
-/// Time, offset and the length of the key stand before each value. The key itself follows where it is looked up in
-/// another form; else its length is 0.
+/// Size of the header before each value: timestamp, offset and key length. The original key follows only if it differs
+/// from the lookup key; otherwise its length is 0.
 const HEAD_BYTES: usize = 20;
 
-/// The form in which a key is looked up; `None` leaves its record out.
+/// Converts a record key to its lookup key. Returning `None` skips the record.
 type Form = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
 
 /// A row of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copied {
-    /// The partition of its record.
+    /// The partition of the source record.
     pub partition: i32,
-    /// The offset of its record.
+    /// The offset of the source record.
     pub offset: i64,
-    /// The time of its record, in milliseconds since 1970.
+    /// The source record's timestamp in milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// Its key, as it stands in the topic.
+    /// The key as stored in the topic.
     pub key: Vec<u8>,
-    /// Its value.
+    /// The value.
     pub value: Vec<u8>,
 }
 
-/// The copy.
+/// A local replica of a table topic.
 pub struct TableCopy {
     topic: String,
     form: Form,
@@ -47,10 +47,11 @@ pub struct TableCopy {
 }
 
 impl TableCopy {
-    /// An empty copy, which [`TableCopy::follow`] fills. `name` tells it from others of the process.
+    /// Creates an empty replica, which [`TableCopy::follow`] fills. `name` must be unique within the process.
     ///
     /// # Errors
-    /// When there is no such topic, or no place on the disk.
+    ///
+    /// Fails if the topic does not exist or the stores cannot be opened.
     pub async fn new(
         home: &Home,
         name: &str,
@@ -60,7 +61,7 @@ impl TableCopy {
     ) -> Result<TableCopy, Error> {
         let described = client.refresh_topic(topic, false).await?;
         let stores = home.stores(name);
-        // No store from before has this id, so each is empty.
+        // No existing store has this random ID, so each one opens empty.
         let run = Uuid::random(&mut SeededRng::new(crate::time::now().0.unsigned_abs()));
         let open = |partition| {
             let task = TaskId { subtopology: 0, partition };
@@ -75,10 +76,11 @@ impl TableCopy {
         })
     }
 
-    /// Takes over what the topic has and gets, for ever.
+    /// Replicates the topic's existing and future records, forever.
     ///
     /// # Errors
-    /// When the topic cannot be read any more.
+    ///
+    /// Fails if the topic can no longer be read.
     pub async fn follow(&self, client: &Client) -> Result<Infallible, Error> {
         let isolation = Isolation::ReadCommitted;
         let options = ConsumerOptions { isolation, out_of_range: OutOfRange::Earliest, ..ConsumerOptions::default() };
@@ -104,10 +106,10 @@ impl TableCopy {
         }
     }
 
-    /// Waits until it has all that the topic had when it began.
+    /// Waits until the replica has all records that the topic had when replication started.
     pub async fn wait_until_read(&self) {
         let mut is_read = self.is_read.subscribe();
-        // It fails when the copy is gone, and this is a part of it.
+        // This fails only if the sender is dropped, and `self` owns it.
         let _ = is_read.wait_for(|is_read| *is_read).await;
     }
 
@@ -139,8 +141,8 @@ impl TableCopy {
         Ok(())
     }
 
-    /// The row of a key. Where keys end with `more` bytes that are not given, such as those of a window, it is all rows
-    /// with such a key.
+    /// Returns the rows for `key`. If stored keys have a suffix of `more` bytes, such as a window, returns the rows for
+    /// all suffixes.
     #[must_use]
     pub fn rows(&self, key: &[u8], more: usize) -> Vec<Copied> {
         let mut found = Vec::new();

@@ -1,7 +1,6 @@
-//! Where the parts of an application run: its workers, the reader of its global tables, and its answers to other
-//! instances.
+//! Threads of an application: the workers, the global table reader, and the server for queries from other instances.
 //!
-//! When one of them cannot go on, all stop: its tasks would fail elsewhere, too.
+//! If any of them fails, all stop, since its tasks would fail elsewhere too.
 
 use crate::error::Error;
 use crate::worker::{Shared, Worker, globals, questions, stopped};
@@ -13,11 +12,11 @@ use tokio::sync::{mpsc, watch};
 #[derive(Clone, Copy)]
 enum Part {
     Worker(usize),
-    /// Global tables and questions, which wait most of the time.
+    /// Global tables and remote queries, which are mostly idle.
     Background,
 }
 
-/// Gives each part a thread with a runtime of its own, so that a long computation holds up nothing else.
+/// Runs each part on its own thread and runtime, so that a long computation blocks nothing else.
 pub(crate) async fn on_own_threads(shared: Arc<Shared>, stopping: watch::Sender<bool>) -> Result<(), Error> {
     let workers = (0..shared.options.threads.max(1)).map(Part::Worker);
     let parts: Vec<Part> = workers.chain(has_background(&shared).then_some(Part::Background)).collect();
@@ -34,7 +33,7 @@ pub(crate) async fn on_own_threads(shared: Arc<Shared>, stopping: watch::Sender<
     outcome.and(if has_panicked { Err(Error::State("a thread panicked".to_owned())) } else { Ok(()) })
 }
 
-/// Runs one worker, and the background beside it.
+/// Runs one worker and the background work on the calling thread.
 pub(crate) async fn on_this_thread(
     shared: Arc<Shared>,
     client: Client,
@@ -83,7 +82,7 @@ fn start_thread(
     std::thread::Builder::new().name(name).spawn(run).map_err(failed)
 }
 
-/// Tells of the end of a thread, also after a panic: the other threads have to stop then, too.
+/// Reports a thread's exit, even after a panic, so that the other threads stop too.
 struct Report {
     ended: mpsc::Sender<Result<(), Error>>,
     end: Result<(), Error>,
@@ -91,7 +90,7 @@ struct Report {
 
 impl Drop for Report {
     fn drop(&mut self) {
-        // The channel has room for the end of each thread.
+        // The channel has capacity for one message per thread.
         if self.ended.try_send(self.end.clone()).is_err() {
             tracing::debug!("the application has ended before one of its threads");
         }

@@ -1,8 +1,8 @@
-//! The wall clock, which tasks are told and never read.
+//! The wall clock. Tasks are passed the time and never read it themselves.
 
 use types::Timestamp;
 
-/// The time now.
+/// Returns the current time.
 pub(crate) fn now() -> Timestamp {
     #[expect(clippy::disallowed_methods, reason = "the application is the edge that owns the clock of its tasks")]
     let now = std::time::SystemTime::now();

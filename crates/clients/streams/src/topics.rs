@@ -1,4 +1,4 @@
-//! Makes the topics that an application keeps for itself, and checks those that are there.
+//! Creates an application's internal topics and validates existing ones.
 
 use crate::error::Error;
 use crate::layout::InternalTopic;
@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, Uuid};
 
-/// Makes those that are missing in `known`. The answer has the id of each topic, by which a topic that was deleted and
-/// made again is told from the one before.
+/// Creates the topics that are missing from `known`. Returns each topic's ID, which distinguishes a re-created topic
+/// from its predecessor.
 ///
 /// # Errors
-/// When the cluster refuses, or a topic has another number of partitions than the topology needs.
+///
+/// Fails if the cluster rejects the request or a topic's partition count does not match the topology.
 pub(crate) async fn ensure(
     admin: &Admin,
     known: &ClusterMetadata,
@@ -49,7 +50,7 @@ async fn create(admin: &Admin, topic: &InternalTopic, options: &Options) -> Resu
     create_once(admin, &new).await
 }
 
-/// Makes a topic with one partition unless it is there.
+/// Creates a single-partition topic unless it exists.
 pub(crate) async fn ensure_single(
     client: &Client,
     name: &str,
@@ -69,11 +70,11 @@ pub(crate) async fn ensure_single(
 async fn create_once(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize), Error> {
     match admin.create_topic(new, false).await {
         Ok(_) => {}
-        // Another instance was faster.
+        // Another instance created it first.
         Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
         Err(error) => return Err(error.into()),
     }
-    // `true` has a topic waited for that the broker has not heard of yet. It exists, so none is created by this.
+    // Passing `true` waits for a topic that the broker does not know yet. The topic exists, so this creates nothing.
     let made = admin.client().refresh_topic(&new.name, true).await?;
     Ok((made.id, made.partitions.len()))
 }

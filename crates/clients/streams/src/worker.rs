@@ -1,8 +1,8 @@
-//! One thread of an application: a member of its group, with its tasks, a consumer and a producer.
+//! A stream thread: one member of the application's group, with its tasks, a consumer and a producer.
 //!
-//! It joins, opens the tasks that it is given, restores their state, and then reads, works and commits until the group
-//! shares the tasks out anew. After an error that others have caused, it forgets what was not committed and joins
-//! again. So every path goes through [`Worker::open`], which reads from the group and the changelogs how things stand.
+//! It joins the group, opens its assigned tasks, restores their state, and then fetches, processes and commits until
+//! the next rebalance. After a recoverable error, it discards uncommitted work and rejoins. Every path therefore goes
+//! through [`Worker::open`], which reads the current state from the group and the changelogs.
 
 mod commit;
 mod failures;
@@ -40,24 +40,25 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use types::Uuid;
 
-/// Records that a task works on before others get their turn.
+/// Number of records that a task processes before the next task runs.
 const SLICE: usize = 1_000;
-/// A partition that has so many records waiting is not read further (`buffered.records.per.partition`).
+/// Number of buffered records above which a partition is paused (`buffered.records.per.partition`).
 const WAITING_MAX: usize = 10_000;
-/// How often tasks are told the wall clock.
+/// How often tasks are passed the wall-clock time.
 const TICK: Duration = Duration::from_millis(100);
-/// A rest after an error that others have caused, before the group is joined again.
+/// Backoff after a recoverable error, before rejoining the group.
 pub(crate) const RECOVERY_PAUSE: Duration = Duration::from_millis(100);
-/// Stores hold changes back from the disk for this long at most. A deletion may be gone from a compacted changelog
-/// after a day (`delete.retention.ms`), and a start could not read it again.
+/// Maximum time that stores buffer changes before flushing them. A tombstone may be compacted out of a changelog after
+/// a day (`delete.retention.ms`), and could then not be replayed at startup.
 const WRITE_OUT_INTERVAL: Duration = Duration::from_secs(600);
-/// How long the sessions of stopped members of another kind are waited for; they are 45 s where nothing else was said.
+/// How long to wait for the sessions of stopped members of another protocol to expire. The default session timeout is
+/// 45 s.
 const OTHERS_SESSION_MAX: Duration = Duration::from_secs(90);
 const OTHERS_SESSION_LOOK: Duration = Duration::from_secs(1);
-/// How long members may take to give up their tasks when these are shared out anew (`max.poll.interval.ms`).
+/// How long members may take to revoke their tasks in a rebalance (`max.poll.interval.ms`).
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Things that the threads of an application share.
+/// State shared by all threads of an application.
 pub(crate) struct Shared {
     pub(crate) application: String,
     pub(crate) topology: Arc<Topology>,
@@ -65,7 +66,7 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) stores: Arc<Stores>,
     pub(crate) globals: Globals,
-    /// The ids of the topics that the application made, by name.
+    /// The IDs of the application's internal topics, by name.
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
     /// The tasks whose state is up to date in this process.
     pub(crate) running: Mutex<BTreeSet<TaskId>>,
@@ -73,12 +74,12 @@ pub(crate) struct Shared {
     pub(crate) questions: Option<Questions>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) is_paused: watch::Receiver<bool>,
-    /// Names this process, also after a restart.
+    /// The state directory, which identifies this process across restarts.
     pub(crate) folder: Arc<StateDir>,
 }
 
 impl Shared {
-    /// The options that all of its consumers have in common.
+    /// Returns the options common to all of the application's consumers.
     pub(crate) fn consumer_options(&self) -> ConsumerOptions {
         let (isolation, max_bytes) = (self.options.isolation(), self.options.memory().fetch_bytes());
         ConsumerOptions { isolation, max_bytes, ..ConsumerOptions::default() }
@@ -89,20 +90,20 @@ impl Shared {
         Ok(Box::new(TaskAssignor::new(&self.layout, self.topology.topics(), self.options.standbys, told)))
     }
 
-    /// Names a thread to the group and to the coordinator of its transactions.
+    /// Returns a thread's ID in the group, which is also its transactional ID.
     fn thread_id(&self, number: usize) -> String {
         format!("{}-{}-{number}", self.application, self.folder.process())
     }
 }
 
-/// Boxed, since a map keeps room for several.
+/// A thread's active tasks. Boxed because a map node reserves space for several values.
 pub(crate) type Tasks = BTreeMap<TaskId, Box<ActiveTask>>;
 
-/// The reason why it stopped working.
+/// The reason why a thread stopped processing.
 enum Left {
-    /// The group shares its tasks out anew.
+    /// The group is rebalancing.
     Rebalance,
-    /// It was told to.
+    /// The application is shutting down.
     Stopped,
 }
 
@@ -118,9 +119,9 @@ pub(crate) struct Worker {
     standbys: Standbys,
     /// Whether a transaction is open.
     is_open: bool,
-    /// Whether an error has left the producer where nothing can follow.
+    /// Whether an error has left the producer unusable.
     is_interrupted: bool,
-    /// The topics for dead letters that are known to be there.
+    /// The dead-letter topics known to exist.
     dead_letter_topics: BTreeSet<String>,
     failures: Failures,
     is_paused: watch::Receiver<bool>,
@@ -131,7 +132,7 @@ pub(crate) struct Worker {
 
 impl Worker {
     pub(crate) async fn new(shared: Arc<Shared>, number: usize, client: Client) -> Result<Box<Worker>, Error> {
-        // This ends a transaction that a killed process has left open, before anything is read.
+        // This aborts any transaction that a killed process left open, before anything is read.
         let producer = shared.new_producer(&client, shared.thread_id(number)).await?;
         let globals = shared.globals.for_tasks(&shared.topology).await;
         let out_of_range = match shared.options.start {
@@ -162,7 +163,7 @@ impl Worker {
         }))
     }
 
-    /// Works until `stop` says so.
+    /// Runs until `stop` becomes true.
     pub(crate) async fn run(mut self: Box<Self>, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
         loop {
             match self.take_part(&mut stop).await {
@@ -193,7 +194,8 @@ impl Worker {
         self.place.leave().await
     }
 
-    /// Takes a new producer with the thread's own id. This aborts its transaction, if one is open.
+    /// Creates a new producer with the thread's own transactional ID. This aborts the thread's open transaction, if
+    /// any.
     async fn renew_producer(&mut self) -> Result<(), Error> {
         self.producer = self.shared.new_producer(&self.client, self.shared.thread_id(self.number)).await?;
         (self.is_open, self.is_interrupted, self.place.is_alone_in_streams_group) = (false, false, false);
@@ -207,9 +209,9 @@ impl Worker {
         self.standbys.clear();
     }
 
-    /// Joins the group and does its part, until the tasks are shared out anew.
+    /// Joins the group and processes the assigned tasks until the next rebalance.
     ///
-    /// Many applications rest beside each other: steps that need much room for a short time are boxed.
+    /// Large, short-lived futures are boxed, because a process may host many idle applications.
     async fn take_part(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Left, Error> {
         if self.is_interrupted {
             Box::pin(self.renew_producer()).await?;
@@ -243,7 +245,7 @@ impl Worker {
                 }
                 continue;
             }
-            // A heartbeat may have cut the work short. More is read only once that is done.
+            // A heartbeat may have interrupted processing. Fetch more only once the remaining work is done.
             let has_work = self.tasks.values().any(|task| task.has_work());
             let wake = if has_work { Instant::now() } else { self.rest_end() };
             tokio::select! {
@@ -255,13 +257,13 @@ impl Worker {
                 }
                 () = self.place.rest_until(wake) => {}
             }
-            // While input is always ready, the `select!` above never comes to the standbys.
+            // While input is always ready, the `select!` above never reaches the standbys.
             Box::pin(self.standbys.take_arrived(&self.shared)).await?;
             Box::pin(self.work()).await?;
         }
     }
 
-    /// When to look at the tasks again if no record comes.
+    /// Returns when to check the tasks again if no record arrives.
     fn rest_end(&self) -> Instant {
         let is_busy = self.shared.topology.has_wall_clock() || self.tasks.values().any(|task| task.is_at_work());
         if is_busy { Instant::now() + TICK } else { self.place.heartbeat_at() }
@@ -286,7 +288,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Works on all records whose turn has come, and commits when it is time.
+    /// Processes all records that are ready, and commits when due.
     async fn work(&mut self) -> Result<(), Error> {
         self.see_ends();
         let ids: Vec<TaskId> = self.tasks.keys().copied().collect();
@@ -331,7 +333,7 @@ impl Worker {
         Ok(count)
     }
 
-    /// Notes which topics have no more than was read.
+    /// Marks the inputs that have been fetched to their end.
     fn see_ends(&mut self) {
         for task in self.tasks.values_mut() {
             let partition = task.id.partition;
@@ -343,7 +345,7 @@ impl Worker {
         }
     }
 
-    /// A topic that waits for another one is not read without end.
+    /// Pauses inputs with full buffers, so that a topic waiting for another is not buffered without bound.
     fn pause_full_inputs(&mut self) {
         let inputs: usize = self.tasks.values().map(|task| task.inputs.len()).sum();
         let bytes_max = self.shared.options.memory().waiting_bytes() / inputs.max(1);
@@ -360,7 +362,7 @@ impl Worker {
     }
 }
 
-/// Returns when the application is to stop.
+/// Waits until the application is asked to stop.
 pub(crate) async fn stopped(stop: &mut watch::Receiver<bool>) {
     if stop.wait_for(|stop| *stop).await.is_err() {
         tracing::debug!("the application has ended without a word");

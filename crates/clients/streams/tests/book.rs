@@ -1,4 +1,4 @@
-//! The streams chapter shows the very programs that are compiled and run.
+//! Checks that the guide's streams chapter shows the same programs that are compiled and run.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ fn read(path: &str) -> String {
 }
 
 #[test]
-fn the_chapter_shows_the_programs_that_run() {
+fn streams_chapter_matches_example_programs() {
     let chapter = read("docs/book/streams.md");
     assert!(chapter.contains(&read("crates/clients/streams/examples/word_count.rs")), "word count differs");
     let surge = read("examples/surge/src/lib.rs");

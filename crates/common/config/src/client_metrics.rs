@@ -1,8 +1,8 @@
-//! Configs of a subscription to clients' metrics (KIP-714). One row a config; facts are Kafka 4.4's.
+//! Configs of a client metrics subscription (KIP-714), one row per config, as defined in Kafka 4.4.
 
 use crate::row::{Honoured, Kind, Row, Update};
 
-/// Every config of this scope, in order of name.
+/// All client metrics configs, sorted by name.
 #[rustfmt::skip] // one line a config
 pub const ROWS: &[Row] = &[
     Row { name: "interval.ms", kind: Kind::Int, default: Some("300000"), valid: "[100,...,3600000]", update: Update::ClusterWide, honoured: Honoured::Yes },
@@ -15,7 +15,7 @@ mod tests {
     use crate::rules::client_patterns;
 
     #[test]
-    fn clients_are_chosen_by_whole_values() {
+    fn client_patterns_match_whole_values() {
         let patterns = client_patterns("client_id=a.*, client_software_name=apache-kafka-java").expect("patterns");
         assert_eq!(patterns.len(), 2);
         assert!(patterns[0].1.is_match("ab") && !patterns[0].1.is_match("ba"));

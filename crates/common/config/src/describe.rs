@@ -1,4 +1,4 @@
-//! The answers of DescribeConfigs: effective values with source and synonyms (KIP-226).
+//! Builds DescribeConfigs responses: effective values with their sources and synonyms (KIP-226).
 
 use crate::listener_configs::row_behind_prefix;
 use crate::row::{Kind, Row, Update};
@@ -22,7 +22,7 @@ pub enum ConfigSource {
     StaticBroker = 4,
     /// Kafka's default.
     Default = 5,
-    /// Set for a subscription to clients' metrics.
+    /// Set on a client metrics subscription.
     ClientMetrics = 7,
     /// A group's own override.
     Group = 8,
@@ -42,23 +42,23 @@ pub struct Synonym {
 /// One effective config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Its name.
+    /// The config name.
     pub name: Cow<'static, str>,
-    /// Its value; `None` when it is secret or null.
+    /// The value; `None` if it is sensitive or null.
     pub value: Option<String>,
-    /// Whether it can be changed while the node runs.
+    /// Whether the config cannot be changed while the node runs.
     pub read_only: bool,
     /// Where the value comes from.
     pub source: ConfigSource,
-    /// Whether it is secret.
+    /// Whether the value is sensitive.
     pub is_sensitive: bool,
-    /// All values that lie over each other, the effective one first.
+    /// All values in order of precedence, starting with the effective one.
     pub synonyms: Vec<Synonym>,
-    /// Its type.
+    /// The config type.
     pub config_type: Kind,
 }
 
-/// The layers over a node's defaults, the strongest first.
+/// The layers that override a node's defaults, in order of precedence.
 #[derive(Clone, Copy, Debug)]
 pub struct Overrides<'a> {
     /// Set dynamically for this broker.
@@ -70,7 +70,7 @@ pub struct Overrides<'a> {
 }
 
 impl Overrides<'_> {
-    /// The value that is set for `name`, if any.
+    /// Returns the highest-precedence value set for `name`, if any.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         let layers = [self.broker, self.default_broker, self.file];
@@ -93,7 +93,7 @@ fn default_layer(name: &str) -> Option<(ConfigSource, Option<String>)> {
     Some((ConfigSource::Default, Some(default.to_owned())))
 }
 
-/// All configs of a topic.
+/// Describes all configs of a topic.
 #[must_use]
 pub fn describe_topic(overrides: &BTreeMap<String, String>, node: Overrides<'_>) -> Vec<ConfigEntry> {
     topic_rows().iter().map(|row| topic_entry(row, overrides, node)).collect()
@@ -105,7 +105,7 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Ov
         synonyms.push(Synonym { name: row.name.into(), value: Some(value.clone()), source: ConfigSource::Topic });
     }
     let (first, fallbacks) = node_synonyms(row.name).split_first().map_or((None, &[][..]), |(f, rest)| (Some(f), rest));
-    // Only the first name's default is shown; that of a coarser unit is in force all the same.
+    // Only the first synonym's default is listed, but the default of a synonym with a coarser unit still applies.
     let mut hidden = None;
     for name in first.into_iter().chain(fallbacks) {
         for (source, value) in node.layers(name) {
@@ -116,7 +116,7 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Ov
             }
         }
     }
-    // Kafka shows values that are set before defaults, whatever name they are set under.
+    // Kafka lists explicitly set values before defaults, whichever name they are set under.
     synonyms.sort_by_key(|synonym| synonym.source == ConfigSource::Default);
     let (value, source) = match synonyms.first() {
         Some(first) => (first.value.as_deref().map(|value| scaled(&first.name, value)), first.source),
@@ -128,7 +128,7 @@ fn topic_entry(row: &'static Row, overrides: &BTreeMap<String, String>, node: Ov
     entry
 }
 
-/// All configs of a broker.
+/// Describes all configs of a broker.
 #[must_use]
 pub fn describe_broker(node: Overrides<'_>) -> Vec<ConfigEntry> {
     let throttles = crate::dynamic::ROWS.iter().filter(|row| node.get(row.name).is_some());
@@ -149,7 +149,7 @@ pub fn describe_broker(node: Overrides<'_>) -> Vec<ConfigEntry> {
         .collect()
 }
 
-/// The configs of single listeners that were set while the broker runs.
+/// Describes the listener-prefixed configs that were set dynamically.
 fn of_listeners(set: &BTreeMap<String, String>) -> impl Iterator<Item = ConfigEntry> {
     set.iter().filter_map(|(name, value)| {
         let (row, source) = (row_behind_prefix(name)?, ConfigSource::DynamicBroker);
@@ -159,7 +159,7 @@ fn of_listeners(set: &BTreeMap<String, String>) -> impl Iterator<Item = ConfigEn
     })
 }
 
-/// All configs of a group: its own, else what the brokers say for groups of its kind.
+/// Describes all configs of a group: its own overrides, or else the broker's settings for that group type.
 #[must_use]
 pub fn describe_group(overrides: &BTreeMap<String, String>, node: Overrides<'_>) -> Vec<ConfigEntry> {
     let described = |row: &'static Row| {
@@ -175,7 +175,7 @@ pub fn describe_group(overrides: &BTreeMap<String, String>, node: Overrides<'_>)
     group_rows().iter().map(described).collect()
 }
 
-/// The values that a group inherits for a config, the strongest first. The last one is the default.
+/// Returns the values that a group inherits for a config, in order of precedence. The last one is the default.
 fn inherited_by_groups(row: &'static Row, node: Overrides<'_>) -> impl Iterator<Item = Synonym> {
     let behind = node_rows().iter().find(|node| is_for_groups(node.name, row.name));
     let mut layers = behind.map_or_else(Vec::new, |behind| node.layers(behind.name));
@@ -190,7 +190,7 @@ fn inherited_by_groups(row: &'static Row, node: Overrides<'_>) -> impl Iterator<
     })
 }
 
-/// All configs of a subscription to clients' metrics, which have no synonyms.
+/// Describes all configs of a client metrics subscription. They have no synonyms.
 #[must_use]
 pub fn describe_client_metrics(set: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
     let described = |row: &'static Row| match set.get(row.name) {
@@ -200,7 +200,7 @@ pub fn describe_client_metrics(set: &BTreeMap<String, String>) -> Vec<ConfigEntr
     client_metrics_rows().iter().map(described).collect()
 }
 
-/// Whether a broker's config says what groups have that do not set `config` themselves.
+/// Returns whether the broker config `of_broker` provides the default for the group config `config`.
 fn is_for_groups(of_broker: &str, config: &str) -> bool {
     match config {
         "streams.assignor.name" => of_broker == "group.streams.assignors",

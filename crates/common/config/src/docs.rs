@@ -1,9 +1,9 @@
-//! A sentence about each config, which DescribeConfigs answers and docs/book/configs.md shows. A config of the same
-//! name means the same in every scope. It knows no defaults and no bounds: those stand in the rows.
+//! A short description of each config, returned by DescribeConfigs and shown in docs/book/configs.md. A name has the
+//! same meaning in every scope. Defaults and bounds are defined in the config rows, not here.
 
-// tidy: table, because every config of Kafka has a line.
+// tidy: table, because every Kafka config has a line.
 
-/// Name and text, in order of name.
+/// Config names and descriptions, sorted by name.
 #[rustfmt::skip] // one line a config
 const TEXTS: &[(&str, &str)] = &[
     ("add.partitions.to.txn.retry.backoff.max.ms", "The maximum backoff in ms before a broker retries adding a partition to a transaction."),
@@ -447,7 +447,7 @@ const TEXTS: &[(&str, &str)] = &[
     ("unclean.leader.election.enable", "Whether an out-of-sync replica can become leader when no other replica can. Records that it does not have are lost."),
 ];
 
-/// The sentence about a config; `None` for a name that is no config.
+/// Returns the description of a config, or `None` for an unknown name.
 #[must_use]
 pub fn documentation(name: &str) -> Option<&'static str> {
     TEXTS.binary_search_by_key(&name, |(known, _)| known).ok().map(|at| TEXTS[at].1)
@@ -460,7 +460,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_config_has_a_text_and_every_text_a_config() {
+    fn descriptions_and_configs_match_one_to_one() {
         let rows = [node_rows(), topic_rows(), group_rows(), client_metrics_rows()];
         let names: BTreeSet<&str> = rows.iter().flat_map(|rows| rows.iter().map(|row| row.name)).collect();
         for name in &names {

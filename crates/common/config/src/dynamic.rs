@@ -1,8 +1,8 @@
-//! Configs of brokers that are set while they run and stand in no file: Kafka's throttles of replication.
+//! Dynamic-only broker configs, which cannot be set in a file: Kafka's replication throttles.
 
 use crate::row::{Honoured, Kind, Row, Update};
 
-/// Every config of this scope, in order of name.
+/// All dynamic-only configs, sorted by name.
 #[rustfmt::skip] // one line a config
 pub const ROWS: &[Row] = &[
     Row { name: "follower.replication.throttled.rate", kind: Kind::Long, default: None, valid: "[0,...]", update: Update::ClusterWide, honoured: Honoured::Yes },

@@ -1,17 +1,17 @@
-//! Ports that strangers can reach without a password. Every client of such a port can read, change and delete
-//! everything, so it is opened only when the operator says that this is meant.
+//! Checks for ports that are reachable from other machines without authentication. Any client of such a port can read,
+//! change and delete everything, so the operator must allow it explicitly.
 
 use crate::listener_configs::{ListenerConfigs, lookup_key};
 use crate::listeners::{Endpoint, Listener, SecurityProtocol};
 use crate::values::Values;
 use std::net::IpAddr;
 
-/// The config that allows them.
+/// The config that allows unauthenticated listeners on non-loopback addresses.
 const CONSENT: &str = "thalweg.insecure.listeners";
-/// The config that makes clients show a certificate.
+/// The config that requires client certificates.
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
-/// Refuses listeners that other machines can reach unprotected, unless [`CONSENT`] is given.
+/// Rejects unauthenticated listeners that other machines can reach, unless [`CONSENT`] is set.
 pub(crate) fn check(
     values: &Values<'_>,
     listeners: &[Listener],
@@ -49,8 +49,8 @@ pub(crate) fn check(
     }
 }
 
-/// Whether only this machine reaches a host. Other names than `localhost` are not looked up: what they stand for may
-/// change after the check.
+/// Returns whether `host` is a loopback address. Names other than `localhost` are not resolved, because their addresses
+/// may change after the check.
 fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_without_a_password_is_for_this_machine_or_meant() {
+    fn unauthenticated_listener_requires_loopback_or_opt_in() {
         let open =
             ["PLAINTEXT://:9092", "PLAINTEXT://10.0.0.1:9092", "PLAINTEXT://[::]:1", "PLAINTEXT://one.example:1"];
         for listener in open {
@@ -74,7 +74,7 @@ mod tests {
             assert!(refused[0].contains("set thalweg.insecure.listeners=true"), "{refused:?}");
             assert_eq!(errors(&format!("listeners={listener}\nthalweg.insecure.listeners=true")), [""; 0]);
         }
-        // Kafka's default is every address.
+        // Kafka's default listener binds to all addresses.
         assert_eq!(errors("").len(), 1);
         for own in ["PLAINTEXT://127.0.0.1:9092", "PLAINTEXT://localhost:0", "PLAINTEXT://[::1]:1"] {
             assert_eq!(errors(&format!("listeners={own}")), [""; 0], "{own}");
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_with_a_login_or_certificates_of_clients_may_be_open() {
+    fn sasl_and_mtls_listeners_may_be_exposed() {
         assert_eq!(errors("listeners=SASL_SSL://:9092"), [""; 0]);
         assert_eq!(errors("listeners=SASL_PLAINTEXT://:9092"), [""; 0]);
         let refused = errors("listeners=SSL://:9092");
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn controllers_and_metrics_are_ports_too() {
+    fn controller_and_metrics_ports_are_checked_for_exposure() {
         let own = "listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://:2\ncontroller.listener.names=CONTROLLER\n\
                    controller.quorum.voters=1@a:2\nthalweg.metrics.listen=";
         for (metrics, count) in [("127.0.0.1:3", 1), ("[::1]:3", 1), ("", 1), ("0.0.0.0:3", 2), (":3", 2)] {

@@ -1,8 +1,8 @@
-//! Configs of a group. One row a config; facts are Kafka 4.4's.
+//! Group configs, one row per config, as defined in Kafka 4.4.
 
 use crate::row::{Honoured, Kind, Row, Update};
 
-/// Every config of this scope, in order of name.
+/// All group configs, sorted by name.
 #[rustfmt::skip] // one line a config
 pub const ROWS: &[Row] = &[
     Row { name: "consumer.assignment.interval.ms", kind: Kind::Int, default: Some("1000"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::Yes },

@@ -1,7 +1,7 @@
-//! Kafka's rules between the configs of groups, which it checks before it starts: each bounded one is within its
-//! bounds, and a session is longer than the time between two heartbeats.
+//! Cross-checks between group configs that Kafka performs at startup: each value is within its configured bounds, and
+//! the session timeout is longer than the heartbeat interval.
 
-/// Checks all kinds of groups; `number` is the value in force of a config, if it is one.
+/// Checks the configs of all group types. `number` returns a config's effective value if it is numeric.
 pub(crate) fn check(number: &dyn Fn(&str) -> Option<i64>, errors: &mut Vec<String>) {
     let mut require = |low: &str, high: &str, strictly: bool| {
         let Some((is, at_most)) = number(low).zip(number(high)) else { return };

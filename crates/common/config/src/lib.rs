@@ -1,7 +1,7 @@
-//! Every config as one table; properties files; how defaults, files and dynamic values lie over each other.
+//! Config definitions, properties files, and the precedence of defaults, static values and dynamic values.
 //!
-//! Pure. A value is checked against its row before anything else sees it. It knows what configs mean, not who asks for
-//! them.
+//! This crate performs no I/O. Every value is validated against its definition before use. The crate knows what configs
+//! mean, but not who uses them.
 
 mod client_metrics;
 mod describe;
@@ -44,73 +44,73 @@ pub use tiering::{Origin, Tiering, validate_tiering};
 pub use topic_config::{CompressionType, Durability, TopicConfig, TopicTiers, validate_topic};
 pub use values::Roles;
 
-/// The row of a node's config.
+/// Returns the definition of a node config.
 #[must_use]
 pub fn node_row(name: &str) -> Option<&'static Row> {
     node::ROWS.binary_search_by_key(&name, |row| row.name).ok().map(|at| &node::ROWS[at])
 }
 
-/// The row of a broker's config that may be changed while it runs, or is in its file.
+/// Returns the definition of a broker config, including dynamic-only ones.
 #[must_use]
 pub fn broker_row(name: &str) -> Option<&'static Row> {
     node_row(name).or_else(|| dynamic::ROWS.iter().find(|row| row.name == name))
 }
 
-/// The row of a broker's config, which may have a listener's name before it.
+/// Returns the definition of a broker config whose name may have a listener prefix.
 #[must_use]
 pub fn changeable_row(name: &str) -> Option<&'static Row> {
     broker_row(name).or_else(|| listener_configs::row_behind_prefix(name))
 }
 
-/// Whether the value of a broker's config is shown to nobody. A config that is not known may be secret.
+/// Returns whether a broker config's value must be hidden. Unknown configs are treated as sensitive.
 #[must_use]
 pub fn is_secret(name: &str) -> bool {
     changeable_row(name).is_none_or(|row| row.kind == Kind::Password)
 }
 
-/// Whether a config names keys and certificates. Kafka changes those for one listener at a time.
+/// Returns whether a config belongs to a keystore or truststore. Kafka updates these only per listener.
 #[must_use]
 pub fn is_of_store(name: &str) -> bool {
     name.starts_with("ssl.keystore.") || name.starts_with("ssl.truststore.") || name == "ssl.key.password"
 }
 
-/// The row of a topic's config.
+/// Returns the definition of a topic config.
 #[must_use]
 pub fn topic_row(name: &str) -> Option<&'static Row> {
     topic::ROWS.iter().find(|row| row.name == name)
 }
 
-/// The row of a group's config.
+/// Returns the definition of a group config.
 #[must_use]
 pub fn group_row(name: &str) -> Option<&'static Row> {
     group::ROWS.iter().find(|row| row.name == name)
 }
 
-/// All topic configs, in order of name.
+/// Returns all topic configs, sorted by name.
 #[must_use]
 pub fn topic_rows() -> &'static [Row] {
     topic::ROWS
 }
 
-/// All group configs, in order of name.
+/// Returns all group configs, sorted by name.
 #[must_use]
 pub fn group_rows() -> &'static [Row] {
     group::ROWS
 }
 
-/// The row of a config of a subscription to clients' metrics.
+/// Returns the definition of a client metrics subscription config.
 #[must_use]
 pub fn client_metrics_row(name: &str) -> Option<&'static Row> {
     client_metrics::ROWS.iter().find(|row| row.name == name)
 }
 
-/// All configs of a subscription to clients' metrics, in order of name.
+/// Returns all client metrics subscription configs, sorted by name.
 #[must_use]
 pub fn client_metrics_rows() -> &'static [Row] {
     client_metrics::ROWS
 }
 
-/// All node configs, in order of name.
+/// Returns all node configs, sorted by name.
 #[must_use]
 pub fn node_rows() -> &'static [Row] {
     node::ROWS

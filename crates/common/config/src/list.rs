@@ -1,11 +1,11 @@
-//! Lists: words between commas.
+//! Comma-separated list values.
 
-/// The words of a list.
+/// Returns the trimmed, non-empty items of a list.
 pub fn words(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|word| !word.is_empty())
 }
 
-/// No word is missing between two commas, or there twice.
+/// Checks that a list has no empty or duplicate items.
 pub(crate) fn each_once(value: &str) -> Result<(), &'static str> {
     if has_gap(value) {
         return Err("a word of the list is empty");
@@ -15,11 +15,11 @@ pub(crate) fn each_once(value: &str) -> Result<(), &'static str> {
     if repeated { Err("the list contains a duplicate entry") } else { Ok(()) }
 }
 
-/// Whether a list has an empty word, which no list that is empty as a whole has.
+/// Returns whether a list has an empty item. An empty list has none.
 pub(crate) fn has_gap(value: &str) -> bool {
     !value.trim().is_empty() && value.split(',').any(|word| word.trim().is_empty())
 }
-/// A list with more words, or without some. A word that is there already is not added again.
+/// Appends the items of `by` to a list, or subtracts them. Existing items are not appended again.
 #[must_use]
 pub fn changed_list(list: &str, by: &str, appends: bool) -> String {
     let mut changed: Vec<&str> = words(list).collect();

@@ -1,7 +1,8 @@
-//! Configs of one listener: `listener.name.LISTENER.CONFIG`, and of one of its SASL mechanisms,
-//! `listener.name.LISTENER.MECHANISM.CONFIG`. They stand before the same config without a prefix.
+//! Per-listener configs, `listener.name.LISTENER.CONFIG`, and per-mechanism SASL configs,
+//! `listener.name.LISTENER.MECHANISM.CONFIG`. They take precedence over the same config without a prefix.
 //!
-//! Kafka also takes others with such a prefix, shows them as in force, and never heeds them. Here they are refused.
+//! Kafka also accepts other configs with such a prefix and reports them as effective, but ignores them. Thalweg rejects
+//! them.
 
 use crate::list::words;
 use crate::listeners::Listener;
@@ -14,16 +15,16 @@ use types::ConfigError;
 
 const PREFIX: &str = "listener.name.";
 
-/// Configs with their prefix, which is in lower case.
+/// Per-listener configs, keyed by their lowercase prefix and name.
 pub(crate) type ListenerConfigs = BTreeMap<String, String>;
 
-/// Whether a key is one of these.
+/// Returns whether `key` has the listener prefix.
 #[must_use]
 pub fn has_prefix(key: &str) -> bool {
     key.starts_with(PREFIX)
 }
 
-/// Reads them. A broker alone may have some for the listener of its controllers.
+/// Reads the per-listener configs. A broker-only node may also have some for its controller listener.
 pub(crate) fn read(
     properties: &Properties,
     listeners: &[Listener],
@@ -33,7 +34,7 @@ pub(crate) fn read(
     let controllers = words(values.given("controller.listener.names").unwrap_or_default());
     let mut names: Vec<String> = listeners.iter().map(|listener| listener.name.clone()).collect();
     names.extend(controllers.map(str::to_ascii_uppercase));
-    // A listener's name may begin with another's and a dot.
+    // One listener's name, followed by a dot, may be a prefix of another's.
     names.sort_by_key(|name| std::cmp::Reverse(name.len()));
     let mut configs = BTreeMap::new();
     for (key, value) in properties.iter().filter(|(key, _)| has_prefix(key)) {
@@ -45,26 +46,27 @@ pub(crate) fn read(
     configs
 }
 
-/// Whether a config does something with a listener's name before it.
+/// Returns whether a config has any effect with a listener prefix.
 fn is_heeded(name: &str) -> bool {
     name.starts_with("ssl.") || name.starts_with("sasl.") || name == "connections.max.reauth.ms"
 }
 
-/// The row of a config with a listener's name, whichever listener that is.
+/// Returns the definition of a listener-prefixed config, for any listener name.
 pub(crate) fn row_behind_prefix(key: &str) -> Option<&'static Row> {
     let rest = key.strip_prefix(PREFIX)?;
     rest.match_indices('.').map(|(at, _)| &rest[at + 1..]).find(|name| is_heeded(name)).and_then(node_row)
 }
 
-/// Checks a config with a listener's name, of a node that has these listeners.
+/// Validates a listener-prefixed config for a node with the given listeners.
 ///
 /// # Errors
-/// When it is for no such listener, has no effect, or has a wrong value.
+///
+/// Fails if the listener does not exist, the config has no effect per listener, or the value is invalid.
 pub fn check_listener_config(key: &str, value: &str, listeners: &[String]) -> Result<(), ConfigError> {
     check(key, value, listeners).map(drop)
 }
 
-/// Checks one, and returns its key as it is looked up.
+/// Validates a listener-prefixed config and returns its lookup key.
 fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigError> {
     let rest = &key[PREFIX.len()..];
     let after = |listener: &String| {
@@ -73,7 +75,7 @@ fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigE
     };
     let config =
         listeners.iter().find_map(after).ok_or_else(|| format!("{key} does not match any configured listener"))?;
-    // A mechanism's name comes in between, and has no dot.
+    // A mechanism name, which contains no dot, may follow the listener name.
     let name = match config.split_once('.') {
         Some((_, name)) if !is_heeded(config) && !name.starts_with("ssl.") => name,
         _ => config,
@@ -91,12 +93,12 @@ fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigE
     Ok(lookup_key(&key[PREFIX.len()..key.len() - name.len() - 1], name))
 }
 
-/// The key of a config under `prefix`, a listener's name and maybe a mechanism's.
+/// Returns the lookup key of a config under `prefix`, which is a listener name and optionally a mechanism name.
 pub(crate) fn lookup_key(prefix: &str, name: &str) -> String {
     format!("{}.{name}", prefix.to_ascii_lowercase())
 }
 
-/// Refuses a protection that the node does not have.
+/// Rejects a security setting that this node does not implement.
 pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), ConfigError> {
     let value = value.trim();
     let is_kafkas = value.starts_with("org.apache.kafka.");
@@ -115,7 +117,7 @@ pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), 
         .into())
 }
 
-/// Java classes by the ends of their names that do what this node does anyway.
+/// Config names and suffixes of Java classes whose behavior is built into this node.
 pub(crate) const KNOWN_CLASSES: &[(&str, &str)] = &[
     ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
     ("sasl.login.callback.handler.class", ".OAuthBearerLoginCallbackHandler"),

@@ -1,16 +1,16 @@
-//! A node's listeners: where they listen, what clients are told, how they are protected.
+//! A node's listeners: their bind addresses, advertised addresses and security protocols.
 //!
-//! Listeners that Kafka refuses at a start are refused here, with every contradiction named at once.
+//! Listener configurations that Kafka rejects at startup are rejected here too, with all errors reported together.
 
 use crate::list::words;
 use crate::values::{Roles, Values};
 use std::net::IpAddr;
 use types::ConfigError;
 
-/// How a listener's connections are protected.
+/// The security protocol of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecurityProtocol {
-    /// Not at all.
+    /// No encryption or authentication.
     Plaintext,
     /// TLS.
     Ssl,
@@ -31,19 +31,19 @@ impl SecurityProtocol {
         })
     }
 
-    /// Whether its connections are encrypted.
+    /// Returns whether connections are encrypted.
     #[must_use]
     pub const fn has_tls(self) -> bool {
         matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
     }
 
-    /// Whether its clients log in.
+    /// Returns whether clients authenticate with SASL.
     #[must_use]
     pub const fn has_sasl(self) -> bool {
         matches!(self, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
     }
 
-    /// Its name in configs.
+    /// Returns the protocol's name in configs.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -54,7 +54,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Its number in registrations.
+    /// Returns the protocol's numeric ID in registrations.
     #[must_use]
     pub const fn id(self) -> i16 {
         match self {
@@ -66,7 +66,7 @@ impl SecurityProtocol {
     }
 }
 
-/// Where a listener listens, or is to be reached.
+/// A listener's bind address or advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// Host name or address; empty for all addresses.
@@ -78,19 +78,19 @@ pub struct Endpoint {
 /// A listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, upper case.
+    /// The listener name, in upper case.
     pub name: String,
-    /// Where it listens.
+    /// The bind address.
     pub bind: Endpoint,
-    /// Where clients are told to connect to.
+    /// The address advertised to clients.
     pub advertised: Endpoint,
-    /// How it is protected.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
-    /// Whether it is named in controller.listener.names.
+    /// Whether the listener is in `controller.listener.names`.
     pub is_controller: bool,
 }
 
-/// `NAME://host:port`, with the name in upper case.
+/// Parses `NAME://host:port` and converts the name to upper case.
 fn endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
     let wrong = || format!("invalid listener `{text}`: expected NAME://HOST:PORT");
     let (name, address) = text.split_once("://").ok_or_else(wrong)?;
@@ -105,7 +105,7 @@ fn endpoints(list: &str, errors: &mut Vec<String>) -> Vec<(String, Endpoint)> {
     parsed.filter_map(|parsed| parsed.map_err(|why| errors.push(why.into())).ok()).collect()
 }
 
-/// All listeners, in the order they are written in; what stands in the way of a start goes to `errors`.
+/// Parses all listeners in configured order. Problems that prevent startup are added to `errors`.
 pub(crate) fn listeners(values: &Values<'_>, roles: Roles, errors: &mut Vec<String>) -> Vec<Listener> {
     let binds = endpoints(values.text("listeners").unwrap_or_default(), errors);
     let advertised = endpoints(values.given("advertised.listeners").unwrap_or_default(), errors);
@@ -142,18 +142,18 @@ pub(crate) fn listeners(values: &Values<'_>, roles: Roles, errors: &mut Vec<Stri
     listeners
 }
 
-/// How a listener of this name is protected, on this node or on another.
+/// Returns the security protocol for a listener name, on this node or another.
 pub(crate) fn protocol_of(values: &Values<'_>, listener: &str, is_controller: bool) -> Option<SecurityProtocol> {
     let map = values.text("listener.security.protocol.map").unwrap_or_default();
     let mut pairs = words(map).filter_map(|pair| pair.split_once(':'));
     let named = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(listener));
-    // Without a map of its own, Kafka takes a controller listener for PLAINTEXT.
+    // If no map is configured, Kafka defaults a controller listener to PLAINTEXT.
     let map_is_default = values.given("listener.security.protocol.map").is_none();
     let protocol = named.map(|(_, protocol)| protocol.trim());
     protocol.or((map_is_default && is_controller).then_some("PLAINTEXT")).and_then(SecurityProtocol::parse)
 }
 
-/// The listeners with how they are protected.
+/// Builds the listeners with their security protocols.
 fn protected(
     values: &Values<'_>,
     binds: Vec<(String, Endpoint)>,
@@ -178,7 +178,8 @@ fn protected(
     listeners
 }
 
-/// A name that is no listener would turn the controller's listener into one for clients.
+/// Checks that each controller listener name exists. A wrong name would turn the controller's listener into a client
+/// listener.
 fn check_controllers(listeners: &[Listener], controllers: &[String], errors: &mut Vec<String>) {
     if controllers.is_empty() {
         errors.push("controller.listener.names is missing: name the listener that controllers use".into());
@@ -227,7 +228,7 @@ fn check_advertised(
     }
 }
 
-/// The config that names the listener between brokers has to name one that they are told of.
+/// Checks that the configured inter-broker listener is an advertised listener.
 fn check_inter_broker(
     values: &Values<'_>,
     listeners: &[Listener],

@@ -1,8 +1,8 @@
-//! Configs of a node: `server.properties`. One row a config; facts are Kafka 4.4's.
+//! Node configs (`server.properties`), one row per config, as defined in Kafka 4.4.
 
 use crate::row::{Honoured, Kind, Row, Update};
 
-/// Every config of this scope, in order of name.
+/// All node configs, sorted by name.
 #[rustfmt::skip] // one line a config
 pub const ROWS: &[Row] = &[
     Row { name: "add.partitions.to.txn.retry.backoff.max.ms", kind: Kind::Int, default: Some("100"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::NotYet },
@@ -140,7 +140,7 @@ pub const ROWS: &[Row] = &[
     Row { name: "log.dir", kind: Kind::List, default: Some("/tmp/kafka-logs"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "log.dir.failure.timeout.ms", kind: Kind::Long, default: Some("30000"), valid: "[1,...]", update: Update::ReadOnly, honoured: Honoured::NotYet },
     Row { name: "log.dirs", kind: Kind::List, default: None, valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: what a commit means (docs/internals/seams.md).
+    // Thalweg-specific: defines when a write counts as committed (docs/internals/seams.md).
     Row { name: "log.durability", kind: Kind::String, default: Some("fsync"), valid: "[fsync, pagecache]", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "log.flush.interval.messages", kind: Kind::Long, default: Some("9223372036854775807"), valid: "[1,...]", update: Update::ClusterWide, honoured: Honoured::NotYet },
     Row { name: "log.flush.interval.ms", kind: Kind::Long, default: None, valid: "", update: Update::ClusterWide, honoured: Honoured::NotYet },
@@ -347,7 +347,7 @@ pub const ROWS: &[Row] = &[
     Row { name: "ssl.truststore.type", kind: Kind::String, default: Some("JKS"), valid: "", update: Update::PerBroker, honoured: Honoured::Yes },
     Row { name: "super.users", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "telemetry.max.bytes", kind: Kind::Int, default: Some("1048576"), valid: "[1,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: a file for the audit log, and how much of what is allowed it tells.
+    // Thalweg-specific: the audit log file, and which allowed operations it records.
     Row { name: "thalweg.audit.log", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "thalweg.audit.log.allowed", kind: Kind::String, default: Some("changes"), valid: "[none, changes, all]", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "thalweg.console.hide", kind: Kind::List, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
@@ -359,15 +359,15 @@ pub const ROWS: &[Row] = &[
     Row { name: "thalweg.console.oidc.scope", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "thalweg.console.read.only", kind: Kind::Boolean, default: Some("false"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "thalweg.console.url", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: bytes of each log dir's disk that producers do not get.
+    // Thalweg-specific: disk space per log directory that producers cannot use.
     Row { name: "thalweg.disk.reserve.bytes", kind: Kind::Long, default: Some("268435456"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: whether the lag of groups is kept for a month.
+    // Thalweg-specific: whether consumer group lag history is kept for a month.
     Row { name: "thalweg.group.lag.history", kind: Kind::Boolean, default: Some("true"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: whether ports that ask for no password may be open to other machines.
+    // Thalweg-specific: whether unauthenticated ports may be exposed to other machines.
     Row { name: "thalweg.insecure.listeners", kind: Kind::Boolean, default: Some("false"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: HOST:PORT of /metrics, /healthz and /readyz; empty for none.
+    // Thalweg-specific: HOST:PORT for /metrics, /healthz and /readyz. Empty disables them.
     Row { name: "thalweg.metrics.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: how many series of topics and groups /metrics shows.
+    // Thalweg-specific: the maximum number of topic and group series in /metrics.
     Row { name: "thalweg.metrics.series.max", kind: Kind::Int, default: Some("20000"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "thalweg.rest.proxy.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "thalweg.schema.registry.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
@@ -377,11 +377,11 @@ pub const ROWS: &[Row] = &[
     Row { name: "thalweg.sql.memory.max.bytes", kind: Kind::Long, default: Some("2147483648"), valid: "[67108864,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "thalweg.sql.postgres.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "thalweg.sql.state.dir", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: whether the kernel encrypts for listeners with TLS.
+    // Thalweg-specific: whether TLS listeners use kernel TLS.
     Row { name: "thalweg.ssl.kernel.enable", kind: Kind::Boolean, default: Some("false"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: event loops; 0 for one a core.
+    // Thalweg-specific: the number of event loops. 0 means one per core.
     Row { name: "thalweg.threads", kind: Kind::Int, default: Some("0"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: how long a deleted topic can be brought back; 0 for not at all.
+    // Thalweg-specific: how long a deleted topic can be restored. 0 disables this.
     Row { name: "thalweg.tiers.deleted.retention.ms", kind: Kind::Long, default: Some("86400000"), valid: "[0,...]", update: Update::ClusterWide, honoured: Honoured::Yes },
     Row { name: "transaction.abort.timed.out.transaction.cleanup.interval.ms", kind: Kind::Int, default: Some("10000"), valid: "[1,...]", update: Update::ReadOnly, honoured: Honoured::NotYet },
     Row { name: "transaction.max.timeout.ms", kind: Kind::Int, default: Some("900000"), valid: "[1,...]", update: Update::ReadOnly, honoured: Honoured::Yes },

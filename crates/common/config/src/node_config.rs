@@ -1,4 +1,4 @@
-//! A node's configuration, typed: what `server.properties` says, checked as a whole.
+//! A node's typed configuration, parsed from `server.properties` and validated as a whole.
 
 use crate::list::{has_gap, words};
 use crate::listener_configs::{self, ListenerConfigs, check_protection, lookup_key};
@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use types::ConfigError;
 
-/// Something that the operator should know.
+/// A configuration warning for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning(pub String);
 
-/// A voter of controller.quorum.voters.
+/// A voter in `controller.quorum.voters`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumVoter {
-    /// Its node.
+    /// The voter's node ID.
     pub node_id: i32,
-    /// Where it is.
+    /// The voter's address.
     pub endpoint: Endpoint,
 }
 
@@ -32,9 +32,9 @@ pub struct NodeConfig {
     pub roles: Roles,
     /// node.id.
     pub node_id: i32,
-    /// All listeners, in the order they are written in.
+    /// All listeners, in configured order.
     pub listeners: Vec<Listener>,
-    /// controller.quorum.voters: a static quorum when there are any.
+    /// `controller.quorum.voters`. The quorum is static if this is not empty.
     pub quorum_voters: Vec<QuorumVoter>,
     /// log.dirs, or log.dir.
     pub log_dirs: Vec<PathBuf>,
@@ -42,9 +42,9 @@ pub struct NodeConfig {
     pub metadata_log_dir: PathBuf,
     /// broker.rack.
     pub rack: Option<String>,
-    /// Whether ACLs say who may do what.
+    /// Whether ACL authorization is enabled.
     pub has_authorizer: bool,
-    /// Whether consumers are sent to a replica in their own rack (KIP-392).
+    /// Whether consumers are directed to a replica in their own rack (KIP-392).
     pub reads_by_rack: bool,
     /// auto.create.topics.enable.
     pub auto_create_topics_enable: bool,
@@ -58,29 +58,30 @@ pub struct NodeConfig {
     pub max_request_partition_size_limit: i32,
     /// socket.request.max.bytes.
     pub request_bytes_max: usize,
-    /// queued.max.request.bytes, or what stands for none: bytes that all arriving requests may take.
+    /// `queued.max.request.bytes`: the total memory for partially received requests. Defaults to twice the maximum
+    /// request size.
     pub request_memory_bytes: usize,
     /// fetch.max.bytes.
     pub fetch_bytes_max: usize,
     /// max.incremental.fetch.session.cache.slots.
     pub fetch_session_slots: usize,
-    /// log.durability is fsync.
+    /// Whether `log.durability` is `fsync`.
     pub fsync: bool,
     /// thalweg.disk.reserve.bytes.
     pub disk_reserve_bytes: i64,
     /// thalweg.metrics.listen.
     pub metrics_listen: String,
-    /// thalweg.threads; 0 for one a core.
+    /// `thalweg.threads`. 0 means one per core.
     pub threads: usize,
-    /// Tiered storage, where it is on.
+    /// Tiered storage settings, if enabled.
     pub tiering: Option<Tiering>,
-    /// Every value that was set, as text.
+    /// All explicitly set values, as text.
     pub set: BTreeMap<String, String>,
-    /// Configs that hold for one listener only.
+    /// Per-listener configs.
     of_listeners: ListenerConfigs,
 }
 
-/// A configuration with what is to be said about it.
+/// A parsed configuration and its warnings.
 #[derive(Clone, Debug)]
 pub struct Startup {
     /// The configuration.
@@ -90,11 +91,12 @@ pub struct Startup {
 }
 
 impl NodeConfig {
-    /// Reads a node's properties.
+    /// Parses and validates a node's properties.
     ///
     /// # Errors
-    /// Every sentence that stands in the way of a start: wrong values, contradictions, and protections that this
-    /// version lacks.
+    ///
+    /// Returns a message for every problem that prevents startup: invalid values, conflicts, and security settings that
+    /// this version does not implement.
     pub fn from_properties(properties: &Properties) -> Result<Startup, Vec<String>> {
         let mut errors = Vec::new();
         let mut warnings = Vec::new();
@@ -117,7 +119,7 @@ impl NodeConfig {
         let tiering = tiering::read(properties, &mut errors);
         match read(&values, properties) {
             Ok(mut config) if errors.is_empty() => {
-                // The older name follows the newer one, and is shown with it.
+                // The legacy `broker.id` mirrors `node.id`, so that both are reported.
                 set.entry("broker.id".to_owned()).or_insert_with(|| config.node_id.to_string());
                 (config.set, config.tiering) = (set, tiering);
                 Ok(Startup { config, warnings })
@@ -130,24 +132,26 @@ impl NodeConfig {
         }
     }
 
-    /// The text of a config: what was set, or the default.
+    /// Returns a config's value as text: the configured value, or else the default.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         Values { set: &self.set }.text(name)
     }
 
-    /// A number of the table.
+    /// Returns the value of an integer config.
     ///
     /// # Panics
-    /// When `name` is no number with a default: a mistake in the caller, since values were checked at the start.
+    ///
+    /// Panics if `name` has no integer value or default. That is a bug in the caller, since values are validated at
+    /// startup.
     #[must_use]
     pub fn number(&self, name: &str) -> i64 {
         let text = self.value(name).unwrap_or_else(|| panic!("{name} has no value"));
         text.parse().unwrap_or_else(|_| panic!("{name} is no whole number"))
     }
 
-    /// The listener on which brokers reach each other. It is named for that, or else it is the first for clients whose
-    /// name or protection is `security.inter.broker.protocol`.
+    /// Returns the inter-broker listener: the client listener named by `inter.broker.listener.name` or
+    /// `security.inter.broker.protocol`, or else the first client listener.
     #[must_use]
     pub fn inter_broker_listener(&self) -> &str {
         let wanted = self.configured_inter_broker_listener();
@@ -156,18 +160,19 @@ impl NodeConfig {
         for_clients.find(|listener| listener.name.eq_ignore_ascii_case(wanted)).map_or(first, |found| &found.name)
     }
 
-    /// The name that the configuration gives that listener, also on a controller that has none.
+    /// Returns the configured name of the inter-broker listener, even on a controller that has no such listener.
     #[must_use]
     pub fn configured_inter_broker_listener(&self) -> &str {
         let named = self.value("inter.broker.listener.name").filter(|name| !name.is_empty());
         named.or_else(|| self.value("security.inter.broker.protocol")).unwrap_or_default()
     }
 
-    /// This configuration with what was set while the node runs, as far as it is about connections: `ssl.*`, `sasl.*`
-    /// and configs of listeners.
+    /// Returns this configuration with the dynamic connection settings applied: `ssl.*`, `sasl.*` and per-listener
+    /// configs.
     ///
     /// # Errors
-    /// A sentence for each value that is wrong, and for each port that strangers could reach then.
+    ///
+    /// Returns a message for each invalid value and for each port that would be exposed without authentication.
     pub fn with_dynamic<'a>(
         &self,
         dynamic: impl Iterator<Item = (&'a str, &'a str)>,
@@ -189,14 +194,14 @@ impl NodeConfig {
         if errors.is_empty() { Ok(config) } else { Err(errors) }
     }
 
-    /// A config of a listener: its own, or else the one for all listeners, or else the default.
+    /// Returns a config for a listener: its own value, or else the node-wide value, or else the default.
     #[must_use]
     pub fn listener_value(&self, listener: &str, name: &str) -> Option<&str> {
         let own = self.of_listeners.get(&lookup_key(listener, name));
         own.map(String::as_str).or_else(|| self.value(name))
     }
 
-    /// A config of a listener's SASL mechanism: its own, or else the listener's.
+    /// Returns a config for a listener's SASL mechanism: its own value, or else the listener's.
     #[must_use]
     pub fn mechanism_value(&self, listener: &str, mechanism: &str, name: &str) -> Option<&str> {
         let own = self.of_listeners.get(&lookup_key(&format!("{listener}.{mechanism}"), name));
@@ -218,34 +223,34 @@ impl NodeConfig {
         all.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect()
     }
 
-    /// The listener on which controllers are reached, which a broker alone does not have itself.
+    /// Returns the name of the listener used to reach controllers. A broker-only node does not bind it.
     #[must_use]
     pub fn controller_listener(&self) -> Option<String> {
         words(self.value("controller.listener.names")?).next().map(str::to_ascii_uppercase)
     }
 
-    /// How the listener of this name is protected, here and on the other nodes.
+    /// Returns the security protocol of the named listener, on this node or others.
     #[must_use]
     pub fn protocol_of(&self, listener: &str) -> SecurityProtocol {
         let is_controller = self.controller_listener().is_some_and(|name| name == listener);
-        // A listener without a protocol was refused at the start.
+        // A listener without a protocol was rejected at startup.
         protocol_of(&Values { set: &self.set }, listener, is_controller).unwrap_or(SecurityProtocol::Plaintext)
     }
 
-    /// The listener of this name.
+    /// Returns the listener with this name.
     #[must_use]
     pub fn listener(&self, name: &str) -> Option<&Listener> {
         self.listeners.iter().find(|listener| listener.name == name)
     }
 }
 
-/// Rows that DescribeConfigs of a broker shows.
+/// Returns the configs that DescribeConfigs lists for a broker.
 #[must_use]
 pub fn broker_rows() -> &'static [Row] {
     node_rows()
 }
 
-/// Prefixes under which listeners, plug-ins and client settings have configs of their own.
+/// Prefixes under which listeners, plugins and clients have their own configs.
 const PREFIXES: &[&str] = &["listener.name.", "ssl.", "sasl.", "metric.", "confluent."];
 
 fn check_one(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Vec<Warning>) {
@@ -328,10 +333,10 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
     })
 }
 
-/// Bytes of all requests that are still arriving.
+/// Returns the total memory limit for partially received requests, in bytes.
 fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<usize, ConfigError> {
     match configured {
-        // Kafka's default is no limit, and then half-sent requests take all the memory there is (S03).
+        // Kafka's default is unlimited, which lets partially sent requests exhaust memory (S03).
         0 => Ok(2 * request_bytes_max),
         bytes if bytes >= request_bytes_max => Ok(bytes),
         bytes => Err(format!(
@@ -340,7 +345,7 @@ fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<u
     }
 }
 
-/// Whether there is an authorizer. Kafka's own is known by what it does; no other class can be run.
+/// Returns whether an authorizer is configured. Kafka's `StandardAuthorizer` is built in; no other class can be loaded.
 fn has_authorizer(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
     const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     match values.given("authorizer.class.name") {
@@ -354,7 +359,7 @@ fn has_authorizer(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
     }
 }
 
-/// Whether consumers are sent to a replica in their own rack.
+/// Returns whether consumers are directed to a replica in their own rack.
 fn reads_by_rack(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
     const BY_RACK: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
     const LEADER: &str = "org.apache.kafka.common.replica.LeaderSelector";
@@ -384,8 +389,8 @@ fn node_id(values: &Values<'_>, errors: &mut Vec<String>) -> i32 {
     })
 }
 
-/// Says so if the roles contradict `controller.quorum.voters`. A static quorum knows its voters by id alone, so it
-/// would count a broker with such an id towards its majority.
+/// Returns an error message if the roles contradict `controller.quorum.voters`. A static quorum identifies voters by ID
+/// alone, so it would count a broker with a voter's ID toward its majority.
 fn misplaced(roles: Roles, node_id: i32, voters: &[QuorumVoter]) -> Option<String> {
     match (roles.controller, voters.iter().any(|voter| voter.node_id == node_id)) {
         (true, false) if !voters.is_empty() => {
@@ -410,7 +415,7 @@ fn roles(values: &Values<'_>, errors: &mut Vec<String>) -> Roles {
     roles
 }
 
-/// Each of them has to be one that there is.
+/// Checks that every listener in `early.start.listeners` exists.
 fn check_early(values: &Values<'_>, listeners: &[Listener], errors: &mut Vec<String>) {
     let controllers = || words(values.given("controller.listener.names").unwrap_or_default());
     for name in words(values.given("early.start.listeners").unwrap_or_default()) {

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Properties {
     values: BTreeMap<String, String>,
-    /// Keys that were given more than once; the last value counts.
+    /// Keys that appear more than once. The last value wins.
     pub duplicates: Vec<String>,
 }
 
 impl Properties {
-    /// Reads a file's text. There is no malformed text: Java takes every line for something.
+    /// Parses a properties file. This never fails, because Java accepts any line.
     #[must_use]
     pub fn parse(text: &str) -> Properties {
         let mut properties = Properties::default();
@@ -35,18 +35,18 @@ impl Properties {
         properties
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
     }
 
-    /// Sets a key, replacing what was there.
+    /// Sets a key, replacing any previous value.
     pub fn set(&mut self, key: impl Into<String>, value: impl Into<String>) {
         self.values.insert(key.into(), value.into());
     }
 
-    /// All keys and values, in order of key.
+    /// Iterates over all keys and values in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
@@ -107,7 +107,7 @@ mod tests {
     use super::Properties;
 
     #[test]
-    fn the_format_is_javas() {
+    fn parses_java_properties_format() {
         let text = "# c\n! c\n\na=1\n b : 2\nc 3\nd=x\\\n   y\ne=\\u0041\\tb\\\\\nk\\=ey=v=w\nf\na=again\r\n";
         let p = Properties::parse(text);
         let all: Vec<_> = p.iter().collect();
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_text_does_not_panic() {
+    fn malformed_text_does_not_panic() {
         for text in ["\\", "a=\\", "a=\\u12", "a=\\ud800x", "=\n:", "é=\\é", "\\\n\\\n"] {
             let _ = Properties::parse(text).iter().count();
         }

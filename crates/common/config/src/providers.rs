@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_three_providers_resolve_placeholders() {
+    fn env_file_and_directory_providers_resolve_placeholders() {
         let value = "a ${env:PASSWORD} ${file:/secrets/all.properties:password} ${dir:/secrets:password} z";
         assert_eq!(resolve(ALL, "sasl.jaas.config", value).as_deref(), Ok("a from-env from-file from-directory z"));
         let rule = "RULE:^CN=(?<name>.*)$/${name}/";
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_placeholder_without_a_value_is_an_error() {
+    fn unresolvable_placeholder_is_an_error() {
         let only_x = format!("{ALL}config.providers.env.param.allowlist.pattern=PASS");
         let only_etc = format!("{ALL}config.providers.dir.param.allowed.paths=/etc");
         let misspelled = format!("{ALL}config.providers.dir.param.allowed.path=/etc");
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_never_takes_a_placeholder_as_a_value() {
+    fn node_config_rejects_unresolved_placeholder() {
         let node = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\n";
         let config = NodeConfig::from_properties(&Properties::parse(node)).expect("a valid config").config;
         let (key, value) = ("listener.name.plaintext.plain.sasl.jaas.config", "M required user_a=\"${env:A}\";");

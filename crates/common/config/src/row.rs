@@ -1,4 +1,4 @@
-//! One config as data, and the check of a value against it.
+//! Config definitions and value validation.
 
 use crate::list::{has_gap, words};
 use crate::rules;
@@ -12,66 +12,67 @@ pub enum Kind {
     Boolean = 1,
     /// Text.
     String = 2,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int = 3,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short = 4,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long = 5,
-    /// A number with a fraction.
+    /// A floating-point number.
     Double = 6,
-    /// Words between commas.
+    /// A comma-separated list.
     List = 7,
     /// The name of a Java class.
     Class = 8,
-    /// Text that is never shown.
+    /// Sensitive text that is never displayed.
     Password = 9,
 }
 
-/// Where a config of a node may be changed while it runs.
+/// The dynamic update mode of a node config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// Nowhere: only at start.
+    /// Can be set only at startup.
     ReadOnly,
-    /// For the whole cluster, or for one broker.
+    /// Can be updated for the whole cluster or for one broker.
     ClusterWide,
-    /// For one broker.
+    /// Can be updated for one broker.
     PerBroker,
 }
 
-/// Whether this version does what the config says.
+/// Whether this version implements a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Honoured {
-    /// It does.
+    /// Implemented.
     Yes,
-    /// It does not yet: setting it warns.
+    /// Not implemented yet. Setting it causes a warning.
     NotYet,
-    /// It does not yet, and running without it would be unsafe: setting it is refused.
+    /// Not implemented yet, and unsafe to ignore. Setting it is an error.
     Protects,
 }
 
-/// One config.
+/// The definition of one config.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// Its name.
+    /// The config name.
     pub name: &'static str,
-    /// Its type.
+    /// The value type.
     pub kind: Kind,
-    /// Its default; `None` for null or required.
+    /// The default value, or `None` if it is null or the config is required.
     pub default: Option<&'static str>,
     /// The values that are allowed, in Kafka's notation: `[0,...]`, `[1,...,9] or -1`, `[a, b]`.
     pub valid: &'static str,
-    /// Where it may be changed.
+    /// The dynamic update mode.
     pub update: Update,
-    /// Whether it is honoured.
+    /// Whether the config is implemented.
     pub honoured: Honoured,
 }
 
 impl Row {
-    /// Checks a value.
+    /// Validates a value.
     ///
     /// # Errors
-    /// A sentence in Kafka's words that names the value, the config and what is wrong.
+    ///
+    /// Returns a message in Kafka's wording with the value, the config name and the problem.
     pub fn check(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
         let invalid = |why: &str| Err(format!("Invalid value {value} for configuration {}: {why}", self.name));
@@ -96,7 +97,7 @@ impl Row {
         Ok(self.check_range(number).or_else(|why| invalid(&why))?)
     }
 
-    /// Kafka's name of the type.
+    /// Returns Kafka's name for the type.
     #[must_use]
     pub const fn type_name(&self) -> &'static str {
         match self.kind {
@@ -128,7 +129,7 @@ impl Row {
         }
     }
 
-    /// The words that a `[a, b]` rule allows.
+    /// Returns the values that an `[a, b]` rule allows.
     fn allowed(&self) -> Option<Vec<&'static str>> {
         let (_, list) = self.valid.split_once('[')?;
         let list = list.strip_suffix(']')?;

@@ -1,19 +1,19 @@
-//! Rules of single configs that the notation of a row cannot say. Each is Kafka's own validator of that config.
+//! Validators for constraints that a config definition cannot express. Each mirrors Kafka's validator for that config.
 
 use crate::list::{each_once, words};
 use regex::{Regex, RegexBuilder};
 use types::ConfigError;
 
-/// The assignors of consumer groups by their names, and by those of Kafka's classes.
+/// The consumer group assignors: short name and Kafka class name.
 const CONSUMER_ASSIGNORS: &[(&str, &str)] = &[
     ("uniform", "org.apache.kafka.coordinator.group.assignor.UniformAssignor"),
     ("range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"),
 ];
 
-/// The least memory of a cleaner thread.
+/// The minimum memory of a cleaner thread, in bytes.
 const CLEANER_BYTES_MIN: i64 = 1 << 20;
 
-/// Checks a value against the rule that its config has beside its row, if any.
+/// Validates a value with its config's additional validator, if there is one.
 pub(crate) fn check(name: &str, value: &str) -> Result<(), &'static str> {
     match name {
         "follower.replication.throttled.replicas" | "leader.replication.throttled.replicas" => throttled(value),
@@ -31,8 +31,8 @@ pub(crate) fn check(name: &str, value: &str) -> Result<(), &'static str> {
     }
 }
 
-/// The names of the assignors in a value of group.consumer.assignors, where Kafka also takes the classes' names. A word
-/// that is neither is left out: the check of the config refuses it.
+/// Returns the assignor names in a `group.consumer.assignors` value, which may also list class names, as in Kafka.
+/// Unknown entries are skipped, since validation rejects them.
 pub fn consumer_assignor_names(value: &str) -> impl Iterator<Item = &'static str> {
     let named = |word| CONSUMER_ASSIGNORS.iter().find(|(name, class)| [*name, *class].contains(&word));
     words(value).filter_map(named).map(|(name, _)| *name)
@@ -51,7 +51,7 @@ fn consumer_assignors(value: &str) -> Result<(), &'static str> {
     if repeated { Err("an assignor stands in the list by its name and by its class: name it once") } else { Ok(()) }
 }
 
-/// Nothing, everything, or PARTITION:BROKER between commas.
+/// Validates a throttled replicas list: empty, `*`, or comma-separated `PARTITION:BROKER` pairs.
 fn throttled(value: &str) -> Result<(), &'static str> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_pair = |pair: &str| pair.split_once(':').is_some_and(|(left, right)| is_number(left) && is_number(right));
@@ -67,7 +67,7 @@ fn offset_reset(value: &str) -> Result<(), &'static str> {
     if fits { Ok(()) } else { Err("it must be latest, earliest or by_duration:DURATION, such as by_duration:PT1H30M") }
 }
 
-/// PnDTnHnMn.nS of ISO 8601, not negative, with at least one part.
+/// Returns whether `text` is a non-negative ISO 8601 duration (`PnDTnHnMn.nS`) with at least one component.
 fn is_duration(text: &str) -> bool {
     let upper = text.to_ascii_uppercase();
     let Some(rest) = upper.strip_prefix('P') else { return false };
@@ -78,7 +78,7 @@ fn is_duration(text: &str) -> bool {
         && !(days.is_empty() && no_time)
 }
 
-/// The milliseconds of a duration such as PT1H30M; none for a text that is no duration.
+/// Parses a duration such as `PT1H30M` into milliseconds. Returns `None` if it is invalid.
 #[must_use]
 pub fn duration_ms(text: &str) -> Option<i64> {
     const UNITS: [(char, i64); 4] = [('D', 86_400_000), ('H', 3_600_000), ('M', 60_000), ('S', 1_000)];
@@ -98,7 +98,7 @@ pub fn duration_ms(text: &str) -> Option<i64> {
     Some(total)
 }
 
-/// Numbers that each end with one of `units`, in their order; a fraction only with the last.
+/// Returns whether `text` consists of numbers suffixed with `units`, in order. Only seconds may have a fraction.
 fn take_parts(mut text: &str, units: &[char]) -> bool {
     for unit in units {
         if let Some((number, rest)) = text.split_once(*unit) {
@@ -113,10 +113,11 @@ fn take_parts(mut text: &str, units: &[char]) -> bool {
     text.is_empty()
 }
 
-/// The expressions of a value of `match`, each with what it is about.
+/// Parses a `match` value into pairs of client attribute and regular expression.
 ///
 /// # Errors
-/// A sentence about a word that is no `KEY=EXPRESSION`.
+///
+/// Fails if an entry is not a valid `KEY=EXPRESSION`, or there are too many entries.
 pub fn client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, ConfigError> {
     let pattern = |word: &str| {
         let known = |key: &str| KEYS.into_iter().find(|known| *known == key.trim());
@@ -136,13 +137,15 @@ pub fn client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, Config
     Ok(words(value).map(pattern).collect::<Result<_, String>>()?)
 }
 
-/// The keys that a subscription may choose clients by. Kafka also knows their ports, which tell nothing of a client.
+/// The client attributes that a subscription can match. Kafka also supports the source port, which does not identify a
+/// client.
 pub(crate) const KEYS: [&str; 5] =
     ["client_id", "client_instance_id", "client_software_name", "client_software_version", "client_source_address"];
 
 pub(crate) const COMPILED_BYTES_MAX: usize = 1 << 18;
 
-/// Expressions of a subscription, and bytes that each may take compiled and while it runs.
+/// The maximum number of expressions per subscription. `COMPILED_BYTES_MAX` limits the compiled and run-time size of
+/// each.
 pub(crate) const PATTERNS_MAX: usize = 16;
 
 #[cfg(test)]
@@ -150,14 +153,14 @@ mod tests {
     use super::{check, duration_ms, is_duration};
 
     #[test]
-    fn a_duration_has_so_many_milliseconds() {
+    fn duration_is_converted_to_milliseconds() {
         assert_eq!(duration_ms("PT1H30M"), Some(5_400_000));
         assert_eq!(duration_ms("P1DT0.25S"), Some(86_400_250));
         assert_eq!(duration_ms("soon"), None);
     }
 
     #[test]
-    fn durations_are_those_of_java() {
+    fn duration_syntax_matches_java() {
         for fits in ["PT1H", "P2D", "P2DT3H4M", "PT0.5S", "pt15m", "P1DT1.5S"] {
             assert!(is_duration(fits), "{fits}");
         }
@@ -166,15 +169,15 @@ mod tests {
         }
     }
 
-    /// Apache Kafka 4.4.0 refuses less, too. Here -7 was taken.
+    /// Regression test: -7 was accepted. Apache Kafka 4.4.0 also rejects values below the minimum.
     #[test]
-    fn a_cleaner_has_memory_to_work_with() {
+    fn cleaner_dedupe_buffer_must_be_at_least_1_mib() {
         let name = "log.cleaner.dedupe.buffer.size";
         assert!(check(name, "1048576").is_ok() && check(name, "1048575").is_err() && check(name, "-7").is_err());
     }
 
     #[test]
-    fn throttled_replicas_are_pairs_or_all() {
+    fn throttled_replicas_accepts_pairs_or_wildcard() {
         let name = "leader.replication.throttled.replicas";
         assert!(["", "*", "0:1", "0:1,1:2"].iter().all(|value| check(name, value).is_ok()));
         assert!(["x", "0", "0:x", "0:1,", "**"].iter().all(|value| check(name, value).is_err()));

@@ -1,4 +1,4 @@
-//! Which configs of a node stand in for a topic's own, the first that is set first.
+//! The node configs that provide the defaults for topic configs, in order of precedence.
 
 /// Topic config, then the node's configs that it falls back to.
 pub const TOPIC_SYNONYMS: &[(&str, &[&str])] = &[
@@ -36,7 +36,7 @@ pub const TOPIC_SYNONYMS: &[(&str, &[&str])] = &[
     ("unclean.leader.election.enable", &["unclean.leader.election.enable"]),
 ];
 
-/// The node's configs that stand in for a topic's.
+/// Returns the node configs that a topic config falls back to.
 #[must_use]
 pub fn node_synonyms(topic_config: &str) -> &'static [&'static str] {
     TOPIC_SYNONYMS.iter().find(|(name, _)| *name == topic_config).map_or(&[], |(_, synonyms)| synonyms)

@@ -4,7 +4,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// `config/server.properties` as Kafka 4.4 ships it, without its comments, and the one line that it needs here.
+/// `config/server.properties` from Kafka 4.4 without its comments, plus the one extra line that Thalweg needs.
 const SHIPPED: &str = "process.roles=broker,controller
 node.id=1
 controller.quorum.bootstrap.servers=localhost:9093
@@ -37,7 +37,7 @@ fn read(extra: &str) -> Result<NodeConfig, Vec<String>> {
 }
 
 #[test]
-fn the_shipped_file_is_read_with_one_more_line() {
+fn parses_kafka_default_server_properties() {
     let config = read("").unwrap();
     assert_eq!((config.node_id, config.listeners.len(), config.fsync), (1, 2, true));
     assert!(config.listener("CONTROLLER").unwrap().is_controller);
@@ -46,7 +46,7 @@ fn the_shipped_file_is_read_with_one_more_line() {
 }
 
 #[test]
-fn what_protects_refuses_and_what_is_unknown_warns() {
+fn unsupported_security_configs_fail_and_unknown_configs_warn() {
     for unsafe_line in [
         "authorizer.class.name=com.example.OwnAuthorizer",
         "principal.builder.class=x.Y",
@@ -67,7 +67,7 @@ fn what_protects_refuses_and_what_is_unknown_warns() {
 }
 
 #[test]
-fn a_listener_has_configs_of_its_own() {
+fn listener_prefixed_configs_take_precedence() {
     let config = read(
         "ssl.keystore.location=/all\nlistener.name.PlainText.ssl.keystore.location=/own\n\
          listener.name.plaintext.scram-sha-256.sasl.jaas.config=scram\nlistener.name.plaintext.sasl.jaas.config=any",
@@ -80,10 +80,10 @@ fn a_listener_has_configs_of_its_own() {
     assert_eq!(config.protocol_of("CONTROLLER"), crate::SecurityProtocol::Plaintext);
 }
 
-/// Seen in Kafka 4.4.0: with a listener's name before it, `connections.max.reauth.ms` is heeded. Others are not, and
-/// nobody is told. Here the node does not start, and an alter is refused.
+/// Observed in Kafka 4.4.0: `connections.max.reauth.ms` takes effect with a listener prefix, while these configs are
+/// silently ignored. Thalweg refuses to start with them and rejects them in an alter request.
 #[test]
-fn kafka_4_4_0_passes_over_configs_of_a_listener_that_are_refused_here() {
+fn rejects_listener_configs_that_kafka_4_4_0_ignores() {
     let config = read("listener.name.plaintext.connections.max.reauth.ms=5000").unwrap();
     assert_eq!(config.listener_value("PLAINTEXT", "connections.max.reauth.ms"), Some("5000"));
     for name in ["connections.max.idle.ms", "max.connections.per.ip", "socket.request.max.bytes"] {
@@ -96,7 +96,7 @@ fn kafka_4_4_0_passes_over_configs_of_a_listener_that_are_refused_here() {
 }
 
 #[test]
-fn wrong_values_are_named() {
+fn errors_name_the_invalid_config() {
     for (line, word) in [
         ("num.partitions=0", "num.partitions"),
         ("process.roles=controller", "a controller alone"),
@@ -116,10 +116,10 @@ fn wrong_values_are_named() {
     }
 }
 
-/// The node would advertise, or be, something that is not what its file says: Kafka does not start with any of these
-/// either.
+/// With these settings the node's addresses or identity would differ from its config file. Kafka does not start with
+/// any of them either.
 #[test]
-fn listeners_and_ids_that_contradict_each_other_refuse_a_start() {
+fn conflicting_listeners_and_ids_prevent_startup() {
     let map = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,B:PLAINTEXT,CONTROLLER:PLAINTEXT";
     for (lines, word) in [
         ("listeners=PLAINTEXT://0.0.0.0:9092,CONTROLLER://:9093\nadvertised.listeners=", "0.0.0.0"),
@@ -162,9 +162,9 @@ fn listeners_and_ids_that_contradict_each_other_refuse_a_start() {
     }
 }
 
-/// Such a node opened a port that its user had not asked for.
+/// Regression test: such a node opened a port that the user had not configured.
 #[test]
-fn a_node_that_nobody_joins_needs_no_listener_for_its_controller() {
+fn standalone_node_needs_no_controller_listener() {
     let alone = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092\nlog.dirs=/d\n";
     let read = |more: &str| NodeConfig::from_properties(&Properties::parse(&format!("{alone}{more}")));
     let config = read("").expect("a configuration").config;
@@ -180,7 +180,7 @@ fn a_node_that_nobody_joins_needs_no_listener_for_its_controller() {
 }
 
 #[test]
-fn configs_of_groups_that_contradict_each_other_refuse_a_start() {
+fn conflicting_group_configs_prevent_startup() {
     for (lines, word) in [
         ("group.consumer.session.timeout.ms=44999", "group.consumer.min.session.timeout.ms is 45000"),
         ("group.consumer.session.timeout.ms=60001", "group.consumer.max.session.timeout.ms, which is 60000"),
@@ -203,7 +203,7 @@ fn configs_of_groups_that_contradict_each_other_refuse_a_start() {
 }
 
 #[test]
-fn assignors_are_kafkas_own_by_name_or_by_class() {
+fn assignors_are_accepted_by_name_or_kafka_class() {
     let class = |name: &str| format!("org.apache.kafka.coordinator.group.assignor.{name}Assignor");
     let read = |value: &str| {
         let config = read(&format!("group.consumer.assignors={value}")).map_err(|errors| errors.join(" "))?;
@@ -224,7 +224,7 @@ fn assignors_are_kafkas_own_by_name_or_by_class() {
 }
 
 #[test]
-fn memory_for_requests_has_a_limit_also_by_default() {
+fn request_memory_is_limited_by_default() {
     let bytes = |lines: &str| read(lines).unwrap().request_memory_bytes;
     assert_eq!(bytes(""), 200 << 20);
     assert_eq!(bytes("queued.max.request.bytes=-1\nsocket.request.max.bytes=1000\n"), 2000);
@@ -232,7 +232,7 @@ fn memory_for_requests_has_a_limit_also_by_default() {
 }
 
 #[test]
-fn every_default_passes_its_own_check() {
+fn all_defaults_pass_validation() {
     for row in node_rows().iter().chain(topic_rows()) {
         if let Some(default) = row.default {
             row.check(default).unwrap_or_else(|why| panic!("{why}"));
@@ -241,7 +241,7 @@ fn every_default_passes_its_own_check() {
 }
 
 #[test]
-fn ranges_and_words_are_checked() {
+fn ranges_and_allowed_values_are_validated() {
     let check = |name: &str, value: &str| node_row(name).unwrap().check(value).is_ok();
     assert!(check("compression.gzip.level", "-1") && check("compression.gzip.level", "9"));
     assert!(!check("compression.gzip.level", "0") && !check("compression.gzip.level", "10"));
@@ -251,7 +251,7 @@ fn ranges_and_words_are_checked() {
 }
 
 #[test]
-fn a_topic_falls_back_to_the_node_in_order() {
+fn topic_config_falls_back_to_node_synonyms() {
     let node = |name: &str| (name == "log.retention.hours").then(|| "2".to_owned());
     let resolve = |overrides: &[(&str, &str)]| {
         let overrides = overrides.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
@@ -294,7 +294,7 @@ fn described_topics_show_sources_and_synonyms() {
 }
 
 #[test]
-fn a_topics_durability_is_its_own_or_the_nodes() {
+fn topic_durability_overrides_node_default() {
     let resolve = |node: &'static str, own: &[(&str, &str)]| {
         let own = own.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         TopicConfig::resolve(&|name| (name == "log.durability" && !node.is_empty()).then(|| node.to_owned()), &own)
@@ -309,7 +309,7 @@ fn a_topics_durability_is_its_own_or_the_nodes() {
 }
 
 #[test]
-fn a_groups_configs_name_the_brokers_config_behind_them() {
+fn group_config_synonyms_name_the_broker_config() {
     let (none, file) = (BTreeMap::new(), BTreeMap::from([("group.streams.assignors".into(), "other,sticky".into())]));
     let entries = describe_group(&none, Overrides { broker: &none, default_broker: &none, file: &file });
     let synonym = |name: &str| {
@@ -322,9 +322,9 @@ fn a_groups_configs_name_the_brokers_config_behind_them() {
     assert_eq!(synonym("share.isolation.level").0, "share.isolation.level", "no broker's config is behind it");
 }
 
-/// S45: a password is shown to nobody, wherever it was set, and what is not known may be one.
+/// S45: a password is never exposed, wherever it was set, and unknown configs are treated as sensitive.
 #[test]
-fn s45_no_secret_is_described() {
+fn s45_describe_configs_hides_secrets() {
     let passwords: Vec<_> = crate::node_rows().iter().filter(|row| row.kind == Kind::Password).collect();
     assert!(passwords.len() > 5);
     let of_listener = "listener.name.clients.plain.sasl.jaas.config";
@@ -342,15 +342,15 @@ fn s45_no_secret_is_described() {
     assert!(!crate::is_secret("log.retention.ms") && !crate::is_secret("listener.name.a.ssl.client.auth"));
 }
 
-/// The look-up needs the rows in order of name.
+/// The lookup is a binary search, so the rows must be sorted by name.
 #[test]
-fn every_row_of_a_node_is_found_by_its_name() {
+fn every_node_config_is_found_by_name() {
     assert!(crate::node_rows().iter().all(|row| crate::node_row(row.name).is_some_and(|found| found.name == row.name)));
 }
 
-/// As Apache Kafka 4.4.0 answers its own DynamicGroupConfigIntegrationTest.
+/// Matches the responses of Apache Kafka 4.4.0 in its `DynamicGroupConfigIntegrationTest`.
 #[test]
-fn a_config_of_a_group_names_each_setting_of_the_broker_behind_it() {
+fn group_config_synonyms_list_every_broker_layer() {
     use crate::ConfigSource::{Default, DynamicBroker, DynamicDefaultBroker, StaticBroker};
     let set = |value: &str| BTreeMap::from([("group.consumer.assignment.interval.ms".to_owned(), value.to_owned())]);
     let node = Overrides { broker: &set("1"), default_broker: &set("2"), file: &set("3") };

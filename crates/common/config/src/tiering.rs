@@ -1,5 +1,5 @@
-//! Tiered storage (KIP-405): what a node's file says of the store and of `__remote_log_metadata`, and which configs of
-//! a topic go together.
+//! Tiered storage (KIP-405): node settings for the remote store and `__remote_log_metadata`, and validation of topic
+//! configs.
 
 use crate::synonyms::node_synonyms;
 use crate::values::scaled;
@@ -9,33 +9,34 @@ use std::fmt;
 use std::str::FromStr;
 use types::{ConfigError, LeaderEpoch, Uuid};
 
-/// The class of Aiven's plug-in, whose configs and objects this node understands.
+/// The class name of Aiven's plugin, whose configs and object format this node supports.
 const PLUG_IN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
 
-/// Tiered storage of a node.
+/// A node's tiered storage settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tiering {
-    /// Configs of the store, without the prefix that they have in the node's file.
+    /// The remote store's configs, without their prefix.
     pub store: BTreeMap<String, String>,
     /// Partitions of `__remote_log_metadata`.
     pub metadata_partitions: i32,
-    /// Its replication factor.
+    /// Replication factor of `__remote_log_metadata`.
     pub metadata_replicas: i16,
 }
 
-/// The deleted topic that another one brings back: `thalweg.tiers.origin`.
+/// The deleted topic that a new topic restores (`thalweg.tiers.origin`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// Its id.
+    /// The deleted topic's ID.
     pub topic_id: Uuid,
-    /// The first leader epoch of the new topic. It is above all that the old one's records have: a log's epochs ascend.
+    /// The first leader epoch of the new topic. It exceeds all epochs of the old topic's records, because epochs in a
+    /// log must increase.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl Origin {
-    /// The config of a topic that says it.
+    /// The name of the topic config.
     pub const CONFIG: &str = "thalweg.tiers.origin";
-    /// Each change of leaders needs another epoch, so that there must be some left.
+    /// Upper bound for the first epoch, which leaves room for future leader changes.
     const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
 }
 
@@ -65,7 +66,7 @@ impl FromStr for Origin {
     }
 }
 
-/// The prefixes under which plug-ins of tiered storage have configs of their own.
+/// Returns the config prefixes of the tiered storage plugins.
 pub(crate) fn prefixes(properties: &Properties) -> [String; 2] {
     [
         ("remote.log.storage.manager.impl.prefix", "rsm.config."),
@@ -74,7 +75,7 @@ pub(crate) fn prefixes(properties: &Properties) -> [String; 2] {
     .map(|(name, default)| properties.get(name).map_or(default, str::trim).to_owned())
 }
 
-/// Reads it; `None` where it is off.
+/// Reads the tiered storage settings. Returns `None` if tiered storage is disabled.
 pub(crate) fn read(properties: &Properties, errors: &mut Vec<String>) -> Option<Tiering> {
     let value = |name: &str| properties.get(name).map(str::trim).filter(|value| !value.is_empty());
     if !value("remote.log.storage.system.enable").is_some_and(|on| on.eq_ignore_ascii_case("true")) {
@@ -106,11 +107,12 @@ pub(crate) fn read(properties: &Properties, errors: &mut Vec<String>) -> Option<
     Some(Tiering { store: under(&store), metadata_partitions: metadata_partitions.into(), metadata_replicas })
 }
 
-/// Checks the configs of a topic for tiered storage, with the node's values where the topic has none. `before` are
-/// those that it has now.
+/// Validates a topic's tiered storage configs, using the node's values as defaults. `before` holds the topic's current
+/// configs.
 ///
 /// # Errors
-/// A sentence in Kafka's words.
+///
+/// Returns a message in Kafka's wording.
 pub fn validate_tiering(
     before: &BTreeMap<String, String>,
     topic: &BTreeMap<String, String>,
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn tiering_is_switched_off_only_with_a_word_on_what_is_stored() {
+    fn disabling_tiering_requires_delete_on_disable() {
         let tiered = "remote.storage.enable=true";
         assert!(check(tiered, "").unwrap_err().contains("without deleting remote data"));
         assert_eq!(check(tiered, "remote.log.delete.on.disable=true"), Ok(()));
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_brought_back_says_which_one_it_was() {
+    fn origin_config_is_parsed_and_validated() {
         let origin = "V2O6cluBQ3O7mtvnDqhu_g@7";
         assert_eq!(origin.parse::<Origin>().unwrap().to_string(), origin);
         let with = |value: &str| format!("remote.storage.enable=true thalweg.tiers.origin={value}");
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_a_cluster_with_the_plug_in_is_understood() {
+    fn parses_aiven_plugin_configs() {
         let text = "remote.log.storage.system.enable=true\nremote.log.storage.manager.impl.prefix=tiers.\ntiers.chunk.size=7\n\
                     remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager\n\
                     rlmm.config.remote.log.metadata.topic.replication.factor=1\n";

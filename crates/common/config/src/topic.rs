@@ -1,8 +1,8 @@
-//! Configs of a topic. One row a config; facts are Kafka 4.4's.
+//! Topic configs, one row per config, as defined in Kafka 4.4.
 
 use crate::row::{Honoured, Kind, Row, Update};
 
-/// Every config of this scope, in order of name.
+/// All topic configs, sorted by name.
 #[rustfmt::skip] // one line a config
 pub const ROWS: &[Row] = &[
     Row { name: "cleanup.policy", kind: Kind::List, default: Some("delete"), valid: "[compact, delete]", update: Update::ReadOnly, honoured: Honoured::Yes },
@@ -44,7 +44,7 @@ pub const ROWS: &[Row] = &[
     Row { name: "segment.index.bytes", kind: Kind::Int, default: Some("10485760"), valid: "[4,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "segment.jitter.ms", kind: Kind::Long, default: Some("0"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::NotYet },
     Row { name: "segment.ms", kind: Kind::Long, default: Some("604800000"), valid: "[1,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
-    // Ours: the deleted topic that this one brings back.
+    // Thalweg-specific: the deleted topic that this one restores.
     Row { name: "thalweg.tiers.origin", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "unclean.leader.election.enable", kind: Kind::Boolean, default: Some("false"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
 ];

@@ -1,4 +1,5 @@
-//! A topic's effective configuration, typed: its own overrides over the node's values over Kafka's defaults.
+//! A topic's typed effective configuration. Its own overrides take precedence over the node's values, and those over
+//! Kafka's defaults.
 
 use crate::list::words;
 use crate::synonyms::node_synonyms;
@@ -7,12 +8,12 @@ use crate::{Origin, topic_row};
 use std::collections::BTreeMap;
 use types::ConfigError;
 
-/// The meaning of a commit.
+/// The durability guarantee of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Records that are confirmed or visible are on disk.
+    /// Acknowledged or visible records are on disk.
     Fsync,
-    /// Records that are confirmed or visible are in the page cache: Kafka's own rule.
+    /// Acknowledged or visible records are in the page cache, as in Kafka.
     PageCache,
 }
 
@@ -21,7 +22,7 @@ pub enum Durability {
 pub enum CompressionType {
     /// Batches stay as the producer compressed them.
     Producer,
-    /// Batches are stored in this codec, named as Kafka names it, at this level.
+    /// Batches are stored with this codec and level.
     Codec {
         /// `uncompressed`, `gzip`, `snappy`, `lz4` or `zstd`.
         name: String,
@@ -53,9 +54,9 @@ pub struct TopicConfig {
     pub timestamp_after_ms_max: i64,
     /// min.insync.replicas.
     pub min_insync_replicas: i32,
-    /// retention.ms; -1 for ever.
+    /// `retention.ms`. -1 means unlimited.
     pub retention_ms: i64,
-    /// retention.bytes; -1 for any size.
+    /// `retention.bytes`. -1 means unlimited.
     pub retention_bytes: i64,
     /// segment.bytes.
     pub segment_bytes: u64,
@@ -81,33 +82,33 @@ pub struct TopicConfig {
     pub values_have_schemas: bool,
     /// The settings of tiered storage; `None` when the topic is not tiered.
     pub tiers: Option<TopicTiers>,
-    /// remote.log.delete.on.disable of a topic that is not tiered: copies that are left of it are deleted.
+    /// `remote.log.delete.on.disable` for a topic that is not tiered: its remaining remote segments are deleted.
     pub deletes_tiers: bool,
 }
 
 /// A tiered topic's own settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicTiers {
-    /// local.retention.ms; -1 for ever.
+    /// `local.retention.ms`. -1 means unlimited.
     pub local_retention_ms: i64,
-    /// local.retention.bytes; -1 for any size.
+    /// `local.retention.bytes`. -1 means unlimited.
     pub local_retention_bytes: i64,
-    /// Not remote.log.copy.disable.
+    /// Whether segments are uploaded: the inverse of `remote.log.copy.disable`.
     pub copies: bool,
     /// remote.copy.lag.ms; -1 for never.
     pub copy_lag_ms: i64,
     /// remote.copy.lag.bytes; -1 for never.
     pub copy_lag_bytes: i64,
-    /// thalweg.tiers.origin: the deleted topic that this one brings back.
+    /// `thalweg.tiers.origin`: the deleted topic that this one restores.
     pub origin: Option<Origin>,
 }
 
 impl TopicConfig {
-    /// The effective configuration from a topic's overrides and the node's values (static and dynamic ones already
-    /// merged).
+    /// Computes the effective configuration from a topic's overrides and the node's merged static and dynamic values.
     ///
     /// # Errors
-    /// The first value that is wrong; values that were accepted never are.
+    ///
+    /// Fails on the first invalid value. Values that passed validation never cause an error.
     pub fn resolve(
         node: &dyn Fn(&str) -> Option<String>,
         overrides: &BTreeMap<String, String>,
@@ -180,7 +181,7 @@ impl Source<'_> {
         self.text(name).eq_ignore_ascii_case("true")
     }
 
-    /// The settings of a tiered topic: what stands for another config has that one's value.
+    /// Returns a tiered topic's settings, replacing sentinel values with the configs they refer to.
     fn tiers(&self) -> Result<TopicTiers, ConfigError> {
         let or = |name: &str, stands: i64, other: i64| {
             self.number(name).map(|number| if number == stands { other } else { number })
@@ -209,10 +210,11 @@ impl Source<'_> {
     }
 }
 
-/// Checks a topic's overrides, each alone and all together.
+/// Validates a topic's overrides, individually and in combination.
 ///
 /// # Errors
-/// A sentence in Kafka's words.
+///
+/// Returns a message in Kafka's wording.
 pub fn validate_topic(overrides: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, value) in overrides {
         let row = topic_row(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;

@@ -1,4 +1,4 @@
-//! The values of a node's configuration while it is read, and what most of it depends on.
+//! Raw access to a node's config values during parsing, and the node's roles.
 
 use crate::node_row;
 use std::collections::BTreeMap;
@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 /// The roles of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
-    /// It serves clients.
+    /// Whether the node is a broker, which serves clients.
     pub broker: bool,
-    /// It votes on metadata.
+    /// Whether the node is a controller, which votes in the metadata quorum.
     pub controller: bool,
 }
 
-/// The values that were set, over the defaults.
+/// The explicitly set values, with fallback to the defaults.
 pub(crate) struct Values<'a> {
     pub(crate) set: &'a BTreeMap<String, String>,
 }
@@ -26,14 +26,15 @@ impl<'a> Values<'a> {
         self.set.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Whether nothing names a quorum or a listener of controllers. A node that is broker and controller is then its
-    /// own quorum, which no node can join, and its controller needs no socket. Kafka refuses such a file.
+    /// Returns whether no quorum or controller listener is configured. A combined broker and controller then forms a
+    /// single-node quorum that no other node can join, and needs no controller socket. Kafka rejects such a
+    /// configuration.
     pub(crate) fn has_no_quorum(&self) -> bool {
         let names = ["controller.listener.names", "controller.quorum.bootstrap.servers", "controller.quorum.voters"];
         names.iter().all(|name| self.given(name).is_none())
     }
 
-    /// A number that was checked already, else a default that fits: the check's error is what is reported.
+    /// Returns an integer config, or 0 if it is invalid. Validation has already reported that error.
     pub(crate) fn number(&self, name: &str) -> i64 {
         self.text(name).and_then(|text| text.parse().ok()).unwrap_or(0)
     }
@@ -43,7 +44,7 @@ impl<'a> Values<'a> {
     }
 }
 
-/// A node's value in the unit of the topic's config: hours and minutes become milliseconds.
+/// Converts a node config's value to the unit of the topic config: hours and minutes become milliseconds.
 pub(crate) fn scaled(synonym: &str, value: &str) -> String {
     let factor = match synonym {
         _ if synonym.ends_with(".hours") => 3_600_000,
@@ -51,7 +52,7 @@ pub(crate) fn scaled(synonym: &str, value: &str) -> String {
         _ => return value.trim().to_owned(),
     };
     match value.trim().parse::<i64>() {
-        // A negative time means for ever in any unit.
+        // A negative time means unlimited in any unit.
         Ok(number) if number < 0 => "-1".to_owned(),
         Ok(number) => number.saturating_mul(factor).to_string(),
         Err(_) => value.trim().to_owned(),

@@ -1,4 +1,4 @@
-//! The body of an answer: all of it at once, or piece by piece.
+//! Response bodies, either buffered or streamed in chunks.
 
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
@@ -7,29 +7,29 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 
-/// Pieces that wait for a slow reader.
+/// The maximum number of chunks queued for a slow client.
 pub(crate) const PIECES_MAX: usize = 4;
 
-/// A body that is sent.
+/// A response body.
 pub enum Body {
-    /// The whole; nothing once it is sent.
+    /// A complete body. It is empty once sent.
     Whole(Bytes),
-    /// Pieces, until the sender is dropped.
+    /// A stream of chunks, which ends when the sender is dropped.
     Pieces(mpsc::Receiver<Bytes>),
 }
 
-/// The other end of a body in pieces. Sending waits for a slow reader, and fails once it is gone.
+/// The sending half of a streamed body. Sending waits for a slow client and fails once the client has disconnected.
 pub type Sender = mpsc::Sender<Bytes>;
 
 impl Body {
-    /// A body whose pieces are still to come.
+    /// Creates a streamed body and its sender.
     #[must_use]
     pub fn in_pieces() -> (Sender, Body) {
         let (sender, receiver) = mpsc::channel(PIECES_MAX);
         (sender, Body::Pieces(receiver))
     }
 
-    /// Text that is a part of the program.
+    /// Creates a body from static text.
     #[must_use]
     pub fn from_static(text: &'static str) -> Body {
         Body::Whole(Bytes::from_static(text.as_bytes()))

@@ -76,34 +76,36 @@ impl Request {
         }
     }
 
-    /// `Content-Type`.
+    /// Returns the `Content-Type` header.
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
         self.header(CONTENT_TYPE.as_str())
     }
 
-    /// `Accept`.
+    /// Returns the `Accept` header.
     #[must_use]
     pub fn accept(&self) -> Option<&str> {
         self.header(ACCEPT.as_str())
     }
 
-    /// `Host`.
+    /// Returns the `Host` header.
     #[must_use]
     pub fn host(&self) -> Option<&str> {
         self.header(HOST.as_str())
     }
 
-    /// The last event that a client has seen, when it follows a stream of them again.
+    /// Returns the `Last-Event-ID` header, which a client sends when it resumes an event stream.
     #[must_use]
     pub fn last_event(&self) -> Option<&str> {
         self.header("last-event-id")
     }
 
-    /// The credentials that the request shows. `None` where it has none: some clients send an empty name.
+    /// Returns the request's credentials, or `None` if it has none. An empty user name, which some clients send, counts
+    /// as none.
     ///
     /// # Errors
-    /// The answer to credentials of another kind, or none that can be read.
+    ///
+    /// Returns a 401 response if the credentials are malformed or use an unsupported scheme.
     pub fn credentials(&self) -> Result<Option<Credentials>, Response> {
         let Some(header) = self.headers.get(AUTHORIZATION) else { return Ok(None) };
         match header.to_str().ok().and_then(read_credentials) {
@@ -116,20 +118,20 @@ impl Request {
         }
     }
 
-    /// The start of this service's addresses as the client knows them; `listener` where it does not say.
+    /// Returns the service's base URL as the client sees it. Uses `listener` if there is no `Host` header.
     #[must_use]
     pub fn base(&self, listener: &str) -> String {
         let scheme = if self.is_secure { "https" } else { "http" };
         format!("{scheme}://{}", self.host().unwrap_or(listener))
     }
 
-    /// A header by its name; `None` also when it is not plain text.
+    /// Returns a header by name, or `None` if it is missing or not plain text.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// A cookie by its name (RFC 6265).
+    /// Returns a cookie by name (RFC 6265).
     #[must_use]
     pub fn cookie(&self, name: &str) -> Option<&str> {
         let cookies = self.headers.get_all(COOKIE).into_iter().filter_map(|header| header.to_str().ok());
@@ -210,8 +212,8 @@ impl Request {
         }
     }
 
-    /// Whether no page of another machine sent the request. A listener that others may use has names of its own, and a
-    /// page that came from there may use it too.
+    /// Checks the `Host` and `Origin` headers to reject requests from other sites' pages. A public listener accepts any
+    /// host name, and pages served from that same host.
     pub(crate) fn is_proper(&self, is_for_others: bool) -> bool {
         let origin =
             self.header(ORIGIN.as_str()).map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));
@@ -221,7 +223,7 @@ impl Request {
     }
 }
 
-/// Reads `Authorization`: a name and a password (RFC 7617), or a token (RFC 6750).
+/// Parses an `Authorization` header: Basic (RFC 7617) or Bearer (RFC 6750).
 fn read_credentials(header: &str) -> Option<Credentials> {
     let (scheme, rest) = header.split_once(' ')?;
     let rest = rest.trim();
@@ -234,7 +236,7 @@ fn read_credentials(header: &str) -> Option<Credentials> {
     Some(Credentials::Password { user: user.to_owned(), password: Secret::new(password), is_token: false })
 }
 
-/// Whether a host, with or without a port, is this machine's loopback.
+/// Returns whether `host`, with or without a port, is a loopback name or address.
 pub(crate) fn names_this_machine(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),

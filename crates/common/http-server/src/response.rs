@@ -46,7 +46,7 @@ impl Response {
         if self.content_type.as_deref() == Some(EVENTS) {
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
             headers.insert(VARY, HeaderValue::from_static("origin"));
-            // A page of another port of this machine is another origin to a browser.
+            // A browser treats a page from another port on this machine as a different origin.
             headers.extend(origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
         }
         if let Some(value) = self.content_type.and_then(|value| HeaderValue::try_from(value).ok()) {
@@ -58,9 +58,9 @@ impl Response {
 
 /// A response with additional headers, which replace the default ones.
 pub struct Answer {
-    /// Its status and body.
+    /// The status and body.
     pub response: Response,
-    /// Names in small letters, and values. One whose value is no text of a header is left out.
+    /// Lowercase header names and their values. Headers with invalid values are omitted.
     pub headers: Vec<(&'static str, String)>,
 }
 

@@ -1,4 +1,4 @@
-//! A listener with a thread of its own, beside a node or alone.
+//! Runs a listener on a dedicated thread, either embedded in a node or standalone.
 
 use crate::listener::Listener;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use tokio::task::{LocalSet, spawn_local};
 /// The stack of a service's thread: as large as a main thread's, which the SQL nesting limits are tested against.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Serves until it is dropped.
+/// A running service. It stops when dropped.
 pub struct Service {
     name: &'static str,
     address: SocketAddr,
@@ -19,10 +19,11 @@ pub struct Service {
 }
 
 impl Service {
-    /// Runs `serve` on a thread of this name. Its tasks need not be `Send`.
+    /// Runs `serve` on a new thread called `name`. Its tasks need not be `Send`.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    ///
+    /// Fails if the thread cannot be spawned.
     pub fn start<F: Future<Output = std::io::Error> + 'static>(
         name: &'static str,
         listener: Listener,
@@ -39,7 +40,7 @@ impl Service {
                 }
             };
             match runtime {
-                // A task of its own: what `block_on` runs itself is woken with every other task.
+                // Spawn a separate task, because the future passed to `block_on` is woken along with every other task.
                 Ok(runtime) => {
                     let served = LocalSet::new().block_on(&runtime, async { spawn_local(serving).await });
                     if let Err(error) = served {
@@ -65,7 +66,7 @@ impl Service {
         self.address
     }
 
-    /// The start of its addresses, such as `https://127.0.0.1:8081`.
+    /// Returns the base URL, such as `https://127.0.0.1:8081`.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[test]
-fn a_port_for_others_has_a_login_or_its_operator_wants_none() {
+fn public_listener_requires_authentication_or_opt_in() {
     let with_login = ListenerOptions { users_log_in: true, ..ListenerOptions::default() };
     let on_purpose = ListenerOptions { may_be_insecure: true, ..ListenerOptions::default() };
     let own = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("nobody else reaches it");
@@ -29,7 +29,7 @@ fn a_port_for_others_has_a_login_or_its_operator_wants_none() {
 }
 
 #[test]
-fn hosts_are_told_apart_with_their_ports() {
+fn loopback_hosts_are_recognized_with_or_without_port() {
     for own in ["localhost", "LocalHost:8081", "127.0.0.1:8081", "127.9.9.9", "[::1]:8081"] {
         assert!(names_this_machine(own), "{own}");
     }
@@ -47,9 +47,9 @@ async fn ask(address: std::net::SocketAddr, headers: &str) -> String {
     answer
 }
 
-/// A page on the internet whose name leads to 127.0.0.1 sends its own name as the host.
+/// In a DNS rebinding attack, a page whose name resolves to 127.0.0.1 sends its own name as the host.
 #[tokio::test]
-async fn a_page_of_another_machine_is_refused() {
+async fn foreign_host_or_origin_is_rejected() {
     let listener = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("loopback");
     let address = listener.address();
     let echo = |mut request: super::Request| async move {
@@ -90,9 +90,9 @@ async fn a_page_of_another_machine_is_refused() {
     tokio::task::LocalSet::new().run_until(test).await;
 }
 
-/// The static program of a container found no address for `:9404`.
+/// Regression test: the statically linked binary in a container resolved `:9404` to no address.
 #[test]
-fn an_address_without_a_host_is_every_address_of_the_machine() {
+fn empty_host_resolves_to_all_interfaces() {
     let found = resolve(":9404").unwrap();
     assert!(found.iter().all(|address| address.ip().is_unspecified() && address.port() == 9404), "{found:?}");
     assert_eq!(found.iter().map(|address| address.is_ipv4()).collect::<Vec<_>>(), [false, true]);

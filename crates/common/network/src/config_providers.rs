@@ -1,4 +1,4 @@
-//! Resolves the placeholders in the properties of a node or a client from the real environment and file system.
+//! Resolves placeholders in a node's or client's properties from the real environment and file system.
 
 use config::{Properties, ProviderError, ProviderSources};
 use std::io;

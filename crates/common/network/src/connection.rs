@@ -1,9 +1,9 @@
-//! One connection: one task that reads, cuts frames, asks the service, keeps replies in order and sends them.
+//! Server-side connection: one task that reads, splits frames, calls the service, and sends the responses in order.
 //!
-//! Each turn handles every complete frame that has arrived, then sends every reply that is ready with as few system
-//! calls as possible. It stops reading when too many replies wait, or too many bytes of them, also where one that is
-//! not ready holds up later ones: so a peer that does not read cannot make it hold more (S12). When its requests take
-//! long, it lets other connections run in between.
+//! Each turn handles every complete frame that has arrived, and then sends every ready response with as few system
+//! calls as possible. It stops reading when the number or total size of queued responses exceeds its limit, including
+//! responses blocked behind one that is not ready. A peer that does not read therefore cannot make it buffer more
+//! (S12). When requests take long, it yields to other connections between them.
 
 pub(crate) mod input;
 mod output;
@@ -27,15 +27,15 @@ use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant, Sleep};
 
-/// A connection with more to do lets others run after this many rounds.
+/// Number of read-and-send rounds after which a busy connection yields.
 const ROUNDS_PER_TURN: usize = 8;
-/// And after its frames have taken this long: most take microseconds, but one may make the node look through gigabytes
-/// (S16).
+/// Frame processing time after which a connection yields. Most frames take microseconds, but one may make the node scan
+/// gigabytes (S16).
 const FRAMES_PER_TURN_MAX: Duration = Duration::from_millis(1);
 
-/// How long a connection that the node ends waits for the peer to read its last replies and close.
+/// How long a connection closed by the node waits for the peer to read its last responses and close.
 const LINGER_MAX: Duration = Duration::from_millis(500);
-/// Bytes thrown away at a time while waiting for that.
+/// Size of the buffer for input that is discarded while lingering.
 const DISCARD: usize = 16 * 1024;
 
 /// State that a connection shares with others.
@@ -48,7 +48,7 @@ pub(crate) struct Wiring<S> {
 }
 
 impl<S: Service> Wiring<S> {
-    /// The largest frame that the connection may send now.
+    /// Returns the largest frame size that the peer may currently send.
     fn request_bytes_max(&self, session: &S::Session) -> usize {
         let max = self.options.request_bytes_max;
         self.service.request_bytes_max(session).map_or(max, |lower| lower.min(max))
@@ -57,21 +57,21 @@ impl<S: Service> Wiring<S> {
 
 /// Why a connection ends.
 enum End {
-    /// The peer, the network or our own shutdown: nothing to tell.
+    /// Closed by the peer, the network or our own shutdown. Nothing is logged.
     Quiet,
-    /// Something that an operator may want to know.
+    /// Closed for a reason that is logged for the operator.
     Because(String),
 }
 
-/// The place of a reply in the order of requests.
+/// A response's slot in request order.
 enum Slot {
     Ready(Outgoing),
     Waiting(Pending),
     Close(String),
 }
 
-/// How long the frames of one turn have taken. The clock is looked at before the second and each later frame, so who
-/// has one in flight pays nothing.
+/// Tracks the frame processing time of one turn. The clock is read only from the second frame on, so a client with one
+/// request in flight pays nothing.
 #[derive(Default)]
 struct Pace {
     frames: usize,
@@ -80,7 +80,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// Before a frame: whether it may be handled in this turn.
+    /// Returns whether another frame may be handled in this turn.
     fn admits_frame(&mut self) -> bool {
         if self.frames > 0 && !self.is_over {
             let now = Instant::now();
@@ -96,23 +96,23 @@ struct Connection<S: Service> {
     wiring: Wiring<S>,
     input: Input<Rc<BufferPool>>,
     replies: VecDeque<Slot>,
-    /// The frame that the next ones have to wait for.
+    /// The frame that blocks the handling of later frames.
     undecided: Option<Undecided>,
-    /// Wire bytes of those of them that are ready.
+    /// Wire size of the ready responses in `replies`, in bytes.
     ready_bytes: usize,
-    /// Bytes that these hold in memory.
+    /// Memory used by the ready responses in `replies`, in bytes.
     ready_held: usize,
     output: Output,
     unsent: Unsent,
     pace: Pace,
     last_active: Instant,
-    /// No more frames are taken: the peer, the service or the node is about to end it.
+    /// Set when the peer, the service or the node is closing the connection. No more frames are accepted.
     closing: bool,
-    /// A quota keeps its peer waiting until then.
+    /// The end of the current quota throttle, during which nothing is read.
     muted: Option<Pin<Box<Sleep>>>,
 }
 
-/// Runs a connection to its end.
+/// Runs a connection until it closes.
 pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, wiring: Wiring<S>) {
     let session = wiring.service.connected(&peer);
     let request_bytes_max = wiring.request_bytes_max(&session);
@@ -139,8 +139,8 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, wiring: Wi
     let (mut is_registered, mut ending_seen) = (false, false);
     let mut idle = pin!(tokio::time::sleep(connection.wiring.options.idle_max.unwrap_or(Duration::ZERO)));
     let end = std::future::poll_fn(|cx| {
-        // A task keeps its waker, so one poll is enough until the end has begun. Each poll takes a lock that all share.
-        // A poll without budget registers nothing.
+        // A task keeps its waker, so one poll suffices until shutdown starts. This matters because each poll takes a
+        // lock shared by all connections. A poll without coop budget does not register the waker.
         let may_end = !is_registered || connection.wiring.shutdown.has_changed();
         is_registered = is_registered || tokio::task::coop::has_budget_remaining();
         if may_end && !ending_seen && ending.as_mut().poll(cx).is_ready() {
@@ -164,21 +164,21 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, wiring: Wi
     })
     .await;
     if ending_seen {
-        // In a box of its own: its buffer would else be part of what every connection is made of (S13).
+        // Boxed so that its buffer does not enlarge every connection's future (S13).
         Box::pin(linger(connection.transport.socket())).await;
     }
 }
 
-/// Has the task polled again when everybody else was and the sockets were asked what is new. A task that only wakes
-/// itself may be polled some sixty times before that, and who has just sent something waits as long.
+/// Schedules the task to run again after all other tasks and after the runtime has polled the sockets. A task that
+/// simply wakes itself may be polled about sixty times before that, which delays newly arrived requests.
 fn after_the_sockets(cx: &mut Context<'_>) {
-    // The first poll gives the waker to the runtime, which is all that is wanted of it.
+    // The first poll hands the waker to the runtime, which is all that is needed.
     let _pending = pin!(tokio::task::yield_now()).poll(cx);
 }
 
-/// Ends the sending side and reads what the peer still sends until it closes too. Closing with unread requests would
-/// make the kernel reset the connection, and a reset takes back replies that the peer has not read: it would send again
-/// what was confirmed.
+/// Shuts down the write side and drains input until the peer closes too. Closing with unread requests would make the
+/// kernel reset the connection, which discards responses that the peer has not read yet. It would then resend requests
+/// that were already acknowledged.
 async fn linger(stream: &TcpStream) {
     let socket = socket2::SockRef::from(stream);
     if socket.shutdown(std::net::Shutdown::Write).is_err() {
@@ -194,12 +194,12 @@ async fn linger(stream: &TcpStream) {
             }
         }
     };
-    // A peer that goes on sending has had its time.
+    // Stop waiting for a peer that keeps sending.
     let _in_time = tokio::time::timeout(LINGER_MAX, drained).await;
 }
 
 impl<S: Service> Connection<S> {
-    /// Works until everything waits or others should have their turn.
+    /// Runs until all work is blocked or the connection should yield.
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.pace = Pace::default();
         let mut give_way = false;
@@ -231,7 +231,7 @@ impl<S: Service> Connection<S> {
                     _ => {}
                 }
             }
-            // Between the slices of a large answer, other connections may have got requests.
+            // Yield between the slices of a large response, since other connections may have received requests.
             if self.pace.is_over || (give_way && self.output.is_in_file()) {
                 after_the_sockets(cx);
                 return Poll::Pending;
@@ -257,11 +257,11 @@ impl<S: Service> Connection<S> {
             && self.undecided.is_none()
             && self.replies.len() < self.wiring.options.pipeline_max
             && unsent < self.wiring.options.reply_bytes_max
-            // One answer is everybody's, whatever others hold.
+            // Every connection may have one response, regardless of the memory that others use.
             && (unsent == 0 || !self.unsent.is_used_up())
     }
 
-    /// Whether a quota keeps the peer waiting. If so, the task is woken when that is over.
+    /// Returns whether a quota is throttling the peer. If so, the task is woken when the throttle ends.
     fn is_muted(&mut self, cx: &mut Context<'_>) -> bool {
         (self.muted.is_some() || self.cx.mute.is_set()) && self.poll_mute(cx)
     }
@@ -277,7 +277,7 @@ impl<S: Service> Connection<S> {
         self.muted.is_some()
     }
 
-    /// Handles the frames that are there, and reads once when there are none; says whether anything moved.
+    /// Handles the buffered frames, and then reads once if more may be accepted. Returns whether it made progress.
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
         let mut moved = self.decide(cx);
         moved |= self.handle_frames(cx)?;
@@ -297,7 +297,7 @@ impl<S: Service> Connection<S> {
                 moved = true;
             }
             Ok(Received::End) => {
-                // The peer is gone: send what is ready, drop what is not.
+                // The peer has disconnected: send the ready responses and drop the rest.
                 self.closing = true;
                 self.settle(cx);
                 self.replies.clear();
@@ -332,7 +332,7 @@ impl<S: Service> Connection<S> {
         Ok(moved)
     }
 
-    /// Takes the answer to a frame.
+    /// Processes the service's reply to a frame.
     fn take(&mut self, reply: Reply, cx: &mut Context<'_>) {
         match reply {
             Reply::Now(outgoing) => self.enqueue(Slot::Ready(outgoing)),
@@ -354,7 +354,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Looks whether the answer is known that the next frames wait for; true when it is now.
+    /// Polls the reply that blocks later frames. Returns `true` if it has just resolved.
     fn decide(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(undecided) = &mut self.undecided else { return false };
         let Poll::Ready(reply) = undecided.as_mut().poll(cx) else { return false };
@@ -368,7 +368,8 @@ impl<S: Service> Connection<S> {
             self.closing = true;
         }
         match slot {
-            // With nothing before it a ready reply goes straight out, and counts against the bytes at once.
+            // A ready response with nothing ahead of it goes straight to the output and counts against the byte limit
+            // immediately.
             Slot::Ready(outgoing) if self.replies.is_empty() => self.output.push(outgoing, &*self.wiring.service),
             Slot::Ready(outgoing) => {
                 self.ready_bytes += outgoing.wire_len();
@@ -379,7 +380,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Moves the replies that are ready, in order, to the output; says whether one moved.
+    /// Moves the ready responses to the output, in order. Returns whether any were moved.
     fn settle(&mut self, cx: &mut Context<'_>) -> bool {
         let mut moved = false;
         while let Some(slot) = self.replies.front_mut() {
@@ -407,8 +408,8 @@ impl<S: Service> Connection<S> {
         moved
     }
 
-    /// Ends a connection on which nothing has moved for too long, and one that holds memory that others wait for and is
-    /// slow. A reply that the service still works on keeps it open.
+    /// Closes a connection that has been idle too long, or that is slow while holding memory that others need. A
+    /// response that the service is still preparing keeps it open.
     fn poll_idle(&mut self, cx: &mut Context<'_>, mut idle: Pin<&mut Sleep>) -> Poll<End> {
         let idle_max = self.wiring.options.idle_max;
         let held = self.held_until();
@@ -423,7 +424,7 @@ impl<S: Service> Connection<S> {
                 self.wiring.options.observer.slow_request_closed();
                 return Poll::Ready(End::Because(reason.to_owned()));
             }
-            // Others may come to wait later: it is looked at again.
+            // Check again later, since others may start waiting for memory.
             let held = self.held_until().map(|held| held.max(now + HELD_GRACE));
             let deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
             if deadline.is_some_and(|deadline| deadline <= now) {
@@ -436,18 +437,18 @@ impl<S: Service> Connection<S> {
         Poll::Pending
     }
 
-    /// Until when it may hold what it holds while others want it.
+    /// Returns the deadline until which the connection may hold its memory while others need it.
     fn held_until(&self) -> Option<Instant> {
         self.input.held_until().into_iter().chain(self.unread_until()).min()
     }
 
-    /// Until when its peer must have taken some of the answers that it can take. Those that wait for an earlier one
-    /// that is not ready are not its fault.
+    /// Returns the deadline by which the peer must read some of the responses available to it. Responses blocked behind
+    /// an earlier one that is not ready do not count.
     fn unread_until(&self) -> Option<Instant> {
         (self.output.held() > 0).then(|| self.last_active + HELD_GRACE)
     }
 
-    /// Why it must not hold any longer what others want.
+    /// Returns the reason to close the connection if it has held contended memory for too long.
     fn is_too_slow(&self, now: Instant) -> Option<&'static str> {
         let is_over = |until: Option<Instant>| until.is_some_and(|until| until <= now);
         if is_over(self.input.held_until()) && self.input.others_wait() {

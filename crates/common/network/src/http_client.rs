@@ -202,7 +202,7 @@ mod tests {
     use super::{HttpError, fetch};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    /// Returns the request that a server receives, and the body that the client makes of `response`.
+    /// Returns the request that a server receives, and the body that the client decodes from `response`.
     async fn exchange(response: &str, bytes_max: usize) -> (String, Result<bytes::Bytes, HttpError>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

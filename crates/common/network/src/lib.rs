@@ -1,11 +1,10 @@
-//! Connections: listeners that accept and spread them, one task each that keeps replies in request order, and the
-//! client side of one connection.
+//! Networking: listeners that accept and distribute connections, one task per connection that keeps responses in
+//! request order, and the client side of a connection.
 //!
-//! Invariants: one task owns a socket, and waits while another thread sends for it. Memory grows only with bytes
-//! received, and all connections' together has a limit. Replies leave in the order of their requests. Every queue has
-//! a limit. A malformed frame closes its own connection and no other. The server's side knows frames and their sizes,
-//! and not their content; only [`Channel`] reads headers. Everything runs on current-thread runtimes inside a
-//! `LocalSet`.
+//! Invariants: one task owns a socket, and waits while another thread sends on its behalf. Memory grows only with the
+//! bytes received, and its total across connections is limited. Responses are sent in request order. Every queue is
+//! bounded. A malformed frame closes only its own connection. The server side knows frames and their sizes but not
+//! their content; only [`Channel`] reads headers. Everything runs on current-thread runtimes inside a `LocalSet`.
 
 mod config_providers;
 mod connection;

@@ -1,7 +1,7 @@
-//! A listening socket, the acceptor that spreads its connections over the loops in turn, and the loops that run them.
+//! A listening socket, the acceptor that distributes its connections round-robin, and the event loops that run them.
 //!
-//! One acceptor rather than SO_REUSEPORT: counts and limits stay exact, and connections are spread evenly also when
-//! there are few.
+//! A single acceptor is used rather than SO_REUSEPORT, so that counts and limits stay exact and even a few connections
+//! are spread evenly.
 
 use crate::connection::{self, Wiring};
 use crate::log_limit::{LogLimit, safe};
@@ -22,29 +22,31 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Duration;
 
-/// Connections on their way from the acceptor to one loop; beyond it the acceptor waits, and the backlog after it.
+/// Capacity of the queue from the acceptor to one loop. When it is full, the acceptor waits and connections stay in the
+/// backlog.
 const HANDOVER_MAX: usize = 256;
-/// After a failed accept (EMFILE above all) the acceptor rests this long instead of spinning.
+/// Backoff after a failed accept (usually EMFILE), so that the acceptor does not spin.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// Congestion controls of this name pace what they send with a timer of the kernel.
+/// Name prefix of the congestion control algorithms that pace with a kernel timer.
 const PACING: &[u8] = b"bbr";
-/// One that does not, and that every Linux has.
+/// A congestion control algorithm without pacing that every Linux kernel has.
 const UNPACED: &[u8] = b"reno";
 
 /// A bound socket.
 pub struct Listener {
     socket: std::net::TcpListener,
     options: Arc<ListenerOptions>,
-    /// The congestion control that connections over a network get, see [`without_pacing`].
+    /// The congestion control algorithm to restore for remote connections. See [`without_pacing`].
     congestion_control: Option<Arc<[u8]>>,
 }
 
 impl Listener {
-    /// Binds and listens; port 0 takes a free one.
+    /// Binds and listens. Port 0 selects a free port.
     ///
     /// # Errors
-    /// Returns the error of bind(2) and listen(2).
+    ///
+    /// Returns the error of bind(2) or listen(2).
     pub fn bind(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
         let listener = Listener::reserve(address, options)?;
         listener.opener()?.listen()?;
@@ -58,7 +60,7 @@ impl Listener {
     pub fn reserve(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
         let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
         if address.is_ipv6() && address.ip().is_unspecified() {
-            // As Java's sockets: all addresses of both kinds, whatever the system's default is.
+            // Like Java's sockets, accept both IPv4 and IPv6 regardless of the system default.
             socket.set_only_v6(false)?;
         }
         socket.set_reuse_address(true)?;
@@ -71,9 +73,10 @@ impl Listener {
         Ok(Listener { socket: socket.into(), options: Arc::new(options), congestion_control })
     }
 
-    /// As [`Listener::reserve`] on all addresses of the machine: IPv6 and IPv4, or only IPv4 where there is no IPv6.
+    /// Calls [`Listener::reserve`] for all addresses: IPv6 and IPv4, or only IPv4 if IPv6 is unavailable.
     ///
     /// # Errors
+    ///
     /// Returns the error of bind(2).
     pub fn reserve_all(port: u16, options: ListenerOptions) -> io::Result<Listener> {
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
@@ -91,18 +94,20 @@ impl Listener {
         Ok(Opener { socket: self.socket.try_clone()?.into(), backlog: self.options.backlog.max(1) })
     }
 
-    /// The address with its real port.
+    /// Returns the bound address, with its real port.
     ///
     /// # Errors
-    /// Those of getsockname(2).
+    ///
+    /// Returns the error of getsockname(2).
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
 
-    /// Splits into one acceptor and `loops` loops, which may run on different threads.
+    /// Splits the listener into one acceptor and `loops` connection loops, which may run on different threads.
     ///
     /// # Panics
-    /// When `loops` is 0.
+    ///
+    /// Panics if `loops` is 0.
     #[must_use]
     pub fn spread(self, loops: usize) -> (Acceptor, Vec<ConnectionLoop>) {
         assert!(loops > 0, "at least one connection loop is required");
@@ -132,7 +137,7 @@ impl Opener {
     }
 }
 
-/// A connection on its way to a loop.
+/// An accepted connection being handed to a loop.
 struct Accepted {
     stream: std::net::TcpStream,
     peer: Peer,
@@ -148,39 +153,40 @@ pub struct Acceptor {
     congestion_control: Option<Arc<[u8]>>,
 }
 
-/// Makes the connections of a listener begin without pacing, where the system's congestion control paces. Between two
-/// ends on one machine there is nothing to control, while a timer for each segment costs three times what sending it
-/// does (docs/internals/hot-path.md). A connection that has begun to pace does not stop, so this cannot wait until it
-/// is there. Returns the congestion control that connections over a network are to get back.
+/// Makes a listener's connections start without pacing if the system's congestion control paces. A local connection has
+/// no congestion, and a timer per segment costs three times as much as sending it (docs/internals/hot-path.md). A
+/// connection that has started pacing never stops, so this must be set before accepting. Returns the algorithm to
+/// restore for remote connections.
 fn without_pacing(socket: &socket2::Socket) -> Option<Arc<[u8]>> {
     let name = socket.tcp_congestion().ok()?;
     let name = name.split(|byte| *byte == 0).next().filter(|name| name.starts_with(PACING))?;
     socket.set_tcp_congestion(UNPACED).ok().map(|()| Arc::from(name))
 }
 
-/// Whether a socket of IPv6 failed because the system has none: it is left out of the kernel or switched off. Anything
-/// else, as a port that is taken, is told.
+/// Returns whether an IPv6 socket failed because IPv6 is missing from the kernel or disabled. Other errors, such as a
+/// port in use, are reported.
 fn lacks_ipv6(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let none = [Errno::AFNOSUPPORT, Errno::ADDRNOTAVAIL, Errno::PROTONOSUPPORT];
     error.raw_os_error().is_some_and(|raw| none.contains(&Errno::from_raw_os_error(raw)))
 }
 
-/// An address of IPv4 that came over a socket for both, as itself.
+/// Converts an IPv4-mapped IPv6 address to IPv4.
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Whether both ends are on this machine.
+/// Returns whether both ends are on this machine.
 fn is_local(remote: SocketAddr, local: SocketAddr) -> bool {
     remote.ip().is_loopback() || remote.ip() == local.ip()
 }
 
 impl Acceptor {
-    /// Accepts until `shutdown` begins. Runs on any one runtime.
+    /// Accepts connections until shutdown starts. May run on any runtime.
     ///
     /// # Errors
-    /// When the socket cannot be registered with the runtime.
+    ///
+    /// Fails if the socket cannot be registered with the runtime.
     pub async fn run(self, mut shutdown: Shutdown) -> io::Result<()> {
         let socket = TcpListener::from_std(self.socket.try_clone()?)?;
         let accepting = async {
@@ -217,7 +223,7 @@ impl Acceptor {
             ));
             return Ok(());
         };
-        // Off this runtime's reactor: another one's will watch it.
+        // Deregister from this runtime's reactor, since the loop's runtime takes over.
         let stream = stream.into_std()?;
         stream.set_nodelay(true)?;
         let socket = socket2::SockRef::from(&stream);
@@ -229,7 +235,7 @@ impl Acceptor {
         if let Some(name) = self.congestion_control.as_ref().filter(|_| !is_local(remote, local))
             && let Err(error) = socket.set_tcp_congestion(name)
         {
-            // It is served as well without; a sandbox may allow nothing else.
+            // The connection works without it, and a sandbox may allow no other algorithm.
             self.warn(&format!(
                 "failed to set the system's congestion control on the connection from {remote}; continuing: {error}"
             ));
@@ -263,9 +269,8 @@ pub struct ConnectionLoop {
 }
 
 impl ConnectionLoop {
-    /// Runs connections until `shutdown` begins, then until they have sent their replies or the deadline passes. Must
-    /// run inside a `LocalSet`. A listener's service and those of other listeners on the same loop may be the same
-    /// `Rc`.
+    /// Runs connections until shutdown starts, and then until they have sent their responses or the deadline passes.
+    /// Must run inside a `LocalSet`. Listeners on the same loop may share one service `Rc`.
     pub async fn run<S: Service>(mut self, service: Rc<S>, mut shutdown: Shutdown) {
         let pool = Rc::new(BufferPool::default());
         let mut tasks = JoinSet::new();
@@ -319,7 +324,7 @@ impl ConnectionLoop {
             let Some(tls) = wiring.options.tls.clone() else {
                 return connection::run(Transport::Plain(stream), accepted.peer, wiring).await;
             };
-            // In boxes of their own: what every plain connection is made of would else grow by them (S13).
+            // Boxed so that the TLS futures do not enlarge every plaintext connection's future (S13).
             if let Some(transport) = Box::pin(shake_hands(&tls, stream, &accepted.peer, &wiring)).await {
                 let peer = Peer { certificate: transport.certificate(), ..accepted.peer };
                 Box::pin(connection::run(transport, peer, wiring)).await;
@@ -328,7 +333,7 @@ impl ConnectionLoop {
     }
 }
 
-/// Begins TLS; `None` when that failed, or the node stops meanwhile.
+/// Runs the TLS handshake. Returns `None` if it fails or the node shuts down meanwhile.
 async fn shake_hands<S>(tls: &TlsServer, stream: TcpStream, peer: &Peer, wiring: &Wiring<S>) -> Option<Transport> {
     let mut shutdown = wiring.shutdown.clone();
     let shaken = tokio::select! {
@@ -337,7 +342,7 @@ async fn shake_hands<S>(tls: &TlsServer, stream: TcpStream, peer: &Peer, wiring:
     };
     match shaken {
         Ok(transport) => Some(transport),
-        // A controller without the brokers' certificates watches them by connections that say nothing.
+        // A controller without the brokers' certificates monitors them with connections that send nothing.
         Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
             tracing::debug!(listener = %peer.listener, remote = %peer.remote, "closed a connection: TLS handshake timed out");
             None
@@ -359,7 +364,7 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
     }
 }
 
-/// Holds a connection's place in the counts, however its task ends.
+/// Keeps a connection in the connection counts until its task ends for any reason.
 struct Open {
     options: Arc<ListenerOptions>,
     _slot: Slot,

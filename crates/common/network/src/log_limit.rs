@@ -1,11 +1,11 @@
-//! At most a few lines a second about bad connections, so that a flood of them cannot fill a disk.
+//! Rate limit for log lines about bad connections, so that a flood of them cannot fill a disk.
 
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
 const LINES_PER_WINDOW: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
-/// Text from a peer is cut here.
+/// Maximum number of characters logged from a peer's text.
 const TEXT_CHARS_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -15,7 +15,7 @@ struct Window {
     suppressed: u64,
 }
 
-/// Counts lines of one listener.
+/// The log rate limiter of one listener.
 #[derive(Debug)]
 pub(crate) struct LogLimit(Mutex<Window>);
 
@@ -24,7 +24,7 @@ impl LogLimit {
         Self(Mutex::new(Window { start: None, lines: 0, suppressed: 0 }))
     }
 
-    /// Whether a line may be written now; if so, how many were not written since the last one.
+    /// Returns `None` if the line must be suppressed, or else the number of lines suppressed since the last one.
     pub(crate) fn admit(&self, now: Instant) -> Option<u64> {
         let mut window = self.0.lock();
         if window.start.is_none_or(|start| now.duration_since(start) >= WINDOW) {
@@ -40,7 +40,7 @@ impl LogLimit {
     }
 }
 
-/// Text that may hold a peer's bytes, made safe for a log: escaped and cut (S15).
+/// Escapes and truncates text that may contain a peer's bytes, so that it is safe to log (S15).
 pub(crate) fn safe(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).flat_map(char::escape_debug).collect()
 }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn s14_a_flood_of_bad_connections_writes_few_lines_and_counts_the_rest() {
+    fn s14_log_flood_is_rate_limited_and_counted() {
         let limit = LogLimit::new();
         let start = Instant::now();
         let written = (0..1000).filter(|_| limit.admit(start).is_some()).count();
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn s15_text_of_a_peer_cannot_forge_a_line_or_fill_one() {
+    fn s15_peer_text_is_escaped_and_truncated() {
         assert_eq!(safe("a\nb\u{1b}[31m\0"), "a\\nb\\u{1b}[31m\\0");
         assert_eq!(safe(&"x".repeat(40_000)).len(), TEXT_CHARS_MAX);
     }

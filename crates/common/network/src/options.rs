@@ -1,4 +1,4 @@
-//! The options of a listener and its connections: names, limits, and the parts that they share with other listeners.
+//! Options of a listener and its connections: the name, limits, and state shared with other listeners.
 
 use crate::quotas::ConnectionQuotas;
 use crate::reply_memory::ReplyMemory;
@@ -11,39 +11,39 @@ use tokio::time::Duration;
 /// Kafka's default of `socket.request.max.bytes`.
 const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
 
-/// How a listener and its connections behave.
+/// Configuration of a listener and its connections.
 #[derive(Clone)]
 pub struct ListenerOptions {
     /// The listener's name.
     pub name: Arc<str>,
-    /// TLS, if its connections have it.
+    /// The TLS configuration, if enabled.
     pub tls: Option<Arc<TlsServer>>,
     /// `socket.listen.backlog.size`.
     pub backlog: i32,
     /// `socket.request.max.bytes`: a larger frame closes its connection before anything is allocated for it.
     pub request_bytes_max: usize,
-    /// `queued.max.request.bytes`, over all connections: shared by the listeners of a node.
+    /// `queued.max.request.bytes`: the request memory for all connections, shared by the listeners of a node.
     pub request_memory: Arc<RequestMemory>,
-    /// `connections.max.idle.ms`; `None` for never.
+    /// `connections.max.idle.ms`. `None` disables the timeout.
     pub idle_max: Option<Duration>,
-    /// Requests of one connection whose replies are not sent yet; beyond it nothing is read.
+    /// Maximum number of unsent responses per connection. Reading pauses at this limit.
     pub pipeline_max: usize,
-    /// Bytes of ready replies of one connection; beyond it nothing is read.
+    /// Maximum size of one connection's ready responses, in bytes. Reading pauses at this limit.
     pub reply_bytes_max: usize,
-    /// Bytes of ready replies of all connections: shared by the listeners of a node.
+    /// The memory for the ready responses of all connections, shared by the listeners of a node.
     pub reply_memory: Arc<ReplyMemory>,
     /// `socket.receive.buffer.bytes`; `None` (-1) lets the kernel tune it, which is twice as fast.
     pub receive_buffer_bytes: Option<usize>,
-    /// `socket.send.buffer.bytes`; as above.
+    /// `socket.send.buffer.bytes`; `None` (-1) lets the kernel tune it.
     pub send_buffer_bytes: Option<usize>,
-    /// Counts of connections, shared by the listeners of a node.
+    /// Connection counts and limits, shared by the listeners of a node.
     pub quotas: Arc<ConnectionQuotas>,
-    /// Is told what happens.
+    /// Receives connection events for metrics.
     pub observer: Arc<dyn Observer>,
 }
 
 impl ListenerOptions {
-    /// Kafka's defaults, under this name.
+    /// Creates options with Kafka's defaults and the given listener name.
     #[must_use]
     pub fn new(name: &str, quotas: Arc<ConnectionQuotas>) -> Self {
         Self {

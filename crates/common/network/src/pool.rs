@@ -1,28 +1,28 @@
-//! Read buffers of one loop. A connection that waits with nothing half-read holds none, so an idle one costs no buffer,
-//! and a busy loop reuses the same warm memory whatever connection speaks.
+//! The read buffer pool of one event loop. A connection with no partial frame holds no buffer, so idle connections cost
+//! none, and a busy loop reuses the same cache-warm memory for all connections.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// A buffer begins with this many bytes of room.
+/// The initial capacity of a buffer, in bytes.
 pub(crate) const BUFFER_BYTES: usize = 16 * 1024;
-/// Larger buffers are given back to the allocator.
+/// Maximum capacity of a pooled buffer. Larger ones are freed.
 const POOLED_BUFFER_BYTES_MAX: usize = 1024 * 1024;
-/// The pool keeps this much at most.
+/// Maximum total capacity of the pool, in bytes.
 const POOL_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Where a reader's buffers come from and go to.
+/// A source of read buffers.
 pub(crate) trait Pool {
-    /// Whether frames leave their reader in the buffer that they were received in.
+    /// Whether frames are handed out in the buffer that received them.
     const GIVES_BUFFERS_AWAY: bool = false;
 
-    /// An empty buffer with some room: [`BUFFER_BYTES`], or more where more is wanted and a larger one lies idle.
+    /// Returns an empty buffer with a capacity of [`BUFFER_BYTES`], or a larger idle one if `wanted` exceeds that.
     fn take(&self, wanted: usize) -> Vec<u8>;
-    /// Takes a buffer back; its content is forgotten.
+    /// Returns a buffer to the pool, discarding its content.
     fn give(&self, buffer: Vec<u8>);
 }
 
-/// Keeps nothing: a client has few connections, and gives whole buffers away as responses.
+/// A pool that keeps nothing, for clients. They have few connections and hand out whole buffers as responses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NoPool;
 
@@ -36,20 +36,20 @@ impl Pool for NoPool {
     fn give(&self, _: Vec<u8>) {}
 }
 
-/// Buffers that no connection holds.
+/// The idle buffers of one event loop.
 #[derive(Debug, Default)]
 pub(crate) struct BufferPool(RefCell<Idle>);
 
 #[derive(Debug, Default)]
 struct Idle {
-    /// Of exactly [`BUFFER_BYTES`]: what small requests need, and what nobody is charged for.
+    /// Buffers of exactly [`BUFFER_BYTES`], which suffice for small requests and are not charged to the memory budget.
     small: Vec<Vec<u8>>,
     large: Vec<Vec<u8>>,
     bytes: usize,
 }
 
 impl Pool for Rc<BufferPool> {
-    /// Of those of its kind the one used last, which is warm.
+    /// Returns the most recently used buffer of the size class, which is likely still in the CPU cache.
     fn take(&self, wanted: usize) -> Vec<u8> {
         let idle = &mut *self.0.borrow_mut();
         let kind = if wanted > BUFFER_BYTES { &mut idle.large } else { &mut idle.small };

@@ -1,7 +1,7 @@
-//! How many connections there may be, in all and from one address (KIP-402, `max.connections.per.ip`), and how many may
-//! begin in a second (KIP-612).
+//! Connection quotas: limits on the number of connections in total and per address (KIP-402, `max.connections.per.ip`),
+//! and on the connection creation rate (KIP-612).
 //!
-//! Counts are exact: one lock, taken once when a connection comes and once when it goes.
+//! Counts are exact: one lock is taken when a connection opens and again when it closes.
 
 use parking_lot::Mutex;
 use quota::{Rate, Table, Window};
@@ -13,28 +13,28 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use types::Monotonic;
 
-/// Addresses whose connections are counted by the second. Those that have begun none lately are forgotten first.
+/// Number of addresses with tracked creation rates at which idle addresses are evicted.
 const RATES_MAX: usize = 50_000;
 
-/// The limits of a node.
+/// The connection limits of a node.
 #[derive(Clone, Debug)]
 pub struct QuotaLimits {
-    /// `max.connections`: over all listeners. Beyond it, accepted connections wait until another one closes.
+    /// `max.connections`, across all listeners. Beyond it, accepted connections wait until another one closes.
     pub connections_max: usize,
-    /// `max.connections.per.ip`: a further connection from that address is closed at once.
+    /// `max.connections.per.ip`. Further connections from that address are closed immediately.
     pub connections_per_ip_max: usize,
     /// `max.connections.per.ip.overrides`, addresses already resolved.
     pub per_ip_overrides: BTreeMap<IpAddr, usize>,
     /// `max.connection.creation.rate`: beyond it, accepted connections wait.
     pub creation_rate_max: f64,
-    /// The quotas of addresses on new connections: one beyond them is closed at once.
+    /// Per-address quotas on the connection creation rate. A connection that exceeds one is closed immediately.
     pub creation_rates: Table,
-    /// The time that both rates look at.
+    /// The measurement window for both rates.
     pub window: Window,
 }
 
 impl Default for QuotaLimits {
-    /// Kafka's defaults: no limit.
+    /// Returns Kafka's defaults, which are unlimited.
     fn default() -> Self {
         Self {
             connections_max: i32::MAX as usize,
@@ -47,7 +47,7 @@ impl Default for QuotaLimits {
     }
 }
 
-/// Counts the connections of a node; shared by its listeners.
+/// Counts and limits the connections of a node. Shared by all its listeners.
 #[derive(Debug)]
 pub struct ConnectionQuotas {
     limits: Mutex<QuotaLimits>,
@@ -60,32 +60,33 @@ pub struct ConnectionQuotas {
 struct Counts {
     total: usize,
     per_ip: BTreeMap<IpAddr, usize>,
-    /// Connections that have begun lately, in all and from addresses that have a quota.
+    /// The connection creation rate in total, and for each address that has a quota.
     rate: Rate,
     rates: BTreeMap<IpAddr, Rate>,
 }
 
 impl ConnectionQuotas {
-    /// Nothing is connected yet.
+    /// Creates the quotas with no connections counted.
     #[must_use]
     pub fn new(limits: QuotaLimits) -> Arc<Self> {
         let (limits, counts) = (Mutex::new(limits), Mutex::new(Counts::default()));
         Arc::new(Self { limits, counts, closed: Notify::new(), began: Instant::now() })
     }
 
-    /// Changes the limits (they are dynamic configs); connections that are open stay open.
+    /// Updates the limits, which are dynamic configs. Open connections stay open.
     pub fn set_limits(&self, limits: QuotaLimits) {
         *self.limits.lock() = limits;
         self.closed.notify_waiters();
     }
 
-    /// How many connections there are.
+    /// Returns the number of open connections.
     #[must_use]
     pub fn total(&self) -> usize {
         self.counts.lock().total
     }
 
-    /// Counts a connection from `remote` in, waiting while the node is full; `None` when its address has too many.
+    /// Admits a connection from `remote`, waiting while the node is at its limit. Returns `None` if the address exceeds
+    /// its own limit.
     pub(crate) async fn admit(self: &Arc<Self>, remote: SocketAddr) -> Option<Slot> {
         let ip = remote.ip().to_canonical();
         loop {
@@ -150,7 +151,7 @@ enum Admission {
     Later(Duration),
 }
 
-/// One counted connection; dropping it counts it out.
+/// A counted connection. Dropping it releases the slot.
 #[derive(Debug)]
 pub(crate) struct Slot {
     quotas: Arc<ConnectionQuotas>,

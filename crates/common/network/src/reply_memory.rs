@@ -1,17 +1,17 @@
-//! Memory for answers that are ready and not sent, shared by all connections of a node (S12).
+//! Memory for responses that are ready but unsent, shared by all connections of a node (S12).
 //!
-//! The answers of one connection have their own limit ([`ListenerOptions::reply_bytes_max`](crate::ListenerOptions));
-//! this is the limit of all. While they use it up a connection is asked nothing more before its answers are sent, and
-//! one whose peer takes none of them for a while is closed. So all together take at most the limit and one answer a
+//! Each connection has its own limit ([`ListenerOptions::reply_bytes_max`](crate::ListenerOptions)); this is the total
+//! limit. While it is exhausted, a connection accepts no more requests until its responses are sent, and a connection
+//! whose peer reads nothing for a while is closed. Total usage is therefore at most the limit plus one response per
 //! connection.
 //!
-//! Only answers that are left at the end of a connection's turn are counted, so a client that reads costs no access to
-//! the shared counter.
+//! Only responses left at the end of a connection's turn are counted, so a client that keeps reading never touches the
+//! shared counter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The memory of one node.
+/// The response memory budget of one node.
 #[derive(Debug)]
 pub struct ReplyMemory {
     limit: usize,
@@ -19,13 +19,13 @@ pub struct ReplyMemory {
 }
 
 impl ReplyMemory {
-    /// Nothing is used yet. `limit` is in bytes.
+    /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<ReplyMemory> {
         Arc::new(ReplyMemory { limit, used: AtomicUsize::new(0) })
     }
 
-    /// Bytes of answers that wait for their peers to read.
+    /// Returns the total size of unsent responses, in bytes.
     #[must_use]
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
@@ -36,7 +36,7 @@ impl ReplyMemory {
     }
 }
 
-/// The memory that one connection holds; dropping it gives it back.
+/// One connection's share of the response memory. Dropping it releases the memory.
 #[derive(Debug)]
 pub(crate) struct Unsent {
     memory: Arc<ReplyMemory>,
@@ -48,12 +48,12 @@ impl Unsent {
         Unsent { memory: Arc::clone(memory), bytes: 0 }
     }
 
-    /// Whether all connections together hold all that they may.
+    /// Returns whether the budget shared by all connections is exhausted.
     pub(crate) fn is_used_up(&self) -> bool {
         self.memory.is_used_up()
     }
 
-    /// From now on it holds so many.
+    /// Sets this connection's usage to `bytes`.
     pub(crate) fn set(&mut self, bytes: usize) {
         if bytes > self.bytes {
             self.memory.used.fetch_add(bytes - self.bytes, Ordering::Relaxed);

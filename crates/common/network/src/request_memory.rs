@@ -1,14 +1,14 @@
-//! Memory for requests that are still arriving, shared by all connections of a node (`queued.max.request.bytes`, S03).
+//! Memory for partially received requests, shared by all connections of a node (`queued.max.request.bytes`, S03).
 //!
-//! Every connection has [`BUFFER_BYTES`](crate::pool::BUFFER_BYTES) of its own, so small requests never wait for
-//! others. A buffer's bytes beyond them are charged here. When all is used, a connection that needs more waits and
-//! nothing is read from it. Memory that comes free goes to the waiting connections, frames of up to
-//! [`SMALL_FRAME_BYTES`] first and otherwise in the order of their coming.
+//! Every connection has a free allowance of [`BUFFER_BYTES`](crate::pool::BUFFER_BYTES), so small requests never wait
+//! for others. Buffer capacity beyond that is charged here. When the budget is exhausted, a connection that needs more
+//! stops reading and waits. Released memory goes to the waiting connections: first those with frames of up to
+//! [`SMALL_FRAME_BYTES`], and otherwise in arrival order.
 //!
-//! It cannot lock up. While somebody waits, a connection that holds memory must go on receiving at a stated pace or is
-//! closed (the connection's part, `Input::held_until`). And when all that hold memory wait themselves, the first of
-//! them may go beyond the limit until its frame is whole, one at a time. So what all buffers take is at most the limit,
-//! one frame, and each connection's own.
+//! This cannot deadlock. While any connection waits, those that hold memory must keep receiving at a minimum rate or be
+//! closed (see `Input::held_until`). If all holders are themselves waiting, the first may exceed the limit until its
+//! frame is complete, one connection at a time. Total usage is therefore at most the limit, plus one frame, plus each
+//! connection's allowance.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -16,45 +16,44 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Waker};
 
-/// The largest request that producers send unless they are told otherwise (`max.request.size` is 1 MiB), and room for
-/// the bytes around it.
+/// The largest request that producers send by default (`max.request.size` is 1 MiB), plus room for overhead.
 const SMALL_FRAME_BYTES: usize = (1 << 20) + (64 << 10);
 
-/// Whether the frame is a large one, and when it came to wait.
+/// A position in the wait queue: whether the frame is large, and its arrival number.
 type Place = (bool, u64);
 
-/// The memory of one node.
+/// The request memory budget of one node.
 #[derive(Debug)]
 pub struct RequestMemory {
     limit: usize,
     state: Mutex<State>,
-    /// `state.waiting.len()`, to be looked at without the lock.
+    /// A copy of `state.waiting.len()` that can be read without the lock.
     waiting: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
 struct State {
     used: usize,
-    /// Connections that hold some and do not wait for more.
+    /// Number of connections that hold memory and are not waiting for more.
     active: usize,
     waiting: BTreeMap<Place, Waker>,
     arrivals: u64,
 }
 
 impl RequestMemory {
-    /// Nothing is used yet. `limit` is in bytes.
+    /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<RequestMemory> {
         Arc::new(RequestMemory { limit, state: Mutex::default(), waiting: AtomicUsize::new(0) })
     }
 
-    /// Bytes that arriving requests hold now.
+    /// Returns the bytes currently held by partially received requests.
     #[must_use]
     pub fn used(&self) -> usize {
         self.state.lock().used
     }
 
-    /// Connections that nothing is read from until others have released memory.
+    /// Returns the number of connections that have stopped reading until memory is released.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.load(Ordering::Relaxed)
@@ -68,24 +67,24 @@ impl RequestMemory {
     }
 }
 
-/// The answer to a wish for more.
+/// The result of a request for more memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grant {
-    /// It may be allocated.
+    /// The memory may be allocated.
     Given,
-    /// Not now. A connection that said it would wait is woken when it should ask again.
+    /// The memory is not available now. A connection that chose to wait is woken when it should retry.
     Refused,
 }
 
-/// The memory that one connection holds; dropping it gives it back.
+/// One connection's share of the request memory. Dropping it releases the memory.
 #[derive(Debug, Default)]
 pub(crate) struct Share {
-    /// None counts nothing: a client's own connections.
+    /// The budget, or `None` for client connections, which are not charged.
     memory: Option<Arc<RequestMemory>>,
     bytes: usize,
-    /// While it waits.
+    /// The position in the wait queue, while waiting.
     place: Option<Place>,
-    /// It may go beyond the limit until its frame is whole.
+    /// Whether this connection may exceed the limit until its frame is complete.
     finishing: bool,
 }
 
@@ -94,22 +93,23 @@ impl Share {
         Share { memory: Some(Arc::clone(memory)), ..Share::default() }
     }
 
-    /// Bytes held.
+    /// Returns the number of bytes held.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether it stands in the queue.
+    /// Returns whether this connection is in the wait queue.
     pub(crate) fn is_waiting(&self) -> bool {
         self.place.is_some()
     }
 
-    /// Whether anybody does.
+    /// Returns whether any connection is in the wait queue.
     pub(crate) fn is_wanted(&self) -> bool {
         self.memory.as_ref().is_some_and(|memory| memory.waiting() > 0)
     }
 
-    /// Asks for `bytes` in all, for a frame of `frame` bytes. With `wait` it is put into the queue when it has to be.
+    /// Requests a total of `bytes` for a frame of `frame` bytes. With `wait`, joins the wait queue if the memory is not
+    /// available.
     pub(crate) fn grow(&mut self, bytes: usize, frame: usize, wait: Option<&Context<'_>>) -> Grant {
         let Some(memory) = self.memory.clone() else { return Grant::Given };
         if bytes <= self.bytes {
@@ -156,12 +156,12 @@ impl Share {
         memory.wake_first(state);
     }
 
-    /// Ends the permission to go beyond the limit, which was for this frame.
+    /// Ends the permission to exceed the limit, which applied only to the completed frame.
     pub(crate) fn frame_is_whole(&mut self) {
         self.finishing = false;
     }
 
-    /// Gives back what is held beyond `bytes`.
+    /// Releases the memory held beyond `bytes`.
     pub(crate) fn shrink(&mut self, bytes: usize) {
         let Some(memory) = self.memory.as_ref().filter(|_| bytes < self.bytes) else { return };
         let state = &mut *memory.state.lock();
@@ -177,7 +177,7 @@ impl Drop for Share {
         if let (Some(memory), Some(place)) = (&self.memory, self.place) {
             let state = &mut *memory.state.lock();
             state.waiting.remove(&place);
-            // As if it did not wait: what it holds is given back below.
+            // Count it as active again, since `shrink` below releases its memory.
             state.active += usize::from(self.bytes > 0);
             self.place = None;
             memory.wake_first(state);

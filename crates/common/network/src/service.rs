@@ -1,4 +1,4 @@
-//! The seam between a connection and the node: the calls of a connection, and their answers.
+//! The interface between a connection and the node: the service that handles frames, and its replies.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -12,36 +12,36 @@ use std::{fmt, io};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// No quota keeps a connection waiting for longer: its client has given up long before.
+/// Maximum quota throttle time for a connection. Its client will have timed out long before.
 const MUTED_MAX: Duration = Duration::from_secs(3_600);
 
 /// A reply that is not ready yet. `None` closes the connection.
 pub type Pending = Pin<Box<dyn Future<Output = Option<Outgoing>>>>;
 
-/// The answer to a frame that decides about it later.
+/// A future that resolves to the reply for a frame that blocks later frames.
 pub type Undecided = Pin<Box<dyn Future<Output = Reply>>>;
 
-/// A wait until a range of a file is in memory. It is kept until the range is sent, and then dropped.
+/// A future that completes when a file range is in memory. It is kept until the range has been sent.
 pub type Warming = Pin<Box<dyn Future<Output = ()>>>;
 
-/// A send that another thread may make, see [`Service::aside`].
+/// A send that can be offloaded to another thread. See [`Service::aside`].
 pub type HeldSend = Box<dyn FnOnce() -> usize + Send>;
 
-/// Answers frames. One value serves all connections of one loop.
+/// Handles request frames. One instance serves all connections of one loop.
 pub trait Service: 'static {
     /// State that the service keeps for each connection.
     type Session: 'static;
 
-    /// A connection was accepted.
+    /// Creates the session state for a newly accepted connection.
     fn connected(&self, peer: &Peer) -> Self::Session;
 
-    /// Answers one frame (without its size). Called in the order of the frames, one at a time for each connection, and
-    /// before earlier replies are ready: whatever must happen in request order has to happen in here, not in a
+    /// Handles one frame, without its size prefix. Called in frame order, one at a time per connection, and possibly
+    /// before earlier replies are ready. Anything that must happen in request order must happen here, not in a
     /// [`Reply::Later`].
     fn call(&self, cx: &mut ConnContext<Self::Session>, frame: &[u8]) -> Reply;
 
-    /// The largest request that this connection may send now, where it is less than the listener's limit: a stranger
-    /// needs little (S01).
+    /// Returns the largest request that this connection may send now, if that is below the listener's limit. An
+    /// unauthenticated client needs only small requests (S01).
     fn request_bytes_max(&self, session: &Self::Session) -> Option<usize> {
         let _ = session;
         None
@@ -54,56 +54,57 @@ pub trait Service: 'static {
         None
     }
 
-    /// Runs a large send of [`SendFile::held`] bytes on a thread that gives way to the loops. The send never waits,
-    /// and returns how many bytes have left. With `None` it is not run, and the loop sends in slices.
+    /// Runs a large send of [`SendFile::held`] bytes on a thread with lower priority than the loops. The send never
+    /// blocks and returns the number of bytes sent. If this returns `None`, the send is not run and the loop sends in
+    /// slices.
     fn aside(&self, send: HeldSend) -> Option<JoinHandle<usize>> {
         drop(send);
         None
     }
 }
 
-/// Where a connection comes from and goes to.
+/// The endpoints and identity of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// Unique among the connections of this process.
+    /// The connection ID, unique within this process.
     pub id: u64,
-    /// The other end.
+    /// The remote address.
     pub remote: SocketAddr,
-    /// Our end.
+    /// The local address.
     pub local: SocketAddr,
     /// The listener's name, such as `PLAINTEXT` or `CONTROLLER`.
     pub listener: Arc<str>,
-    /// The certificate that the other end has shown, in DER; `None` without TLS, and where it has none.
+    /// The peer's certificate in DER, or `None` if it presented none or TLS is not used.
     pub certificate: Option<Arc<[u8]>>,
 }
 
-/// The client's software as it named itself in ApiVersions (KIP-511); empty until then.
+/// The client software reported in ApiVersions (KIP-511). Empty until then.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientSoftware {
-    /// Such as `apache-kafka-java`.
+    /// The software name, such as `apache-kafka-java`.
     pub name: String,
-    /// Such as `4.4.0`.
+    /// The software version, such as `4.4.0`.
     pub version: String,
 }
 
-/// Keeps a connection waiting for having done more than its quota allows (KIP-219). Requests that
-/// have come by then are answered.
+/// Throttles a connection that has exceeded its quota (KIP-219). Requests that were already accepted still get
+/// responses.
 #[derive(Clone, Debug, Default)]
 pub struct Mute(Rc<Cell<Option<Instant>>>);
 
 impl Mute {
-    /// The connection's next frame is taken after this time at the earliest.
+    /// Delays the connection's next frame by at least `wait` from now.
     pub fn extend(&self, wait: Duration) {
         let until = Instant::now().checked_add(wait.min(MUTED_MAX));
         self.0.set(self.0.get().max(until));
     }
 
-    /// Until when the connection waits, if that was said since the last look.
+    /// Takes the end of the throttle, if one was set since the last call.
     pub(crate) fn take(&self) -> Option<Instant> {
         self.0.take()
     }
 
-    /// Whether a wait was asked for since the last look.
+    /// Returns whether a throttle has been set and not yet taken.
     pub(crate) fn is_set(&self) -> bool {
         self.0.get().is_some()
     }
@@ -112,32 +113,32 @@ impl Mute {
 /// One connection as the service sees it.
 #[derive(Debug)]
 pub struct ConnContext<S> {
-    /// Its two ends.
+    /// The connection's endpoints.
     pub peer: Peer,
-    /// Set by the service when the client tells.
+    /// The client software, set by the service when the client reports it.
     pub client: ClientSoftware,
     /// The service's state for this connection.
     pub session: S,
-    /// For quotas.
+    /// The quota throttle.
     pub mute: Mute,
-    /// Bytes of a later frame have arrived with the one that is being answered. Its [`Reply::Later`] is then polled a
-    /// second time without a wake.
+    /// Whether bytes of a later frame arrived with the current one. If so, the current frame's [`Reply::Later`] is
+    /// polled a second time without a wakeup.
     pub is_followed: bool,
 }
 
-/// The answer to one frame.
+/// The service's reply to one frame.
 pub enum Reply {
-    /// Ready.
+    /// The response is ready.
     Now(Outgoing),
-    /// Ready later. It is polled at once and then when every earlier reply has been sent, so it must not hold up
-    /// anything but its own connection. Dropped when the connection closes.
+    /// The response will be ready later. The future is polled immediately, and again only after all earlier responses
+    /// have been sent, so it must not block anything but its own connection. It is dropped when the connection closes.
     Later(Pending),
-    /// The reply is not known yet, and the connection's next frames depend on it: none is taken until it is there. That
-    /// may not take long.
+    /// The reply is not known yet, and the connection's later frames depend on it: none is handled until it resolves.
+    /// It must resolve quickly.
     Undecided(Undecided),
     /// The request has no reply (Produce with acks=0).
     Nothing,
-    /// Ready, and the connection closes after it, which the log tells with this reason.
+    /// The response is ready, and the connection closes after it. The reason is logged.
     Last(Outgoing, String),
     /// Close the connection once every earlier reply is sent, and log this reason.
     Close(String),
@@ -156,29 +157,29 @@ impl fmt::Debug for Reply {
     }
 }
 
-/// A whole response frame: bytes, and file ranges that stand between them.
+/// A complete response frame: bytes, with file ranges inserted between them.
 #[derive(Debug, Default)]
 pub struct Outgoing {
-    /// The bytes that are not in files, the frame's size first.
+    /// The bytes that are not in files, starting with the size prefix.
     pub bytes: Vec<u8>,
     /// File ranges, in ascending order of [`FilePiece::at`].
     pub files: Vec<FilePiece>,
-    /// Whether it tells of an error. Nothing is done for it here; a service counts by it.
+    /// Whether the response contains an error. This crate ignores it; services use it for metrics.
     pub has_error: bool,
-    /// Whether it goes to another node of the cluster, which no quota keeps waiting.
+    /// Whether the response goes to another node of the cluster, which is exempt from quota throttling.
     pub is_for_node: bool,
-    /// Where the throttle time stands in the bytes, if the answer has one.
+    /// The offset of the throttle time field in `bytes`, if the response has one.
     pub throttle_time_at: Option<usize>,
 }
 
 impl Outgoing {
-    /// A frame without file ranges.
+    /// Creates a frame without file ranges.
     #[must_use]
     pub fn from_bytes(bytes: Vec<u8>) -> Self {
         Self { bytes, ..Self::default() }
     }
 
-    /// Tells the client how long it has to wait, unless it is told more already.
+    /// Raises the response's throttle time to `wait`, unless it is already higher.
     pub fn tell_throttle_time(&mut self, wait: Duration) {
         let Some(field) = self.throttle_time_at.and_then(|at| self.bytes.get_mut(at..at + 4)) else { return };
         let told = i32::from_be_bytes([field[0], field[1], field[2], field[3]]);
@@ -186,13 +187,13 @@ impl Outgoing {
         field.copy_from_slice(&told.max(wait_ms).to_be_bytes());
     }
 
-    /// Bytes that it keeps in this process's memory.
+    /// Returns the number of bytes that the response keeps in this process's memory.
     pub(crate) fn held(&self) -> usize {
         let held = self.files.iter().filter(|piece| piece.file.held(piece.position).is_some());
         self.bytes.len() + held.map(|piece| piece.len).sum::<usize>()
     }
 
-    /// Bytes on the wire.
+    /// Returns the size on the wire, in bytes.
     #[must_use]
     pub fn wire_len(&self) -> usize {
         self.bytes.len() + self.files.iter().map(|piece| piece.len).sum::<usize>()
@@ -210,85 +211,86 @@ pub struct FileRange {
     pub len: usize,
 }
 
-/// A range of a file that belongs into a frame.
+/// A file range that is part of a frame.
 #[derive(Debug)]
 pub struct FilePiece {
-    /// How many of [`Outgoing::bytes`] come before it.
+    /// The offset in [`Outgoing::bytes`] at which the range is inserted.
     pub at: usize,
     /// The file.
     pub file: Arc<dyn SendFile>,
-    /// Where the range begins in the file.
+    /// The start of the range in the file.
     pub position: u64,
-    /// Its length in bytes.
+    /// The length in bytes.
     pub len: usize,
 }
 
-/// A file that can be sent. It may be taken away between two calls, when it is removed from the disk: reading it then
-/// fails, and so does the connection that has sent a part of it.
+/// A file that can be sent. It may be deleted between two calls. Reading then fails, and so does any connection that
+/// has sent part of it.
 pub trait SendFile: fmt::Debug + Send + Sync {
-    /// Lets `send` send some of the kernel's file, and returns how many bytes it has sent. `None`, without a call of
-    /// it, makes the connection copy with [`SendFile::read_at`].
+    /// Calls `send` with the file's descriptor and returns the number of bytes sent. Returning `None` without calling
+    /// it makes the connection copy the data with [`SendFile::read_at`].
     fn with_fd(&self, send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>>;
 
-    /// The bytes from `position` on that this process holds side by side, to be sent as they are; `None` for a file of
-    /// the kernel's.
+    /// Returns the contiguous bytes from `position` on that this process holds in memory, which can be sent directly.
+    /// Returns `None` for an OS file.
     fn held(&self, position: u64) -> Option<&[u8]> {
         let _ = position;
         None
     }
 
-    /// Whether a range can be sent without waiting for a device.
+    /// Returns whether a range can be sent without waiting for a device.
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         let _ = (position, len);
         true
     }
 
-    /// Brings a range into memory, which may take long; what fails will fail again when it is sent.
+    /// Loads a range into memory, which may be slow. Errors are ignored, since they recur when the range is sent.
     fn read_ahead(&self, position: u64, len: usize) {
         let _ = (position, len);
     }
 
-    /// Says that a range that was brought into memory need not stay there.
+    /// Hints that a range loaded into memory is no longer needed there.
     fn drop_behind(&self, position: u64, len: usize) {
         let _ = (position, len);
     }
 
-    /// Reads at `position`, returning how many bytes were read; 0 at the end of the file.
+    /// Reads at `position` and returns the number of bytes read, which is 0 at the end of the file.
     ///
     /// # Errors
-    /// Those of the disk.
+    ///
+    /// Returns any I/O error from the disk.
     fn read_at(&self, position: u64, buf: &mut [u8]) -> io::Result<usize>;
 }
 
-/// Is told what happens on connections, for metrics. Called on the connection's own loop: it must not block.
+/// Receives connection events for metrics. It is called on the connection's loop and must not block.
 pub trait Observer: Send + Sync {
-    /// A connection was accepted and given to a loop.
+    /// Called when a connection has been accepted and assigned to a loop.
     fn connection_opened(&self, listener: &str) {
         let _ = listener;
     }
-    /// An accepted connection is gone.
+    /// Called when an accepted connection has closed.
     fn connection_closed(&self, listener: &str) {
         let _ = listener;
     }
-    /// A connection was refused because of a limit.
+    /// Called when a connection is refused because of a limit.
     fn connection_refused(&self, listener: &str) {
         let _ = listener;
     }
-    /// A connection waits for memory that other requests hold; nothing is read from it meanwhile.
+    /// Called when a connection stops reading to wait for request memory.
     fn request_waits(&self) {}
-    /// A connection was closed because it held memory that others want, and sent or read too slowly.
+    /// Called when a connection is closed for sending or reading too slowly while holding memory that others need.
     fn slow_request_closed(&self) {}
-    /// Bytes were received.
+    /// Called when bytes have been received.
     fn bytes_in(&self, bytes: usize) {
         let _ = bytes;
     }
-    /// Bytes were sent.
+    /// Called when bytes have been sent.
     fn bytes_out(&self, bytes: usize) {
         let _ = bytes;
     }
 }
 
-/// Listens to nothing.
+/// An observer that ignores all events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoObserver;
 

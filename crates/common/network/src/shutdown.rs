@@ -1,32 +1,32 @@
-//! A graceful end: accept nothing more, finish the replies in flight until a deadline, close.
+//! Graceful shutdown: stop accepting, finish in-flight responses until a deadline, and close.
 
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 
-/// Begins the end. Dropping it begins the end too, with no time left.
+/// Starts a graceful shutdown. Dropping it starts a shutdown with no grace period.
 #[derive(Debug)]
 pub struct ShutdownTrigger(watch::Sender<Option<Instant>>);
 
-/// Tells connections and listeners that the end has begun. Cheap to clone.
+/// The shutdown signal for connections and listeners. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Shutdown(watch::Receiver<Option<Instant>>);
 
 impl ShutdownTrigger {
-    /// A trigger and what listens to it.
+    /// Creates a trigger and its signal.
     #[must_use]
     pub fn new() -> (ShutdownTrigger, Shutdown) {
         let (sender, receiver) = watch::channel(None);
         (ShutdownTrigger(sender), Shutdown(receiver))
     }
 
-    /// Stops accepting and reading; replies in flight have `grace` to be sent.
+    /// Stops accepting and reading. In-flight responses have `grace` to be sent.
     pub fn begin(&self, grace: Duration) {
         self.0.send_replace(Some(Instant::now() + grace));
     }
 }
 
 impl Shutdown {
-    /// Waits for the beginning of the end; returns the deadline.
+    /// Waits for shutdown to start and returns its deadline.
     pub async fn begun(&mut self) -> Instant {
         match self.0.wait_for(Option::is_some).await {
             Ok(deadline) => deadline.unwrap_or_else(Instant::now),
@@ -34,13 +34,14 @@ impl Shutdown {
         }
     }
 
-    /// Whether the end has begun.
+    /// Returns whether shutdown has started.
     #[must_use]
     pub fn has_begun(&self) -> bool {
         self.has_changed() || self.0.borrow().is_some()
     }
 
-    /// Whether the end has begun, unless [`Shutdown::begun`] of this value has told so already. It takes no lock.
+    /// Returns whether shutdown has started and [`Shutdown::begun`] has not yet reported it on this value. Takes no
+    /// lock.
     pub(crate) fn has_changed(&self) -> bool {
         self.0.has_changed().unwrap_or(true)
     }

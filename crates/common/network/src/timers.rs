@@ -1,8 +1,8 @@
-//! The timers of one event loop, for requests that wait until something happens or their time is over.
+//! Reusable timers of one event loop, for requests that wait for an event or a timeout.
 //!
-//! Nearly every wait ends long before its time. A timer made anew for each would be the earliest of its loop, and tokio
-//! wakes its own driver for such a one: a write and an epoll_wait a request. So a timer goes on running when its wait
-//! is over, and the next wait takes it as it is; one that fires before its wait's time is set to that time then.
+//! Nearly every wait ends long before its timeout. A new timer for each would be the earliest on its loop, which makes
+//! Tokio wake its driver: one write and one epoll_wait per request. Instead, a timer keeps running after its wait ends,
+//! and the next wait reuses it unchanged. If it fires too early, it is reset to that wait's deadline.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -10,18 +10,17 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use tokio::time::{Duration, Instant, Sleep};
 
-/// Timers that go on running without a wait, at most. More requests than this wait at once only where each waits for
-/// long.
+/// Maximum number of idle timers kept running. More concurrent waits than this occur only when each one is long.
 const KEPT_MAX: usize = 64;
 
-/// The timers of one loop. All waits have to be polled within the same runtime.
+/// The timers of one loop. All waits must be polled on the same runtime.
 #[derive(Debug, Default)]
 pub struct Timers {
     kept: RefCell<Vec<Pin<Box<Sleep>>>>,
 }
 
 impl Timers {
-    /// Waits for `event`, but at most for `time`; `None` when that came first.
+    /// Waits up to `time` for `event`. Returns `None` on timeout.
     pub async fn within<T>(&self, time: Duration, event: impl Future<Output = T>) -> Option<T> {
         let deadline = Instant::now() + time;
         let mut event = pin!(event);
@@ -43,10 +42,10 @@ impl Timers {
     }
 }
 
-/// A timer while a wait has it.
+/// A timer borrowed by a wait.
 struct Lent<'t> {
     timers: &'t Timers,
-    /// Always there until it is given back.
+    /// The timer. It is `None` only after being returned to the pool.
     sleep: Option<Pin<Box<Sleep>>>,
     deadline: Instant,
 }

@@ -1,6 +1,7 @@
-//! A connection's socket, with or without TLS on it.
+//! A connection's socket, with or without TLS.
 //!
-//! A plain one must cost no more than a socket: it is matched here, and its calls are the socket's own.
+//! A plaintext connection must cost no more than a bare socket, so the variants are matched here and its calls go
+//! directly to the socket.
 
 pub(crate) mod tls;
 
@@ -13,19 +14,19 @@ use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-/// A socket.
+/// A socket and its encryption mode.
 #[derive(Debug)]
 pub(crate) enum Transport {
-    /// Bytes as they are.
+    /// No encryption.
     Plain(TcpStream),
-    /// Records of TLS. Boxed, since what every plain connection is made of would grow by it.
+    /// TLS in user space. Boxed so that it does not enlarge every plaintext connection.
     Tls(Box<TlsStream<Below>>),
-    /// Bytes as they are, which the kernel turns into records of TLS.
+    /// Kernel TLS: this process reads and writes plaintext, and the kernel encrypts it.
     Kernel(Box<KernelTls>),
 }
 
 impl Transport {
-    /// The socket below.
+    /// Returns the underlying socket.
     pub(crate) fn socket(&self) -> &TcpStream {
         match self {
             Transport::Plain(stream) => stream,
@@ -34,7 +35,7 @@ impl Transport {
         }
     }
 
-    /// The certificate that the other side has shown.
+    /// Returns the certificate that the peer presented.
     pub(crate) fn certificate(&self) -> Option<Arc<[u8]>> {
         match self {
             Transport::Plain(_) => None,
@@ -43,7 +44,7 @@ impl Transport {
         }
     }
 
-    /// Whether records wait here that the socket has not taken.
+    /// Returns whether TLS records are buffered that the socket has not accepted yet.
     pub(crate) fn holds_back(&self) -> bool {
         match self {
             Transport::Plain(_) | Transport::Kernel(_) => false,
@@ -51,17 +52,17 @@ impl Transport {
         }
     }
 
-    /// Says that nothing more will be sent, as far as the socket takes it now.
+    /// Sends TLS's close_notify if the socket accepts it immediately.
     pub(crate) fn say_goodbye(&mut self, cx: &mut Context<'_>) {
         match self {
             Transport::Plain(_) => {}
-            // A peer that does not hear it sees the socket close.
+            // A peer that does not receive it still sees the socket close.
             Transport::Tls(stream) => drop(Pin::new(&mut **stream).poll_shutdown(cx)),
             Transport::Kernel(tls) => tls.say_goodbye(),
         }
     }
 
-    /// Passes on the records that wait here.
+    /// Flushes the buffered TLS records.
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Transport::Plain(_) | Transport::Kernel(_) => Poll::Ready(Ok(())),
@@ -69,8 +70,8 @@ impl Transport {
         }
     }
 
-    /// Sends as much as is taken at once. With TLS, records that the socket does not take wait here, and nothing more
-    /// is taken before they are gone.
+    /// Sends as much as can be accepted immediately. With TLS, records that the socket does not accept are buffered,
+    /// and no more data is accepted until they are sent.
     pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         if let Transport::Tls(stream) = self {
             let mut stream = Pin::new(&mut **stream);

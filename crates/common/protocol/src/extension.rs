@@ -1,18 +1,19 @@
-//! Tagged fields that Thalweg adds to Kafka's messages (KIP-482). A reader that does not know a tag skips it, so Kafka
-//! and its clients do.
+//! Tagged fields that Thalweg adds to Kafka's messages (KIP-482). Kafka and its clients skip them, as they do any
+//! unknown tag.
 
-/// In a DescribeGroups or ConsumerGroupDescribe request, empty: the groups' journals are wanted. In a described group
-/// of the response: its last rebalances as JSON, oldest first. A broker that answers without it keeps no journal.
+/// Group rebalance history. In a DescribeGroups or ConsumerGroupDescribe request, an empty value requests it. In a
+/// described group of the response, the value lists the recent rebalances as JSON, oldest first. A broker that omits it
+/// keeps no history.
 pub const GROUP_JOURNAL: u32 = 10_000;
 
-/// In a partition of a DescribeLogDirs response, empty: its log is damaged, so that it is compacted no more until the
-/// next start.
+/// Set, with an empty value, on a partition of a DescribeLogDirs response whose log is corrupt and will not be
+/// compacted until the next restart.
 pub const UNCLEANABLE: u32 = 10_001;
 
-/// How far groups are behind. In a describe request of any type of group: wanted as JSON, by the options in the value;
-/// empty in a ListGroups request. In a described or listed group of the response: the report as JSON. In a partition of
-/// a ListOffsets request and of its response: a question of a group's coordinator to the partition's leader, and the
-/// answer. docs/internals/groups.md has the fields of the JSON.
+/// Group lag. In a describe request for any group type, it requests a JSON report, with options in the value; in a
+/// ListGroups request, the value is empty. In a described or listed group of the response, the value is the JSON
+/// report. In a partition of a ListOffsets request and response, it carries a group coordinator's query to the
+/// partition leader and the result. docs/internals/groups.md describes the JSON fields.
 pub const GROUP_LAG: u32 = 10_002;
 
 /// The identity that a connection's requests are authorized as, in ApiVersions. The text is `HOST TYPE:NAME`.

@@ -1,4 +1,4 @@
-//! Requests and responses as they stand on a connection: an int32 size, a header, a body.
+//! Request and response framing: an int32 size, a header and a body.
 
 use crate::ApiKey;
 use crate::wire::{DecodeError, Encode, EncodeError, LengthSink, Reader, Sink, UnknownTags, Writer};
@@ -8,34 +8,34 @@ use std::fmt;
 /// The header of a request, version 1 or 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader<'a> {
-    /// The API's key.
+    /// The API key.
     pub key: i16,
-    /// The API's version.
+    /// The API version.
     pub version: i16,
-    /// The response must carry it, too.
+    /// The correlation ID, which the response must echo.
     pub correlation_id: i32,
-    /// The client's name for itself.
+    /// The client ID.
     pub client_id: Option<Cow<'a, str>>,
 }
 
-/// Why a request's header is not served.
+/// The reason why a request header is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderError {
     /// There is no such API.
     UnknownKey {
-        /// The key that was asked for.
+        /// The requested API key.
         key: i16,
     },
-    /// The API has no such version. For ApiVersions this is answered with version 0 (KIP-511).
+    /// The API version is not supported. ApiVersions responds to this with version 0 (KIP-511).
     UnsupportedVersion {
-        /// The key that was asked for.
+        /// The requested API key.
         key: i16,
-        /// The version that was asked for.
+        /// The requested version.
         version: i16,
-        /// The answer must carry it, too.
+        /// The correlation ID, which the response must echo.
         correlation_id: i32,
     },
-    /// The bytes are no header.
+    /// The header is malformed.
     Malformed(DecodeError),
 }
 
@@ -63,18 +63,18 @@ impl From<DecodeError> for HeaderError {
     }
 }
 
-/// Reads a request's header from a frame without its size; `reader` then stands at the body.
+/// Decodes a request header from a frame without its size prefix, leaving `reader` at the body.
 ///
 /// # Errors
-/// See [`HeaderError`]; key, version and correlation id are read first, so that they can be reported.
+///
+/// See [`HeaderError`]. The key, version and correlation ID are read first, so that they can be reported.
 pub fn decode_request_header<'a>(reader: &mut Reader<'a>) -> Result<RequestHeader<'a>, HeaderError> {
     let (key, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
     let api = ApiKey::from_code(key).ok_or(HeaderError::UnknownKey { key })?;
     if !api.stable_versions().is_some_and(|versions| versions.contains(&version)) {
         return Err(HeaderError::UnsupportedVersion { key, version, correlation_id });
     }
-    // Even in header version 2 the client id is never compact, so that a broker can read it whatever the version
-    // (KIP-482).
+    // The client ID is never compact, even in header version 2, so that a broker can read it in any version (KIP-482).
     let client_id = reader.nullable_string(false)?;
     if api.request_header_version(version) >= 2 {
         reader.tagged(&mut UnknownTags::default(), |_, _| Ok(false))?;
@@ -82,10 +82,11 @@ pub fn decode_request_header<'a>(reader: &mut Reader<'a>) -> Result<RequestHeade
     Ok(RequestHeader { key, version, correlation_id, client_id })
 }
 
-/// A whole request frame, its size first.
+/// Encodes a complete request frame, including the size prefix.
 ///
 /// # Errors
-/// When the body cannot be written in this version.
+///
+/// Fails if the body cannot be encoded in this version.
 pub fn encode_request(
     key: ApiKey,
     version: i16,
@@ -122,10 +123,11 @@ fn put_request_header<S: Sink>(
     Ok(())
 }
 
-/// Appends a whole response frame to `writer`, its size first; spliced bytes count into the size.
+/// Appends a complete response frame to `writer`, including the size prefix. The size includes spliced bytes.
 ///
 /// # Errors
-/// When the body cannot be written in this version; `writer` is then left as it was.
+///
+/// Fails if the body cannot be encoded in this version. `writer` is then unchanged.
 pub fn encode_response(
     correlation_id: i32,
     key: ApiKey,
@@ -145,11 +147,12 @@ pub fn encode_response(
     body.put(writer, version)
 }
 
-/// Reads a response's header from a frame without its size, returning the correlation id; `reader` then stands at the
-/// body.
+/// Decodes a response header from a frame without its size prefix and returns the correlation ID, leaving `reader` at
+/// the body.
 ///
 /// # Errors
-/// When the bytes are no such header.
+///
+/// Fails if the header is malformed.
 pub fn decode_response_header(reader: &mut Reader<'_>, key: ApiKey, version: i16) -> Result<i32, DecodeError> {
     let correlation_id = reader.i32()?;
     if key.response_header_version(version) >= 1 {

@@ -1,8 +1,8 @@
-//! Kafka's wire: frames, headers, the API table, every message of Kafka 4.4 and the records of its metadata log.
+//! Kafka's wire protocol: frames, headers, the API table, every message of Kafka 4.4, and the metadata log's records.
 //!
-//! Pure. Decoding borrows from the received frame, encoding goes into one buffer of known size. Messages are generated
-//! from `wire-protocol/` by `cargo xtask codegen`. It knows how things are written, never what they mean or who may
-//! ask.
+//! This crate performs no I/O. Decoding borrows from the received frame, and encoding writes into one buffer of known
+//! size. Messages are generated from `wire-protocol/` by `cargo xtask codegen`. The crate handles only encoding, not
+//! semantics or authorization.
 
 mod api_key;
 pub mod extension;

@@ -1,8 +1,8 @@
-//! Kafka's primitive types over borrowed bytes: reading, sizing and writing.
+//! Reading, sizing and writing Kafka's primitive types over borrowed bytes.
 //!
-//! Invariants: no read goes past the frame; no length is believed before it is checked; everything that decoding
-//! allocates is charged to a budget that is a small multiple of the bytes received; nothing recurses deeper than the
-//! schemas do. It knows types (KIP-482's compact forms too), not messages.
+//! Invariants: no read goes past the frame; every length is validated before use; all allocations during decoding are
+//! charged to a budget that is a small multiple of the bytes received; recursion is no deeper than the schemas. This
+//! module knows the types, including the compact forms of KIP-482, but no messages.
 
 mod read;
 mod records;
@@ -16,35 +16,39 @@ pub use write::{EncodeError, LengthSink, Sink, Splice, Writer};
 
 /// A message or nested structure that can be read from a frame without copying its strings and bytes.
 pub trait Decode<'a>: Sized {
-    /// Reads the form that `version` has.
+    /// Decodes a value in the given version.
     ///
     /// # Errors
-    /// When the bytes are not such a message: see [`DecodeError`].
+    ///
+    /// Fails if the bytes are malformed. See [`DecodeError`].
     fn decode(reader: &mut Reader<'a>, version: i16) -> Result<Self, DecodeError>;
 }
 
 /// A message or nested structure that can be written.
 pub trait Encode {
-    /// Writes the form that `version` has into any sink.
+    /// Encodes the value in the given version into any sink.
     ///
     /// # Errors
-    /// When a field holds what `version` cannot carry: see [`EncodeError`].
+    ///
+    /// Fails if a field has a value that `version` cannot represent. See [`EncodeError`].
     fn put<S: Sink>(&self, sink: &mut S, version: i16) -> Result<(), EncodeError>;
 
-    /// The bytes that [`Encode::encode`] will write, spliced record bytes included.
+    /// Returns the number of bytes that [`Encode::encode`] will write, including spliced record bytes.
     ///
     /// # Errors
-    /// As [`Encode::put`].
+    ///
+    /// See [`Encode::put`].
     fn encoded_len(&self, version: i16) -> Result<usize, EncodeError> {
         let mut sink = LengthSink::default();
         self.put(&mut sink, version)?;
         Ok(sink.len())
     }
 
-    /// Writes into `writer` with one reservation.
+    /// Encodes into `writer`, reserving the space once.
     ///
     /// # Errors
-    /// As [`Encode::put`]; `writer` is then left as it was.
+    ///
+    /// See [`Encode::put`]. `writer` is then unchanged.
     fn encode(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError> {
         writer.buf.reserve(self.encoded_len(version)?);
         self.put(writer, version)
@@ -57,39 +61,39 @@ pub trait Message {
     const NAME: &'static str;
     /// Oldest version with a schema.
     const MIN_VERSION: i16;
-    /// Newest version with a schema, also when it is not stable yet.
+    /// Newest version with a schema, even if it is not stable yet.
     const MAX_VERSION: i16;
     /// First version with compact forms and tagged fields (KIP-482).
     const FLEXIBLE_FROM: Option<i16>;
 }
 
-/// A request, and what answers it.
+/// A request type and its response type.
 pub trait Request: Message {
-    /// Its API key.
+    /// The API key.
     const KEY: crate::ApiKey;
     /// The response, decoded from a frame of lifetime `'r`.
     type Response<'r>: Decode<'r>;
 
-    /// The answer in `version` that carries out nothing of the request. The refusal stands in it once where the version
-    /// has a place for that, else beside each thing that the request names.
+    /// Builds the response in `version` that rejects the entire request. The error is set at the top level if the
+    /// version has such a field, and otherwise on every item that the request names.
     fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static>;
 
-    /// A response that borrows nothing from its frame.
+    /// Converts a response into one that does not borrow from its frame.
     fn owned(response: Self::Response<'_>) -> Self::Response<'static>;
 }
 
-/// An answer that has one place for the error of the whole request, in every version.
+/// A response that has a top-level error field in every version.
 pub trait Refusing {
-    /// The answer with this error, and nothing else.
+    /// Creates a response that contains only this error.
     fn refusing(refusal: &types::Refusal) -> Self;
 }
 
-/// An answer to a request.
+/// A response message.
 pub trait Response: Encode {
-    /// Whether `is` holds for the code of the whole request, or of anything in it.
+    /// Returns whether `is` matches the top-level error code or any nested one.
     fn any_error(&self, is: impl Fn(i16) -> bool + Copy) -> bool;
 
-    /// Whether it tells of an error, of the whole request or of anything in it.
+    /// Returns whether the response has a top-level or nested error.
     fn has_error(&self) -> bool {
         self.any_error(|code| code != 0)
     }

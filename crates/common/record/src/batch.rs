@@ -1,4 +1,4 @@
-//! A whole batch over borrowed bytes, and walking a buffer batch by batch.
+//! A view of a complete record batch over borrowed bytes, and iteration over the batches in a buffer.
 
 pub(crate) mod records;
 
@@ -9,19 +9,20 @@ use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM};
 use std::ops::ControlFlow;
 use types::{Offset, Timestamp};
 
-/// One whole batch over borrowed bytes.
+/// A complete record batch over borrowed bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchView<'a> {
-    /// Its fixed fields.
+    /// The batch header.
     pub header: BatchHeader,
     bytes: &'a [u8],
 }
 
 impl<'a> BatchView<'a> {
-    /// The batch at the front of `bytes`, and what follows it. The checksum is not looked at.
+    /// Parses the batch at the start of `bytes` and returns it with the remaining bytes. Does not verify the checksum.
     ///
     /// # Errors
-    /// As [`BatchHeader::parse`], and when the batch is longer than `bytes`.
+    ///
+    /// Fails like [`BatchHeader::parse`], or if the batch is longer than `bytes`.
     pub fn parse(bytes: &'a [u8]) -> Result<(BatchView<'a>, &'a [u8]), BatchError> {
         let header = BatchHeader::parse(bytes)?;
         match bytes.split_at_checked(header.size) {
@@ -30,35 +31,37 @@ impl<'a> BatchView<'a> {
         }
     }
 
-    /// All bytes of the batch.
+    /// Returns all bytes of the batch.
     #[must_use]
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The records' bytes, compressed or not.
+    /// Returns the bytes of the records, which may be compressed.
     #[must_use]
     pub fn payload(&self) -> &'a [u8] {
         &self.bytes[BATCH_OVERHEAD..]
     }
 
-    /// Compares the stored checksum with the bytes.
+    /// Verifies the batch's CRC.
     ///
     /// # Errors
-    /// [`BatchError::Checksum`].
+    ///
+    /// Returns [`BatchError::Checksum`] on a mismatch.
     pub fn verify_crc(&self) -> Result<(), BatchError> {
         let computed = crc32c(&self.bytes[CRC_FROM..]);
         let stored = self.header.crc;
         if computed == stored { Ok(()) } else { Err(BatchError::Checksum { stored, computed }) }
     }
 
-    /// The records. Compressed ones are first decompressed into `scratch`, of which they then borrow. A reader of many
-    /// batches keeps a [`Scratch`] and uses [`BatchView::records_in`]; one that should not hold a whole batch uses
-    /// [`BatchView::for_each_record`].
+    /// Returns an iterator over the records. Compressed records are first decompressed into `scratch` and borrow from
+    /// it. To read many batches, keep a [`Scratch`] and use [`BatchView::records_in`]. To avoid holding a whole batch
+    /// in memory, use [`BatchView::for_each_record`].
     ///
     /// # Errors
-    /// When the records cannot be decompressed, or into no more than `bytes_max` bytes. Malformed records are errors of
-    /// the iterator.
+    ///
+    /// Fails if the records cannot be decompressed or exceed `bytes_max` bytes when decompressed. The iterator reports
+    /// malformed records.
     pub fn records<'s>(&self, scratch: &'s mut Vec<u8>, bytes_max: usize) -> Result<RecordIter<'s>, BatchError>
     where
         'a: 's,
@@ -75,10 +78,11 @@ impl<'a> BatchView<'a> {
         Ok(RecordIter::new(&self.header, payload))
     }
 
-    /// As [`BatchView::records`], with codec contexts that are kept between batches.
+    /// Returns the records like [`BatchView::records`], reusing codec contexts across batches.
     ///
     /// # Errors
-    /// As [`BatchView::records`].
+    ///
+    /// See [`BatchView::records`].
     pub fn records_in<'s>(&self, scratch: &'s mut Scratch, bytes_max: usize) -> Result<RecordIter<'s>, BatchError>
     where
         'a: 's,
@@ -95,11 +99,14 @@ impl<'a> BatchView<'a> {
         Ok(RecordIter::new(&self.header, &scratch.records))
     }
 
-    /// Visits the records in order until `visit` breaks. Of a compressed batch one record at a time is held, of at most
-    /// `record_bytes_max` bytes (`max.decompressed.message.bytes`), whatever the batch decompresses to (S23).
+    /// Calls `visit` for each record in order, until it breaks. For a compressed batch, only one record of at most
+    /// `record_bytes_max` bytes (`max.decompressed.message.bytes`) is held at a time, regardless of the batch's
+    /// decompressed size (S23).
     ///
     /// # Errors
-    /// When the records cannot be decompressed, one is malformed or over the limit; those before it were visited.
+    ///
+    /// Fails if decompression fails or a record is malformed or too large. The preceding records have been visited by
+    /// then.
     pub fn for_each_record(
         &self,
         scratch: &mut Scratch,
@@ -112,11 +119,12 @@ impl<'a> BatchView<'a> {
         done
     }
 
-    /// Visits timestamp and offset of the records in order until `visit` breaks. Nothing of a compressed batch is held,
-    /// whatever its records decompress to; one over `record_bytes_max` bytes is an error all the same.
+    /// Calls `visit` with each record's timestamp and offset in order, until it breaks. Records of a compressed batch
+    /// are not buffered, whatever their size, but one over `record_bytes_max` bytes is still an error.
     ///
     /// # Errors
-    /// As [`BatchView::for_each_record`], keys, values and headers aside, which are passed over.
+    ///
+    /// See [`BatchView::for_each_record`], except that keys, values and headers are skipped.
     pub fn for_each_time(
         &self,
         scratch: &mut Scratch,
@@ -130,11 +138,12 @@ impl<'a> BatchView<'a> {
         done
     }
 
-    /// The offset of the first record that has the batch's largest timestamp; `None` when none has, which only damage
-    /// or another broker's mistake can cause.
+    /// Returns the offset of the first record with the batch's maximum timestamp. Returns `None` if there is no such
+    /// record, which only corruption or a bug in another broker can cause.
     ///
     /// # Errors
-    /// As [`BatchView::for_each_record`].
+    ///
+    /// See [`BatchView::for_each_record`].
     pub fn offset_of_max_timestamp(
         &self,
         scratch: &mut Scratch,
@@ -152,20 +161,20 @@ impl<'a> BatchView<'a> {
     }
 }
 
-/// The batches of a buffer, one after another; ends at the first error.
+/// An iterator over the batches in a buffer. It ends after the first error.
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Batches<'a> {
-    /// The batches of `bytes`.
+    /// Creates an iterator over the batches in `bytes`.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
-    /// The bytes not walked yet; where the bad batch begins after an error.
+    /// Returns the bytes not yet iterated over. They are empty after an error.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.rest

@@ -1,4 +1,4 @@
-//! Building batches: a producer's, the metadata log's, control batches.
+//! Builds record batches for producers, the metadata log and control records.
 
 use crate::compress::{Codec, Compression, Scratch};
 use crate::crc::crc32c;
@@ -9,22 +9,22 @@ use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 /// A header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// Its key; keys may repeat.
+    /// The header key. Keys may repeat.
     pub key: &'a str,
-    /// Its value, if any.
+    /// The header value, if any.
     pub value: Option<&'a [u8]>,
 }
 
 /// A record to be added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord<'a> {
-    /// Its create time.
+    /// The create time.
     pub timestamp: Timestamp,
-    /// Its key, if any.
+    /// The key, if any.
     pub key: Option<&'a [u8]>,
-    /// Its value; none is a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Its headers, in order.
+    /// The headers, in order.
     pub headers: &'a [Header<'a>],
 }
 
@@ -43,9 +43,9 @@ pub struct BatchOptions {
     pub producer_epoch: ProducerEpoch,
     /// Sequence number of the first record, -1 when not idempotent.
     pub base_sequence: i32,
-    /// Part of a transaction.
+    /// Whether the batch is part of a transaction.
     pub transactional: bool,
-    /// A control batch.
+    /// Whether this is a control batch.
     pub control: bool,
 }
 
@@ -64,7 +64,7 @@ impl Default for BatchOptions {
     }
 }
 
-/// A batch that grows record by record.
+/// Builds a batch one record at a time.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     options: BatchOptions,
@@ -75,7 +75,7 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// An empty batch.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new(options: BatchOptions) -> Self {
         Self {
@@ -87,10 +87,11 @@ impl BatchBuilder {
         }
     }
 
-    /// Adds a record and returns its offset delta, from 0.
+    /// Adds a record and returns its zero-based offset delta.
     ///
     /// # Panics
-    /// After 2^31-1 records: no batch holds more.
+    ///
+    /// Panics after 2^31-1 records, which is the maximum for a batch.
     pub fn append(&mut self, record: &NewRecord<'_>) -> i32 {
         let delta = self.count;
         if delta == 0 {
@@ -115,34 +116,35 @@ impl BatchBuilder {
         delta
     }
 
-    /// Adds a record unless the batch would then take more than `bytes_max` bytes without compression; `None` when it
-    /// did not fit. The first record always fits: a record larger than a batch goes in a batch of its own.
+    /// Adds a record, or returns `None` if the uncompressed batch would then exceed `bytes_max` bytes. The first record
+    /// always fits, so an oversized record gets its own batch.
     ///
     /// # Panics
-    /// As [`BatchBuilder::append`].
+    ///
+    /// See [`BatchBuilder::append`].
     pub fn try_append(&mut self, record: &NewRecord<'_>, bytes_max: usize) -> Option<i32> {
         (self.is_empty() || self.size_with(record) <= bytes_max).then(|| self.append(record))
     }
 
-    /// Empties it for the next batch, keeping its memory.
+    /// Clears the builder for the next batch, keeping its allocation.
     pub fn reset(&mut self, options: BatchOptions) {
         let mut records = std::mem::take(&mut self.records);
         records.clear();
         *self = Self { records, ..Self::new(options) };
     }
 
-    /// Gives the batch another producer epoch and first sequence number, and keeps its records (KIP-360).
+    /// Sets a new producer epoch and base sequence, keeping the records (KIP-360).
     pub fn renumber(&mut self, producer_epoch: ProducerEpoch, base_sequence: i32) {
         self.options = BatchOptions { producer_epoch, base_sequence, ..self.options };
     }
 
-    /// Bytes that the batch would have without compression.
+    /// Returns the batch's uncompressed size in bytes.
     #[must_use]
     pub fn uncompressed_size(&self) -> usize {
         BATCH_OVERHEAD + self.records.len()
     }
 
-    /// Bytes that `record` would add without compression, at most.
+    /// Returns the uncompressed size in bytes that the batch would have after adding `record`.
     #[must_use]
     pub fn size_with(&self, record: &NewRecord<'_>) -> usize {
         let delta =
@@ -151,31 +153,33 @@ impl BatchBuilder {
         self.uncompressed_size() + body + len_i64(body as i64)
     }
 
-    /// How many records there are.
+    /// Returns the number of records.
     #[must_use]
     pub fn record_count(&self) -> i32 {
         self.count
     }
 
-    /// Whether there are none.
+    /// Returns whether the batch has no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// The batch's bytes. To build many, keep a [`Scratch`] and use [`BatchBuilder::build_in`].
+    /// Encodes the batch. To build many, keep a [`Scratch`] and use [`BatchBuilder::build_in`].
     ///
     /// # Panics
-    /// When there is no record: an empty batch is not appended.
+    ///
+    /// Panics if there are no records, since an empty batch cannot be appended.
     #[must_use]
     pub fn build(&self) -> Vec<u8> {
         self.build_in(&mut Scratch::default())
     }
 
-    /// The batch's bytes, compressed with contexts that are kept between batches.
+    /// Encodes the batch, reusing compression contexts across batches.
     ///
     /// # Panics
-    /// As [`BatchBuilder::build`].
+    ///
+    /// See [`BatchBuilder::build`].
     #[must_use]
     pub fn build_in(&self, scratch: &mut Scratch) -> Vec<u8> {
         assert!(self.count > 0, "a batch must contain at least one record");

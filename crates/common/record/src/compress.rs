@@ -1,7 +1,7 @@
-//! The codecs of a batch's records: gzip, snappy in xerial framing, lz4 frames, zstd.
+//! Record batch compression: gzip, Snappy with xerial framing, LZ4 frames and zstd.
 //!
-//! Every decompression is a stream with a bound: nothing that a batch says about its size is believed, and memory grows
-//! with the bytes received, not with a claim. Each codec's format is the business of its own file.
+//! Decompression is always streamed and bounded. Sizes declared in a batch are never trusted: memory use grows only
+//! with the bytes actually received. Each codec's format is implemented in its own module.
 
 mod blocks;
 mod gzip;
@@ -15,19 +15,19 @@ pub use stream::Scratch;
 
 use std::ops::RangeInclusive;
 
-/// The most that all records of a batch may decompress to: what a Java consumer could count. Only time is at stake, the
-/// walk keeps nothing.
+/// Maximum total decompressed size of a batch's records, in bytes: the most a Java consumer can address. This bounds
+/// only CPU time, because the scan does not retain the records.
 pub const DECOMPRESSED_BATCH_BYTES_MAX: usize = i32::MAX as usize;
 
-/// How records are compressed: the low three bits of a batch's attributes.
+/// Compression codec, stored in the low three bits of a batch's attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(i16)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     None = 0,
     /// gzip (RFC 1952).
     Gzip = 1,
-    /// Snappy blocks in xerial framing; raw snappy is read too, as librdkafka sends it.
+    /// Snappy blocks with xerial framing. Raw Snappy is also accepted, because librdkafka sends it.
     Snappy = 2,
     /// An lz4 frame of independent blocks.
     Lz4 = 3,
@@ -36,7 +36,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// Every codec.
+    /// All codecs.
     pub const ALL: &'static [Codec] = &[Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
     pub(crate) const fn from_id(id: i16) -> Option<Codec> {
@@ -50,7 +50,7 @@ impl Codec {
         }
     }
 
-    /// Its name in `compression.type`.
+    /// Returns the codec's name as used in `compression.type`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -62,7 +62,7 @@ impl Codec {
         }
     }
 
-    /// The codec of this name, `uncompressed` included.
+    /// Returns the codec with the given name. Also accepts `uncompressed`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Codec> {
         if name == "uncompressed" {
@@ -71,8 +71,8 @@ impl Codec {
         Codec::ALL.iter().copied().find(|codec| codec.name() == name)
     }
 
-    /// The levels it has, as `compression.<codec>.level` takes them (KIP-780), gzip's default of -1 aside; `None`
-    /// without levels.
+    /// Returns the valid range of `compression.<codec>.level` (KIP-780), excluding gzip's default of -1, or `None` if
+    /// the codec has no levels.
     #[must_use]
     pub const fn levels(self) -> Option<RangeInclusive<i32>> {
         match self {
@@ -84,13 +84,13 @@ impl Codec {
     }
 }
 
-/// A codec with its level.
+/// A codec and its compression level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compression {
     /// The codec.
     pub codec: Codec,
-    /// Its level, see [`Codec::levels`]; `None`, and -1 for gzip, is the codec's own default. A level out of range
-    /// counts as the nearest. As in Kafka, lz4's default of 9 means its fast compressor and every other level the
+    /// Compression level; see [`Codec::levels`]. `None` (or -1 for gzip) selects the codec's default. Out-of-range
+    /// levels are clamped. As in Kafka, LZ4's default of 9 selects the fast compressor and any other level selects the
     /// high-compression one.
     pub level: Option<i32>,
 }
@@ -99,13 +99,13 @@ impl Compression {
     /// No compression.
     pub const NONE: Compression = Compression { codec: Codec::None, level: None };
 
-    /// A codec at its default level.
+    /// Returns `codec` at its default level.
     #[must_use]
     pub const fn of(codec: Codec) -> Compression {
         Compression { codec, level: None }
     }
 
-    /// The level, brought into the codec's range. gzip's -1 is its name for the default.
+    /// Returns the level clamped to the codec's range, or `default` if it is unset (or -1 for gzip).
     fn level_or(self, default: i32) -> i32 {
         match (self.level, self.codec.levels()) {
             (Some(-1), _) if self.codec == Codec::Gzip => default,
@@ -115,31 +115,32 @@ impl Compression {
     }
 }
 
-/// Why records cannot be decompressed.
+/// An error decompressing records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompressError {
-    /// The attributes name a codec that does not exist.
+    /// The batch attributes specify an unknown codec.
     #[error("the compression codec is unknown")]
     UnknownCodec,
-    /// The compressed bytes are damaged.
+    /// The compressed data is corrupt.
     #[error("failed to decompress the {0} data")]
     Corrupt(&'static str),
-    /// More would come out than is allowed (S16).
+    /// The decompressed size would exceed the limit (S16).
     #[error("the records decompress to more than {0} bytes")]
     TooLarge(usize),
 }
 
-/// Appends the compressed form of `input` to `out`. A caller that compresses often keeps a [`Scratch`] and uses
+/// Compresses `input` and appends the result to `out`. For repeated calls, keep a [`Scratch`] and use
 /// [`Scratch::compress`].
 pub fn compress(compression: Compression, input: &[u8], out: &mut Vec<u8>) {
     Scratch::default().compress(compression, input, out);
 }
 
-/// Appends the decompressed form of `input` to `out`, which takes at most `bytes_max` bytes. A caller that decompresses
-/// often keeps a [`Scratch`] and uses [`Scratch::decompress`].
+/// Decompresses `input` and appends at most `bytes_max` bytes to `out`. For repeated calls, keep a [`Scratch`] and use
+/// [`Scratch::decompress`].
 ///
 /// # Errors
-/// When the bytes are damaged or more than `bytes_max` would come out.
+///
+/// Fails if the input is corrupt or decompresses to more than `bytes_max` bytes.
 pub fn decompress(codec: Codec, input: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> Result<(), CompressError> {
     Scratch::default().decompress(codec, input, bytes_max, out)
 }

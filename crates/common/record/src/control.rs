@@ -1,8 +1,8 @@
-//! Control records: what a control batch's single record says. Keys are a version and a type, values are flat versioned
-//! messages.
+//! Control records, the contents of control batches. The key holds a version and a type; the value is a flat versioned
+//! message.
 //!
-//! Written here, not in the protocol crate, because log formats outlive wire versions and raft reads them without
-//! knowing the wire.
+//! They are defined here rather than in the protocol crate because log formats outlive wire protocol versions, and
+//! because Raft reads them without depending on the wire protocol.
 
 use crate::batch::records::RecordView;
 use crate::builder::{BatchBuilder, BatchOptions, NewRecord};
@@ -22,14 +22,14 @@ pub enum ControlType {
     SnapshotHeader = 3,
     /// The last record of a snapshot (KIP-630).
     SnapshotFooter = 4,
-    /// The level of kraft.version (KIP-853).
+    /// The `kraft.version` level (KIP-853).
     KRaftVersion = 5,
     /// The voters of the metadata quorum (KIP-853).
     KRaftVoters = 6,
 }
 
 impl ControlType {
-    /// The type of a control record with this key; `None` for a key that is too short or a type that is unknown.
+    /// Parses the type from a control record key. Returns `None` if the key is too short or the type is unknown.
     #[must_use]
     pub fn from_key(key: &[u8]) -> Option<ControlType> {
         let id = i16::from_be_bytes(key.get(2..4)?.try_into().ok()?);
@@ -45,7 +45,7 @@ impl ControlType {
         })
     }
 
-    /// The key of a control record of this type.
+    /// Returns the record key for this type.
     #[must_use]
     pub fn key(self) -> [u8; 4] {
         let id = (self as i16).to_be_bytes();
@@ -53,7 +53,7 @@ impl ControlType {
     }
 }
 
-/// A value that is cut off, too long or of an unknown version.
+/// A control record value is truncated, too long or of an unknown version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the value of a {0:?} control record is malformed")]
 pub struct MalformedControl(pub ControlType);
@@ -65,20 +65,20 @@ pub enum ControlRecord {
     Abort(EndTxnMarker),
     /// A transaction was committed.
     Commit(EndTxnMarker),
-    /// A leader's epoch begins.
+    /// A new leader epoch starts.
     LeaderChange(LeaderChange),
-    /// A snapshot begins.
+    /// The start of a snapshot.
     SnapshotHeader(SnapshotHeader),
-    /// A snapshot ends.
+    /// The end of a snapshot.
     SnapshotFooter(SnapshotFooter),
-    /// kraft.version changes.
+    /// The `kraft.version` level changes.
     KRaftVersion(KRaftVersion),
-    /// The voters change.
+    /// The voter set changes.
     KRaftVoters(Voters),
 }
 
 impl ControlRecord {
-    /// Its type.
+    /// Returns the record's type.
     #[must_use]
     pub fn control_type(&self) -> ControlType {
         match self {
@@ -92,7 +92,7 @@ impl ControlRecord {
         }
     }
 
-    /// The bytes of its value.
+    /// Encodes the record's value.
     #[must_use]
     pub fn encode_value(&self) -> Vec<u8> {
         match self {
@@ -105,10 +105,11 @@ impl ControlRecord {
         }
     }
 
-    /// The content of a record of a control batch; `None` for a type that is not known, which a reader skips.
+    /// Decodes a record of a control batch. Returns `None` for an unknown type, which readers should skip.
     ///
     /// # Errors
-    /// When the value is malformed.
+    ///
+    /// Fails if the value is malformed.
     pub fn decode(record: &RecordView<'_>) -> Result<Option<ControlRecord>, MalformedControl> {
         let Some(kind) = record.key.and_then(ControlType::from_key) else { return Ok(None) };
         let value = record.value.ok_or(MalformedControl(kind))?;
@@ -125,18 +126,20 @@ impl ControlRecord {
     }
 }
 
-/// A control batch of the metadata log or a snapshot. Kafka writes several records in one batch where they belong
-/// together, such as a leader's first batch of a dynamic quorum: leader change, kraft.version, voters.
+/// Builds a control batch for the metadata log or a snapshot. Kafka writes related records in one batch. For example, a
+/// leader's first batch in a dynamic quorum holds the leader change, `kraft.version` and the voters.
 ///
 /// # Panics
-/// When there is no record.
+///
+/// Panics if `records` is empty.
 #[must_use]
 pub fn batch(base_offset: Offset, leader_epoch: LeaderEpoch, now: Timestamp, records: &[ControlRecord]) -> Vec<u8> {
     let options = BatchOptions { base_offset, leader_epoch, control: true, ..BatchOptions::default() };
     build(options, now, records)
 }
 
-/// The batch that ends a transaction in a partition: [`ControlRecord::Abort`] or [`ControlRecord::Commit`].
+/// Builds the marker batch that ends a transaction in a partition. `record` is [`ControlRecord::Abort`] or
+/// [`ControlRecord::Commit`].
 #[must_use]
 pub fn end_txn_batch(
     producer_id: ProducerId,
@@ -161,12 +164,12 @@ fn build(options: BatchOptions, timestamp: Timestamp, records: &[ControlRecord])
 /// The value of a transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTxnMarker {
-    /// Epoch of the transaction coordinator that wrote it.
+    /// Epoch of the transaction coordinator that wrote the marker.
     pub coordinator_epoch: i32,
 }
 
 impl EndTxnMarker {
-    /// Its bytes: version 0, not flexible.
+    /// Encodes the marker as version 0 (not flexible).
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let mut out = vec![0, 0];
@@ -185,28 +188,28 @@ impl EndTxnMarker {
 /// A voter in a [`LeaderChange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderVoter {
-    /// Its node.
+    /// The voter's node ID.
     pub node: NodeId,
-    /// Its directory; only since version 1.
+    /// The voter's directory ID. Present since version 1.
     pub directory_id: Uuid,
 }
 
-/// The value of a leader change.
+/// The value of a leader change record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderChange {
-    /// 0, or 1 with directory ids. Kafka 4.4 writes and reads version 0 only, also under kraft.version 1: a log that it
-    /// should be able to read has 0.
+    /// Record version: 0, or 1 to include directory IDs. Kafka 4.4 reads and writes only version 0, even with
+    /// `kraft.version` 1, so logs that Kafka must be able to read use 0.
     pub version: i16,
     /// The new leader.
     pub leader: NodeId,
     /// All voters.
     pub voters: Vec<LeaderVoter>,
-    /// Those that voted for the leader.
+    /// The voters that granted their vote to the leader.
     pub granting: Vec<LeaderVoter>,
 }
 
 impl LeaderChange {
-    /// Its bytes.
+    /// Encodes the value.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Flat::default();
@@ -226,10 +229,11 @@ impl LeaderChange {
         out.0
     }
 
-    /// Reads a value of version 0 or 1.
+    /// Decodes a value of version 0 or 1.
     ///
     /// # Errors
-    /// When it is malformed.
+    ///
+    /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<LeaderChange, MalformedControl> {
         Self::read(&mut Cursor(bytes)).ok_or(MalformedControl(ControlType::LeaderChange))
     }
@@ -260,7 +264,7 @@ pub struct SnapshotHeader {
 }
 
 impl SnapshotHeader {
-    /// Its bytes, version 0.
+    /// Encodes the value as version 0.
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let mut out = Flat::default();
@@ -270,10 +274,11 @@ impl SnapshotHeader {
         out.0
     }
 
-    /// Reads a value.
+    /// Decodes a snapshot header value.
     ///
     /// # Errors
-    /// When it is malformed.
+    ///
+    /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<SnapshotHeader, MalformedControl> {
         let mut from = Cursor(bytes);
         let read = from.i16().and_then(|_| from.i64());
@@ -287,22 +292,22 @@ impl SnapshotHeader {
 pub struct SnapshotFooter;
 
 impl SnapshotFooter {
-    /// Its bytes, version 0.
+    /// Encodes the value as version 0.
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
         vec![0, 0, 0]
     }
 }
 
-/// The value that sets kraft.version.
+/// The value of a `kraft.version` record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KRaftVersion {
-    /// The level: 1 for a dynamic quorum (KIP-853).
+    /// The `kraft.version` level: 1 for a dynamic quorum (KIP-853).
     pub level: i16,
 }
 
 impl KRaftVersion {
-    /// Its bytes, version 0.
+    /// Encodes the value as version 0.
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let mut out = Flat::default();
@@ -312,10 +317,11 @@ impl KRaftVersion {
         out.0
     }
 
-    /// Reads a value.
+    /// Decodes a `kraft.version` value.
     ///
     /// # Errors
-    /// When it is malformed.
+    ///
+    /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<KRaftVersion, MalformedControl> {
         let mut from = Cursor(bytes);
         let level = from.i16().and_then(|_| from.i16());
@@ -323,7 +329,7 @@ impl KRaftVersion {
     }
 }
 
-/// Where a voter can be reached.
+/// A listener endpoint of a voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterEndpoint {
     /// The listener's name.
@@ -337,19 +343,19 @@ pub struct VoterEndpoint {
 /// A voter of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Its node.
+    /// The voter's node ID.
     pub node: NodeId,
-    /// Its metadata directory: with the node, its identity (KIP-853).
+    /// ID of the voter's metadata directory. Together with the node ID, it identifies the voter (KIP-853).
     pub directory_id: Uuid,
-    /// Where it can be reached.
+    /// The voter's listener endpoints.
     pub endpoints: Vec<VoterEndpoint>,
-    /// Lowest kraft.version that it can run.
+    /// Lowest `kraft.version` that the voter supports.
     pub kraft_version_min: i16,
-    /// Highest kraft.version that it can run.
+    /// Highest `kraft.version` that the voter supports.
     pub kraft_version_max: i16,
 }
 
-/// The value that sets the voters.
+/// The value of a voters record, which replaces the voter set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voters {
     /// All voters.
@@ -357,7 +363,7 @@ pub struct Voters {
 }
 
 impl Voters {
-    /// Its bytes, version 0.
+    /// Encodes the value as version 0.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Flat::default();
@@ -382,10 +388,11 @@ impl Voters {
         out.0
     }
 
-    /// Reads a value.
+    /// Decodes a voters value.
     ///
     /// # Errors
-    /// When it is malformed.
+    ///
+    /// Fails if the value is malformed.
     pub fn decode(bytes: &[u8]) -> Result<Voters, MalformedControl> {
         Self::read(&mut Cursor(bytes)).ok_or(MalformedControl(ControlType::KRaftVoters))
     }
@@ -410,7 +417,7 @@ impl Voters {
     }
 }
 
-/// Flexible encoding of the few types that control records have.
+/// Flexible-version encoder for the few types that control records use.
 #[derive(Default)]
 struct Flat(Vec<u8>);
 
@@ -475,7 +482,7 @@ impl<'a> Cursor<'a> {
         }
         None
     }
-    /// An array's length; every element takes at least a byte, so a larger claim is a lie.
+    /// Reads an array length. Each element takes at least one byte, so a length beyond the remaining input is invalid.
     fn count(&mut self) -> Option<usize> {
         self.uvarint()?.checked_sub(1).filter(|&count| count <= self.0.len())
     }

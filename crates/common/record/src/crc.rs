@@ -1,14 +1,14 @@
-//! CRC-32C (Castagnoli), which guards every batch and several files.
+//! CRC-32C (Castagnoli), the checksum of record batches and several file formats.
 
 use crc_fast::{CrcAlgorithm, Digest, checksum};
 
-/// The CRC-32C of `bytes`.
+/// Returns the CRC-32C of `bytes`.
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     narrow(checksum(CrcAlgorithm::Crc32Iscsi, bytes))
 }
 
-/// The CRC-32C of two pieces that follow each other.
+/// Returns the CRC-32C of `first` followed by `second`.
 pub(crate) fn crc32c_of_two(first: &[u8], second: &[u8]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(first);

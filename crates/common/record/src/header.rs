@@ -1,18 +1,18 @@
-//! The fixed header of a batch.
+//! The fixed-size header of a record batch.
 //!
 //! Layout: base offset i64, length i32, partition leader epoch i32, magic i8, CRC-32C u32, attributes i16, last offset
-//! delta i32, base timestamp i64, max timestamp i64, producer id i64, producer epoch i16, base sequence i32, record
-//! count i32, records. The checksum covers everything from the attributes on, so offset and epoch are stamped without
-//! touching it.
+//! delta i32, base timestamp i64, max timestamp i64, producer ID i64, producer epoch i16, base sequence i32, record
+//! count i32, records. The checksum covers everything from the attributes onward, so the offset and epoch can be
+//! assigned without recomputing it.
 
 use crate::compress::{Codec, CompressError};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// Bytes of a batch before its records.
+/// Size of the batch header in bytes.
 pub const BATCH_OVERHEAD: usize = 61;
-/// Bytes before what the length field counts: the base offset and the length itself.
+/// Bytes not counted by the length field: the base offset and the length itself.
 pub const LOG_OVERHEAD: usize = 12;
-/// Where the bytes begin that the checksum covers.
+/// Position of the first byte covered by the checksum.
 pub(crate) const CRC_FROM: usize = 21;
 const MAGIC: u8 = 2;
 
@@ -24,37 +24,37 @@ pub(crate) mod attribute {
     pub(crate) const DELETE_HORIZON: i16 = 0x40;
 }
 
-/// Why bytes are not a batch.
+/// An error parsing a record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// Fewer bytes than the batch, or its header, has.
+    /// The input is shorter than the batch or its header.
     #[error("a batch of {needed} bytes is cut off after {left}")]
     Truncated {
-        /// Bytes of the batch, as far as known.
+        /// Bytes required, as far as known.
         needed: usize,
-        /// Bytes there are.
+        /// Bytes available.
         left: usize,
     },
-    /// A length that no batch can have.
+    /// The length field is invalid.
     #[error("{0} is no length of a batch")]
     InvalidLength(i32),
-    /// Message formats 0 and 1 (before Kafka 0.11) and unknown ones.
+    /// The message format is 0 or 1 (before Kafka 0.11) or unknown.
     #[error("message format {0} is not supported, only 2 is")]
     UnsupportedMagic(u8),
-    /// The checksum does not match: the bytes were damaged.
+    /// The checksum does not match: the batch is corrupt.
     #[error("checksum mismatch: stored {stored:#010x}, computed {computed:#010x}")]
     Checksum {
-        /// In the header.
+        /// The checksum in the header.
         stored: u32,
-        /// Of the bytes.
+        /// The checksum computed from the bytes.
         computed: u32,
     },
-    /// A record, or the count of records, contradicts the batch.
+    /// A record or the record count is inconsistent with the batch.
     #[error("record {index} is malformed: {what}")]
     Record {
-        /// Which record of the batch, from 0.
+        /// Zero-based index of the record in the batch.
         index: i32,
-        /// The fault in words.
+        /// Description of the problem.
         what: &'static str,
     },
     /// The records cannot be decompressed.
@@ -62,12 +62,12 @@ pub enum BatchError {
     Compression(#[from] CompressError),
 }
 
-/// The meaning of a batch's timestamps.
+/// The timestamp type of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
     /// Set by the producer.
     CreateTime,
-    /// Set by the broker when it appended: the batch's max timestamp is every record's.
+    /// Set by the broker on append. The batch's max timestamp applies to every record.
     LogAppendTime,
 }
 
@@ -76,17 +76,17 @@ pub enum TimestampType {
 pub struct BatchHeader {
     /// Offset of the first record.
     pub base_offset: Offset,
-    /// Bytes of the whole batch, [`LOG_OVERHEAD`] included.
+    /// Size of the entire batch in bytes, including [`LOG_OVERHEAD`].
     pub size: usize,
-    /// Epoch of the leader that appended it.
+    /// Epoch of the leader that appended the batch.
     pub leader_epoch: LeaderEpoch,
     /// The stored checksum.
     pub crc: u32,
     /// The raw attributes.
     pub attributes: i16,
-    /// Offset of the last record, from the base.
+    /// Offset of the last record, relative to the base offset.
     pub last_offset_delta: i32,
-    /// Timestamp that the records' deltas count from; the delete horizon when [`BatchHeader::has_delete_horizon`].
+    /// Base for the records' timestamp deltas. Holds the delete horizon if [`BatchHeader::has_delete_horizon`] is true.
     pub base_timestamp: Timestamp,
     /// Largest timestamp of the batch.
     pub max_timestamp: Timestamp,
@@ -96,20 +96,21 @@ pub struct BatchHeader {
     pub producer_epoch: ProducerEpoch,
     /// Sequence number of the first record, -1 when not idempotent.
     pub base_sequence: i32,
-    /// How many records there are (fewer than the offsets after compaction).
+    /// Number of records. After compaction, this can be smaller than the offset range.
     pub record_count: i32,
 }
 
 impl BatchHeader {
-    /// Reads the header at the front of `bytes`, which need hold no more than the header.
+    /// Parses the header at the start of `bytes`. The records do not need to be present.
     ///
     /// # Errors
-    /// When the bytes are too few, the length is impossible or the format is not 2.
+    ///
+    /// Fails if the input is too short, the length is invalid or the message format is not 2.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let short = BatchError::Truncated { needed: BATCH_OVERHEAD, left: bytes.len() };
         let Some(length) = bytes.get(8..12) else { return Err(short) };
         let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
-        // The magic stands at the same place in every format: look at it before the rest.
+        // The magic byte is at the same position in every format, so check it first.
         let Some(&magic) = bytes.get(16) else { return Err(short) };
         if magic != MAGIC {
             return Err(BatchError::UnsupportedMagic(magic));
@@ -140,7 +141,7 @@ impl BatchHeader {
         }
     }
 
-    /// The header's bytes.
+    /// Serializes the header.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; BATCH_OVERHEAD] {
         let mut h = [0; BATCH_OVERHEAD];
@@ -161,25 +162,25 @@ impl BatchHeader {
         h
     }
 
-    /// Offset of the last record.
+    /// Returns the offset of the last record.
     #[must_use]
     pub fn last_offset(&self) -> Offset {
         Offset(self.base_offset.0.saturating_add(i64::from(self.last_offset_delta)))
     }
 
-    /// Offset after the last record.
+    /// Returns the offset after the last record.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         Offset(self.last_offset().0.saturating_add(1))
     }
 
-    /// How the records are compressed; `None` for a codec that does not exist.
+    /// Returns the compression codec, or `None` if it is unknown.
     #[must_use]
     pub fn codec(&self) -> Option<Codec> {
         Codec::from_id(self.attributes & attribute::CODEC)
     }
 
-    /// The meaning of the timestamps.
+    /// Returns the timestamp type.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes & attribute::LOG_APPEND_TIME != 0 {
@@ -189,31 +190,31 @@ impl BatchHeader {
         }
     }
 
-    /// Whether it belongs to a transaction.
+    /// Returns whether the batch is part of a transaction.
     #[must_use]
     pub fn is_transactional(&self) -> bool {
         self.attributes & attribute::TRANSACTIONAL != 0
     }
 
-    /// Whether it holds a control record instead of data.
+    /// Returns whether this is a control batch.
     #[must_use]
     pub fn is_control(&self) -> bool {
         self.attributes & attribute::CONTROL != 0
     }
 
-    /// Whether the base timestamp is the time after which compaction may drop tombstones (KIP-534).
+    /// Returns whether the base timestamp holds the time after which compaction may remove tombstones (KIP-534).
     #[must_use]
     pub fn has_delete_horizon(&self) -> bool {
         self.attributes & attribute::DELETE_HORIZON != 0
     }
 
-    /// Whether an idempotent producer made it.
+    /// Returns whether the batch was written by an idempotent producer.
     #[must_use]
     pub fn has_producer_id(&self) -> bool {
         self.producer_id.0 >= 0
     }
 
-    /// Sequence number of the last record: wraps from 2^31-1 to 0.
+    /// Returns the sequence number of the last record. Sequences wrap from 2^31-1 to 0.
     #[must_use]
     pub fn last_sequence(&self) -> i32 {
         if self.base_sequence < 0 {

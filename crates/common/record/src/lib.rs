@@ -1,7 +1,9 @@
-//! Record batches of Kafka's format v2 (KIP-98): view, build, validate, stamp; compression; control records.
+//! Kafka's v2 record batch format (KIP-98): parsing, building, validation, offset assignment, compression and control
+//! records.
 //!
-//! Pure. A produced batch keeps its bytes: validation borrows the received frame and gives back a proof that storage
-//! takes, and only the 61 header bytes are ever written anew. It knows bytes, not topics, partitions or logs.
+//! This crate does no I/O and knows nothing about topics, partitions or logs. A produced batch keeps its bytes:
+//! validation borrows the received frame and returns a validated batch that storage accepts, and only the 61 header
+//! bytes are rewritten.
 
 mod batch;
 mod builder;

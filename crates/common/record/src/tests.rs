@@ -1,4 +1,4 @@
-//! Tests of the whole crate: against Kafka's own bytes, and properties that no single file can promise.
+//! Crate-wide tests: compatibility with batches written by Kafka, and properties that span modules.
 
 mod kafka;
 mod properties;

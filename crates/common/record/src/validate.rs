@@ -1,18 +1,20 @@
-//! Validation of a produced batch, as Kafka does it before an append (KIP-98, KIP-467, KIP-937).
+//! Validates a produced batch before it is appended, as Kafka does (KIP-98, KIP-467, KIP-937).
 //!
-//! The result borrows the frame it came in: only a wrong max timestamp, LogAppendTime or another codec make new bytes.
-//! Compressed records are walked through a bounded stream, so memory stays flat whatever they decompress to (S16).
+//! The result borrows the request frame. New bytes are created only for an incorrect max timestamp, for `LogAppendTime`
+//! or for recompression. Compressed records are scanned as a bounded stream, so memory use is constant regardless of
+//! their decompressed size (S16).
 //!
-//! Validation is stricter than Kafka's where Kafka would store records that a consumer cannot read or misreads:
-//! - Offset deltas must be 0 to n-1. Kafka rewrites a compressed batch that has others, and stores an uncompressed one
-//!   as it is.
-//! - Compressed bytes must end where their records do, and nothing may follow the batch.
-//! - Lengths below -1 are no nulls.
-//! - A transactional batch needs a producer id and epoch.
-//! - Neither the LogAppendTime bit nor a delete horizon may come from a producer.
+//! Validation is stricter than Kafka's where Kafka would store records that a consumer cannot read or would misread:
 //!
-//! Checks that need more than the batch are elsewhere: sequence and epoch against the log, zstd against the request's
-//! version.
+//! - Offset deltas must be 0 to n-1. Otherwise, Kafka rewrites a compressed batch and stores an uncompressed one
+//!   unchanged.
+//! - The compressed data must end with the last record, and nothing may follow the batch.
+//! - Lengths below -1 are rejected, not treated as null.
+//! - A transactional batch needs a producer ID and epoch.
+//! - A producer may not set the `LogAppendTime` bit or a delete horizon.
+//!
+//! Checks that need more than the batch are done elsewhere: sequence and epoch against the log, and zstd against the
+//! request version.
 
 mod walk;
 
@@ -24,38 +26,38 @@ use std::borrow::Cow;
 use types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use walk::{Fault, Limits, Walk};
 
-/// The numbers that validation needs of topic and node.
+/// The topic and broker settings that validation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducePolicy {
-    /// `max.message.bytes`: the largest batch, in bytes as it is stored.
+    /// `max.message.bytes`: maximum size of a batch as stored, in bytes.
     pub batch_bytes_max: usize,
-    /// `max.decompressed.message.bytes`: the most that one record of a compressed batch may take when decompressed.
+    /// `max.decompressed.message.bytes`: maximum decompressed size of one record in a compressed batch.
     pub decompressed_bytes_max: usize,
-    /// The same for the whole batch: [`DECOMPRESSED_BATCH_BYTES_MAX`], less what the batches before it in the same
-    /// request took, so that a request cannot make a node look through more than one batch can.
+    /// Maximum decompressed size of the entire batch: [`DECOMPRESSED_BATCH_BYTES_MAX`] minus what earlier batches in
+    /// the same request used. A request therefore cannot cause more decompression work than a single batch.
     pub decompressed_total_max: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms`: how far in the past a create time may lie.
+    /// `message.timestamp.before.max.ms`: how far in the past a create time may be.
     pub timestamp_before_ms_max: i64,
-    /// `message.timestamp.after.max.ms`: how far in the future a create time may lie.
+    /// `message.timestamp.after.max.ms`: how far in the future a create time may be.
     pub timestamp_after_ms_max: i64,
     /// `cleanup.policy` contains `compact`: every record needs a key.
     pub compacted: bool,
-    /// `compression.type`: `None` for `producer`, which keeps what came.
+    /// `compression.type`. `None` stands for `producer`, which keeps the producer's codec.
     pub compression: Option<Compression>,
     /// Wall-clock time of the append.
     pub now: Timestamp,
 }
 
-/// Why a batch is refused.
+/// The reason why a batch was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
-    /// The error that the producer's program sees.
+    /// The error code returned to the producer.
     pub code: ErrorCode,
-    /// The sentence that its operator sees.
+    /// The error message returned to the producer.
     pub message: String,
-    /// The records at fault by index, with the reason, where single records are (KIP-467).
+    /// Index and reason for each invalid record, if the error concerns individual records (KIP-467).
     pub record_errors: Vec<(u32, String)>,
 }
 
@@ -73,14 +75,14 @@ impl From<BatchError> for Rejection {
     fn from(error: BatchError) -> Self {
         let code = match error {
             BatchError::Checksum { .. } | BatchError::InvalidLength(_) => ErrorCode::CorruptMessage,
-            // A magic that never was comes from damage; 0 and 1 come from a client before Kafka 0.11.
+            // An unknown magic value indicates corruption; 0 and 1 come from clients older than Kafka 0.11.
             BatchError::UnsupportedMagic(magic) if magic > 1 => ErrorCode::CorruptMessage,
-            // A batch that is cut off is no batch at all to Kafka.
+            // Kafka treats a truncated batch as a missing batch.
             BatchError::UnsupportedMagic(_) | BatchError::Truncated { .. } | BatchError::Record { .. } => {
                 ErrorCode::InvalidRecord
             }
             BatchError::Compression(CompressError::UnknownCodec) => ErrorCode::UnsupportedCompressionType,
-            // The checksum was right, so sending the same bytes again would not help: not the retriable
+            // The checksum was valid, so a retry with the same bytes would not help. Avoid the retriable
             // CORRUPT_MESSAGE.
             BatchError::Compression(CompressError::Corrupt(_)) => ErrorCode::InvalidRecord,
             BatchError::Compression(CompressError::TooLarge(_)) => ErrorCode::MessageTooLarge,
@@ -95,12 +97,12 @@ impl From<CompressError> for Rejection {
     }
 }
 
-/// The 61 header bytes as they are stored: base offset, leader epoch, and under LogAppendTime the time and its checksum
-/// are set. A log writes them and [`ValidBatch::payload`] with one gathered write, so the received frame is never
-/// changed.
+/// The 61 header bytes as stored, with the base offset and leader epoch set, plus the timestamp and checksum under
+/// `LogAppendTime`. The log writes them and [`ValidBatch::payload`] in one vectored write, so the received frame is
+/// never modified.
 pub type StampedHeader = [u8; BATCH_OVERHEAD];
 
-/// A batch that may be appended: the proof that storage takes.
+/// A batch that passed validation. Storage requires this type for an append.
 #[derive(Clone, Debug)]
 pub struct ValidBatch<'a> {
     header: BatchHeader,
@@ -108,60 +110,60 @@ pub struct ValidBatch<'a> {
 }
 
 impl ValidBatch<'_> {
-    /// Its fixed fields; base offset and leader epoch are not set yet.
+    /// Returns the batch header. The base offset and leader epoch are not set yet.
     #[must_use]
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// Bytes that it takes in a log.
+    /// Returns the size of the batch in the log, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.header.size
     }
 
-    /// How many records it has, and so how many offsets it takes; at least 1.
+    /// Returns the number of records, which is also the number of offsets used. Always at least 1.
     #[must_use]
     pub fn record_count(&self) -> i32 {
         self.header.record_count
     }
 
-    /// How its records are compressed.
+    /// Returns the compression codec.
     #[must_use]
     pub fn codec(&self) -> Codec {
         self.header.codec().expect("the codec was checked during validation")
     }
 
-    /// The header's bytes with base offset and leader epoch set. The checksum covers neither.
+    /// Returns the header bytes with the base offset and leader epoch set. The checksum covers neither.
     #[must_use]
     pub fn stamp(&self, base_offset: Offset, leader_epoch: LeaderEpoch) -> StampedHeader {
         BatchHeader { base_offset, leader_epoch, ..self.header }.to_bytes()
     }
 
-    /// The entry that the time index gets for it when it is appended at `base_offset`: its largest timestamp, under its
-    /// last offset, as Kafka does without looking for the record that has it ([`BatchView::offset_of_max_timestamp`]
-    /// does).
+    /// Returns the time index entry for an append at `base_offset`: the batch's max timestamp and last offset. Like
+    /// Kafka, this does not search for the record that has the timestamp; [`BatchView::offset_of_max_timestamp`] does.
     #[must_use]
     pub fn time_index_entry(&self, base_offset: Offset) -> (Timestamp, Offset) {
         (self.header.max_timestamp, BatchHeader { base_offset, ..self.header }.last_offset())
     }
 
-    /// The bytes after the header.
+    /// Returns the bytes after the header.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
         &self.payload
     }
 
-    /// The same batch with bytes of its own.
+    /// Converts the batch into one that owns its bytes.
     #[must_use]
     pub fn into_owned(self) -> ValidBatch<'static> {
         ValidBatch { header: self.header, payload: Cow::Owned(self.payload.into_owned()) }
     }
 
-    /// Accepts a batch that this node built itself: a control batch, or records of an internal log.
+    /// Accepts a batch built by this node: a control batch or records of an internal log.
     ///
     /// # Errors
-    /// When the bytes are not exactly one sound batch.
+    ///
+    /// Fails unless `bytes` is exactly one intact batch.
     pub fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, BatchError> {
         let (batch, rest) = BatchView::parse(bytes)?;
         if !rest.is_empty() {
@@ -172,10 +174,12 @@ impl ValidBatch<'_> {
     }
 }
 
-/// Checks the records of one partition of a Produce request: exactly one batch, sound, within the policy.
+/// Validates the records of one partition in a Produce request. They must be exactly one well-formed batch that
+/// satisfies `policy`.
 ///
 /// # Errors
-/// See [`Rejection`]; nothing of a rejected batch may be appended.
+///
+/// Returns a [`Rejection`] if the batch is invalid. No part of a rejected batch may be appended.
 pub fn validate<'a>(
     bytes: &'a [u8],
     policy: &ProducePolicy,
@@ -239,10 +243,10 @@ fn check_header(header: &BatchHeader) -> Result<Codec, Rejection> {
     header.codec().ok_or_else(|| CompressError::UnknownCodec.into())
 }
 
-/// The result of the walk over the records.
+/// The result of scanning the records.
 struct Walked {
     max_timestamp: Timestamp,
-    /// Bytes that the records take when not compressed.
+    /// Uncompressed size of the records in bytes.
     records_bytes: usize,
 }
 
@@ -254,7 +258,8 @@ fn walk_records(
 ) -> Result<Walked, Rejection> {
     let mut checks = Checks::new(policy);
     let base = batch.header.base_timestamp.0;
-    // As in Kafka, timestamps before "none" do not count. A local, not a field, so that it stays in a register.
+    // As in Kafka, timestamps below -1 (no timestamp) are ignored. This is a local rather than a field so that it stays
+    // in a register.
     let mut largest = Timestamp::NONE.0;
     let (needs_key, timestamps) = (policy.compacted, checks.timestamp_min..=checks.timestamp_max);
     let mut check = |record: Walk| {
@@ -294,7 +299,7 @@ fn malformed((index, fault): (i32, Fault)) -> Rejection {
     }
 }
 
-/// Checks each record against the policy. The timestamps' bounds are worked out once.
+/// Checks each record against the policy. The timestamp bounds are computed once.
 struct Checks<'p> {
     policy: &'p ProducePolicy,
     timestamp_min: i64,
@@ -303,7 +308,7 @@ struct Checks<'p> {
     code: Option<ErrorCode>,
 }
 
-/// More single errors than this say nothing new, and each costs memory.
+/// Maximum number of per-record errors reported. More would use memory without adding information.
 const RECORD_ERRORS_MAX: usize = 1_000;
 
 impl<'p> Checks<'p> {
@@ -318,7 +323,8 @@ impl<'p> Checks<'p> {
         }
     }
 
-    /// One error a record, and a missing key comes first, as in Kafka. The words are Kafka's: programs look for them.
+    /// Records one error per record; a missing key takes precedence, as in Kafka. The messages match Kafka's because
+    /// applications match on them.
     #[cold]
     fn fail(&mut self, index: i32, has_key: bool, timestamp: i64) {
         let (code, why) = if self.policy.compacted && !has_key {
@@ -377,7 +383,7 @@ fn finish<'a>(
     Ok(ValidBatch { header, payload })
 }
 
-/// The records in another codec, through a fixed window; gives up as soon as the batch would be too large to append.
+/// Recompresses the records through a fixed-size window. Fails as soon as the batch would be too large to append.
 fn recompress(
     payload: &[u8],
     from: Codec,
@@ -387,7 +393,7 @@ fn recompress(
     scratch: &mut Scratch,
 ) -> Result<Vec<u8>, Rejection> {
     let mut out = Vec::new();
-    // The contexts of two codecs are in use at once, and blocks share a buffer: so the target brings its own.
+    // Two codecs are active at once and block codecs share a buffer, so the target codec needs its own contexts.
     let mut target = std::mem::take(&mut scratch.target);
     let mut writer = target.writer(to, Some(records_bytes), &mut out);
     let mut source = scratch.contexts.reader(from, payload, DECOMPRESSED_BATCH_BYTES_MAX)?;

@@ -1,7 +1,7 @@
-//! Zigzag variable-length integers, as inside records.
+//! Zigzag variable-length integers, as used inside records.
 //!
-//! A 32-bit one has at most 5 bytes, as in Kafka: a longer form of the same number would be accepted here and break a
-//! Java consumer later.
+//! As in Kafka, a 32-bit varint has at most 5 bytes. Accepting a longer encoding of the same number would break Java
+//! consumers later.
 
 /// Appends a zigzag varint.
 pub(crate) fn put_i64(out: &mut Vec<u8>, value: i64) {
@@ -13,18 +13,19 @@ pub(crate) fn put_i64(out: &mut Vec<u8>, value: i64) {
     out.push(rest as u8);
 }
 
-/// Appends a zigzag varint of an int32, which is written the same way.
+/// Appends an int32 as a zigzag varint. The encoding is the same as for int64.
 pub(crate) fn put_i32(out: &mut Vec<u8>, value: i32) {
     put_i64(out, i64::from(value));
 }
 
-/// The bytes that [`put_i64`] appends: 1 to 10.
+/// Returns the number of bytes that [`put_i64`] appends, from 1 to 10.
 pub(crate) fn len_i64(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)) as u64;
     (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// A zigzag varint of at most 10 bytes at the front of `bytes`, and its length; `None` when it is cut off or too long.
+/// Reads a zigzag varint of at most 10 bytes. Returns the value and its length, or `None` if it is truncated or too
+/// long.
 #[inline]
 pub(crate) fn get_i64(bytes: &[u8]) -> Option<(i64, usize)> {
     match *bytes {
@@ -34,7 +35,7 @@ pub(crate) fn get_i64(bytes: &[u8]) -> Option<(i64, usize)> {
     }
 }
 
-/// A zigzag varint of at most 5 bytes and 32 bits at the front of `bytes`, and its length; `None` as for [`get_i64`].
+/// Like [`get_i64`], but limited to 5 bytes and 32 bits.
 #[inline]
 pub(crate) fn get_i32(bytes: &[u8]) -> Option<(i32, usize)> {
     let (value, len) = get_i64(bytes)?;
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn s05_overlong_is_refused() {
+    fn s05_overlong_varint_is_rejected() {
         assert_eq!(get_i64(&[0x80; 11]), None);
         assert_eq!(get_i64(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02]), None);
         assert_eq!(get_i64(&[]), None);

@@ -1,25 +1,25 @@
-//! The table of a node's own metrics.
+//! The catalog of Thalweg's own metrics.
 
 use crate::exported::EXPORTED;
 use crate::format::MetricKind;
 use std::fmt::Write;
 
-/// One metric.
+/// The definition of one metric.
 #[derive(Clone, Copy, Debug)]
 pub struct MetricRow {
-    /// Its name, with its unit last.
+    /// Metric name, ending in the unit.
     pub name: &'static str,
-    /// Its type.
+    /// Metric type.
     pub kind: MetricKind,
-    /// Its label, if it has one.
+    /// Label name, if the metric has one.
     pub label: Option<&'static str>,
-    /// Its meaning, in a sentence.
+    /// One-sentence description.
     pub help: &'static str,
 }
 
 macro_rules! catalog {
     ($($name:literal $kind:ident $label:expr, $help:literal;)*) => {
-        /// Every metric, in the order they are shown in.
+        /// All metrics, in output order.
         pub const CATALOG: &[MetricRow] =
             &[$(MetricRow { name: $name, kind: MetricKind::$kind, label: $label, help: $help },)*];
     };
@@ -109,7 +109,7 @@ catalog! {
     "thalweg_share_coordinator_commit_seconds" Histogram None, "Time from appending a batch of share group state records until its responses can be sent.";
 }
 
-/// The tables as Markdown, for the book: a node's own metrics, and those with the names of other exporters.
+/// Renders two Markdown tables for the guide: Thalweg's own metrics, and those named after other exporters.
 #[must_use]
 pub fn markdown() -> [String; 2] {
     let own = CATALOG.iter().map(|row| (row.name, row.kind, row.label.unwrap_or_default().to_owned(), row.help));

@@ -1,23 +1,24 @@
-//! Metrics under the names that dashboards and alerts for Kafka ask for: those of kafka_exporter, and those that the
-//! JMX exporter makes of Kafka's own with Strimzi's rules. A sum over all nodes counts nothing twice: a partition is
-//! told of by its leader, a group by its coordinator, the cluster by the active controller.
+//! Metrics under the names that existing Kafka dashboards and alerts use: those of `kafka_exporter`, and those that the
+//! JMX exporter produces with Strimzi's rules. Summing over all nodes counts nothing twice: a partition is reported by
+//! its leader, a group by its coordinator and the cluster by the active controller.
 //!
-//! Their number grows with topics and groups, which clients make. So there is a bound, and what is left out is counted.
+//! The number of series grows with the topics and groups that clients create, so it is capped and omitted series are
+//! counted.
 
 use crate::format::{MetricKind, write_head};
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
-/// A metric that has the name of another exporter's.
+/// A metric that uses another exporter's name.
 #[derive(Clone, Copy, Debug)]
 pub struct ExportedRow {
-    /// Its name.
+    /// Metric name.
     pub name: &'static str,
-    /// Its type.
+    /// Metric type.
     pub kind: MetricKind,
-    /// The names of its labels, in order.
+    /// Label names, in order.
     pub labels: &'static [&'static str],
-    /// Its meaning, in a sentence.
+    /// One-sentence description.
     pub help: &'static str,
 }
 
@@ -30,11 +31,11 @@ pub struct ServiceStatus {
     pub pid: Option<u32>,
     /// Whether the process is running and ready.
     pub is_up: bool,
-    /// How often it has been restarted.
+    /// Number of restarts.
     pub restarts: u64,
-    /// Its anonymous resident memory, in bytes.
+    /// Anonymous resident memory of the process, in bytes.
     pub memory_bytes: usize,
-    /// Why it last ended.
+    /// The reason for the last exit.
     pub last_failure: Option<String>,
 }
 
@@ -50,14 +51,14 @@ impl Display for ServiceStatus {
 const PARTITION: &[&str] = &["partition", "topic"];
 const GROUP_PARTITION: &[&str] = &["consumergroup", "partition", "topic"];
 const GROUP_TOPIC: &[&str] = &["consumergroup", "topic"];
-/// As kminion calls them.
+/// Label names used by kminion.
 const GROUP_ID_TOPIC: &[&str] = &["group_id", "topic_name"];
-/// As we do.
+/// Label names used by Thalweg's own metrics.
 const OF_GROUP: &[&str] = &["group", "topic"];
 
 macro_rules! exported {
     ($($name:literal $kind:ident $labels:expr, $help:literal;)*) => {
-        /// Every such metric. Where there are too many series, the first of these are kept.
+        /// All exporter-compatible metrics. If there are too many series, earlier entries take priority.
         pub const EXPORTED: &[ExportedRow] =
             &[$(ExportedRow { name: $name, kind: MetricKind::$kind, labels: $labels, help: $help },)*];
     };
@@ -113,7 +114,7 @@ exported! {
     "kafka_log_log_size" Gauge PARTITION, "Size of the partition's log in bytes.";
 }
 
-/// The text of exported metrics, up to a number of series.
+/// Builds the Prometheus text for exported metrics, up to a maximum number of series.
 #[derive(Debug)]
 pub struct Exposition {
     text: String,
@@ -124,17 +125,18 @@ pub struct Exposition {
 }
 
 impl Exposition {
-    /// No series yet, and room for so many.
+    /// Creates an empty exposition that holds at most `series_max` series.
     #[must_use]
     pub fn new(series_max: usize) -> Self {
         Self { text: String::new(), last: "", room: series_max, left_out: 0 }
     }
 
-    /// Writes one series each: the values of the labels, or none of them, and the number. All series of a metric come
-    /// one after the other.
+    /// Writes one series per item, given as label values (all or none) and a sample value. All series of a metric must
+    /// be written consecutively.
     ///
     /// # Panics
-    /// When `name` is not in the table: a mistake in the caller.
+    ///
+    /// Panics if `name` is not in the table of exported metrics.
     pub fn write<'v, const N: usize>(
         &mut self,
         name: &str,
@@ -151,7 +153,7 @@ impl Exposition {
         }
     }
 
-    /// Writes a metric that clients have pushed (KIP-714). Their names begin otherwise than all others.
+    /// Writes a metric pushed by clients (KIP-714). These metrics have their own name prefix.
     pub fn write_pushed(&mut self, metric: &PushedMetric, series: &BTreeMap<PushedLabels, f64>) {
         if self.room > 0 {
             write_head(&mut self.text, &metric.0, MetricKind::Gauge, "Pushed by clients.");
@@ -177,19 +179,21 @@ impl Exposition {
         writeln!(self.text, "{closing} {number}").expect("writing to a string cannot fail");
     }
 
-    /// The text, and how many series are not in it.
+    /// Returns the text and the number of omitted series.
     #[must_use]
     pub fn finish(self) -> (String, u64) {
         (self.text, self.left_out)
     }
 }
 
-/// The name of a metric that clients push. Two of their names may become one here, but never one of the node's.
+/// The Prometheus name of a client-pushed metric. Two client metrics may map to the same name, but never to the name of
+/// a node metric.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PushedMetric(String);
 
 impl PushedMetric {
-    /// `org.apache.kafka.producer.record.send.total` as `kafka_client_producer_record_send_total`.
+    /// Converts a client metric name. For example, `org.apache.kafka.producer.record.send.total` becomes
+    /// `kafka_client_producer_record_send_total`.
     #[must_use]
     pub fn new(name: &str) -> Self {
         let name = name.strip_prefix("org.apache.kafka.").unwrap_or(name);
@@ -197,15 +201,17 @@ impl PushedMetric {
     }
 }
 
-/// Labels of such a metric. Each name is there once, or Prometheus would refuse all metrics of the node.
+/// Labels of a client-pushed metric. Names are unique, because a duplicate makes Prometheus reject the node's entire
+/// scrape.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PushedLabels(BTreeMap<String, String>);
 
 impl PushedLabels {
-    /// The labels that a client has chosen, and over them our own.
+    /// Sanitizes and collects labels. Later labels override earlier ones, so pass the client's labels before the
+    /// broker's.
     #[must_use]
     pub fn new<'l>(labels: impl Iterator<Item = (&'l str, &'l str)>) -> Self {
-        // Names that begin with an underscore have a meaning to Prometheus.
+        // Names that start with an underscore have a special meaning in Prometheus.
         let name = |name: &str| {
             if name.starts_with(|c: char| c.is_ascii_alphabetic()) { plain(name) } else { format!("x{}", plain(name)) }
         };
@@ -217,7 +223,7 @@ fn plain(name: &str) -> String {
     name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
 
-/// A label's value: groups may have any name.
+/// Escapes a label value. Group names may contain any character.
 struct Escaped<'a>(&'a dyn Display);
 
 impl Display for Escaped<'_> {
@@ -237,7 +243,7 @@ mod tests {
     use super::{Exposition, PushedLabels, PushedMetric};
 
     #[test]
-    fn series_are_written_as_prometheus_reads_them() {
+    fn series_use_prometheus_text_format() {
         let mut out = Exposition::new(10);
         out.write("kafka_brokers", [([], 3)]);
         out.write("kafka_consumergroup_members", [([&"a \"b\"\\\n" as _], 1)]);
@@ -255,9 +261,9 @@ mod tests {
         assert_eq!(left_out, 0);
     }
 
-    /// Prometheus drops a whole scrape when a label's name comes twice, or is one of its own.
+    /// Prometheus drops the entire scrape if a label name is duplicated or reserved.
     #[test]
-    fn what_clients_push_cannot_break_the_rest() {
+    fn client_pushed_metrics_cannot_break_the_scrape() {
         let labels = PushedLabels::new([("a.b", "1"), ("a_b", "2"), ("__name__", "x\"")].into_iter());
         let mut out = Exposition::new(10);
         out.write_pushed(&PushedMetric::new("org.apache.kafka.producer.a{} 1\nup"), &[(labels, 1.5)].into());
@@ -267,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn series_have_a_bound_and_what_is_left_out_is_counted() {
+    fn series_are_capped_and_omitted_ones_are_counted() {
         let mut out = Exposition::new(2);
         out.write("kafka_topic_partitions", ["a", "b", "c"].iter().map(|topic| ([topic as _], 1)));
         out.write("kafka_brokers", [([], 3)]);

@@ -5,17 +5,17 @@ use std::fmt::Write;
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
-    /// Only grows.
+    /// A value that only increases.
     Counter,
-    /// Goes up and down.
+    /// A value that can increase and decrease.
     Gauge,
-    /// Counts of values by size.
+    /// Counts of observations in buckets.
     Histogram,
-    /// Not told: Prometheus keeps some endings of names for other types.
+    /// No declared type. Used where Prometheus reserves the name's suffix for another type.
     Untyped,
 }
 
-/// Writes the two lines that stand before the series of a metric.
+/// Writes the `# HELP` and `# TYPE` lines that precede a metric's series.
 pub(crate) fn write_head(out: &mut String, name: &str, kind: MetricKind, help: &str) {
     let kind = format!("{kind:?}").to_lowercase();
     let head = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");

@@ -1,8 +1,8 @@
-//! Metrics and logs.
+//! Metrics and logging.
 //!
-//! One table names every metric; a node's registry holds plain atomics, resolved once, so that counting costs one
-//! relaxed add and never a look-up. No client library is used: the text format is a page of code, and a label look-up
-//! per request is what costs.
+//! One catalog defines every metric. A node's registry holds plain atomics that are resolved once, so an update costs
+//! one relaxed add and no lookup. No Prometheus client library is used: the text format is simple, and a label lookup
+//! per request would be expensive.
 
 mod catalog;
 mod exported;

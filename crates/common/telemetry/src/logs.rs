@@ -1,7 +1,7 @@
-//! Where log lines go, which of them are written, and how untrusted text is shown in them.
+//! Log output, log levels and sanitizing of untrusted text in log lines.
 //!
-//! A process has one log, whose levels can be changed while it runs: Kafka's BROKER_LOGGER configs (KIP-412). A logger
-//! is a crate of this workspace, or a module in it such as `thalweg_server::api`.
+//! Each process has one log. Its levels can be changed at runtime through Kafka's `BROKER_LOGGER` configs (KIP-412). A
+//! logger is a crate of this workspace or one of its modules, such as `thalweg_server::api`.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -13,7 +13,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 use types::ConfigError;
 
-/// The crates that write log lines. The test below finds one that is missing.
+/// The crates that write log lines. A test below checks that the list is complete.
 const LOGGERS: &[&str] = &[
     "thalweg",
     "thalweg_apis",
@@ -38,23 +38,24 @@ const LOGGERS: &[&str] = &[
     "thalweg_supervisor",
     "thalweg_telemetry",
 ];
-/// The name under which Kafka knows the level of all loggers that have none of their own.
+/// Kafka's name for the root logger, whose level applies to all loggers without their own.
 pub const ROOT_LOGGER: &str = "root";
-/// The target of lines that somebody asked for, whatever the levels are: the state of a node after SIGQUIT.
+/// Log target for explicitly requested output, such as the state dump after SIGQUIT. It is written regardless of the
+/// log levels.
 pub const ASKED_FOR: &str = "state";
-/// Loggers that may have a level of their own at a time.
+/// Maximum number of loggers that can have their own level.
 const OWN_LEVELS_MAX: usize = 1000;
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Which log lines are written: of all loggers, and of some. As text: `info,thalweg_server=debug,thalweg_network=warn`.
+/// The root log level and per-logger overrides. Text form: `info,thalweg_server=debug,thalweg_network=warn`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLevels {
     root: LevelFilter,
@@ -81,14 +82,15 @@ impl FromStr for LogLevels {
 }
 
 impl LogLevels {
-    /// Sets the level of a logger, by the names of Kafka or of Rust: off, fatal, error, warn, info, debug, trace.
+    /// Sets a logger's level. Accepts Kafka and Rust level names: off, fatal, error, warn, info, debug, trace.
     ///
     /// # Errors
-    /// A sentence about a logger or a level that does not exist.
+    ///
+    /// Fails if the logger or level is unknown, or if too many loggers have their own level.
     pub fn set(&mut self, logger: &str, level: &str) -> Result<(), ConfigError> {
         check_logger(logger)?;
         let parsed = match level.trim().to_ascii_lowercase().as_str() {
-            // Nothing here is worse than an error.
+            // There is no level above error, so "fatal" disables logging.
             "off" | "fatal" => LevelFilter::OFF,
             "error" => LevelFilter::ERROR,
             "warn" => LevelFilter::WARN,
@@ -111,10 +113,11 @@ impl LogLevels {
         Ok(())
     }
 
-    /// Takes a logger's own level back, so that it has that of `root` or of the module around it.
+    /// Removes a logger's own level, so that it inherits from its parent module or `root`.
     ///
     /// # Errors
-    /// A sentence about a logger that does not exist, or about `root`, which always has a level.
+    ///
+    /// Fails if the logger is unknown or is `root`, which always has a level.
     pub fn unset(&mut self, logger: &str) -> Result<(), ConfigError> {
         if logger == ROOT_LOGGER {
             return Err("the root logger cannot be without a level: set it to another one".into());
@@ -124,7 +127,7 @@ impl LogLevels {
         Ok(())
     }
 
-    /// Every logger with the level that is in force for it, by Kafka's names.
+    /// Returns every logger with its effective level, using Kafka's level names.
     #[must_use]
     pub fn all(&self) -> BTreeMap<String, &'static str> {
         let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.own.keys().cloned());
@@ -135,7 +138,7 @@ impl LogLevels {
         levels.chain([(ROOT_LOGGER.to_owned(), name(self.root))]).collect()
     }
 
-    /// The level of a logger: its own, or that of the nearest module around it.
+    /// Returns a logger's effective level: its own, or that of its nearest ancestor.
     fn of(&self, logger: &str) -> LevelFilter {
         let around =
             |module: &str| logger.strip_prefix(module).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"));
@@ -169,7 +172,7 @@ fn check_logger(logger: &str) -> Result<(), ConfigError> {
         .into())
 }
 
-/// Kafka's name of a level.
+/// Returns Kafka's name for `level`.
 fn name(level: LevelFilter) -> &'static str {
     match level {
         LevelFilter::OFF => "FATAL",
@@ -181,12 +184,12 @@ fn name(level: LevelFilter) -> &'static str {
     }
 }
 
-/// The levels in force; `None` until the log is set up or they are changed.
+/// The current log levels. `None` until logging is initialized or the levels are changed.
 static LEVELS: Mutex<Option<LogLevels>> = Mutex::new(None);
-/// The writer of this process's log.
+/// Handle for reloading this process's log filter.
 static LOG: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
-/// Sends the log lines of these levels to standard error. A second call changes the levels only.
+/// Starts logging to standard error at the given levels. Later calls only change the levels.
 pub fn init_logs(format: LogFormat, levels: &LogLevels) {
     let (filter, handle) = reload::Layer::new(levels.filter());
     let lines = fmt::layer().with_writer(|| crate::stderr::LogWriter);
@@ -195,13 +198,13 @@ pub fn init_logs(format: LogFormat, levels: &LogLevels) {
         LogFormat::Json => lines.json().boxed(),
     };
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
-        // This is the one call that could install the log, so nothing is there yet.
+        // Only one call can install the subscriber, so `LOG` is still unset.
         drop(LOG.set(handle));
     }
     change_log_levels(|in_force| in_force.clone_from(levels));
 }
 
-/// Changes the levels of this process's log while it runs, and returns what `change` does.
+/// Changes this process's log levels at runtime and returns the result of `change`.
 pub fn change_log_levels<T>(change: impl FnOnce(&mut LogLevels) -> T) -> T {
     let mut levels = LEVELS.lock().unwrap_or_else(PoisonError::into_inner);
     let levels = levels.get_or_insert_default();
@@ -216,7 +219,7 @@ pub fn change_log_levels<T>(change: impl FnOnce(&mut LogLevels) -> T) -> T {
     done
 }
 
-/// Text from outside, safe to show: escaped and at most 64 characters (S15).
+/// Sanitizes untrusted text for display: truncates it to 64 characters and escapes it (S15).
 #[must_use]
 pub fn shown(text: &str) -> String {
     text.chars().take(64).flat_map(char::escape_debug).collect()
@@ -228,13 +231,13 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     #[test]
-    fn s15_untrusted_text_is_escaped_and_cut() {
+    fn s15_untrusted_text_is_escaped_and_truncated() {
         assert_eq!(shown("a\nb\u{1b}[31m\u{202e}"), "a\\nb\\u{1b}[31m\\u{202e}");
         assert_eq!(shown(&"x".repeat(40_000)).len(), 64);
     }
 
     #[test]
-    fn levels_are_read_and_the_nearest_counts() {
+    fn levels_parse_and_nearest_ancestor_applies() {
         let levels: LogLevels = "warn, thalweg_server=debug,thalweg_server::api=off".parse().expect("levels");
         let all = levels.all();
         let level = |logger: &str| all.get(logger).copied();
@@ -246,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_level_or_logger_is_told() {
+    fn unknown_level_or_logger_is_an_error() {
         let why = |text: &str| text.parse::<LogLevels>().expect_err("it is wrong");
         assert!(why("loud").contains("`loud` is no log level"));
         assert!(why("sevrer=debug").contains("there is no logger `sevrer`: use root, thalweg"));
@@ -254,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_for_is_always_written() {
+    fn state_dump_is_logged_at_any_level() {
         let filter = "off".parse::<LogLevels>().expect("a level").filter();
         assert!(filter.would_enable("state", &tracing::Level::INFO));
         assert!(!filter.would_enable("thalweg_server", &tracing::Level::ERROR));
     }
 
-    /// A crate that writes log lines and is not in the list could not be told to write more or fewer of them.
+    /// The log level of a crate that is missing from `LOGGERS` could not be changed.
     #[test]
     fn every_crate_that_logs_is_a_logger() {
         let children = |dir: &Path| -> Vec<PathBuf> {

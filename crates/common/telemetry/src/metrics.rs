@@ -1,4 +1,4 @@
-//! A node's metrics as plain atomics, and their text.
+//! A node's metrics, stored as plain atomics and rendered in Prometheus text format.
 
 mod coordinator;
 mod groups;
@@ -22,16 +22,16 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// API keys from 0 to here have counters of their own.
+/// Number of slots for per-API metrics, indexed by API key.
 const APIS: usize = 128;
-/// Where requests of no API are counted.
+/// The slot for requests with an unknown API key.
 const UNKNOWN: usize = APIS - 1;
 
 /// Upper bounds of a histogram's buckets, in microseconds.
 const BOUNDS_US: [u64; 14] =
     [50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_000];
 
-/// A count that only grows.
+/// A monotonically increasing counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -41,7 +41,7 @@ impl Counter {
         self.0.fetch_add(by, Ordering::Relaxed);
     }
 
-    /// The count.
+    /// Returns the count.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -63,19 +63,19 @@ impl Gauge {
         self.0.store(value, Ordering::Relaxed);
     }
 
-    /// The value.
+    /// Returns the value.
     #[must_use]
     pub fn get(&self) -> i64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// A value for each of a few names, set when somebody looks.
+/// A gauge with one value per label, set when metrics are scraped.
 #[derive(Debug, Default)]
 pub struct Gauges(Mutex<BTreeMap<&'static str, i64>>);
 
 impl Gauges {
-    /// Sets the value of a name.
+    /// Sets the value for the label `name`.
     pub fn set(&self, name: &'static str, value: u64) {
         let mut values = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         values.insert(name, i64::try_from(value).unwrap_or(i64::MAX));
@@ -89,7 +89,7 @@ impl Gauges {
     }
 }
 
-/// Counts of durations by length.
+/// A histogram of durations.
 #[derive(Debug, Default)]
 pub struct Histogram {
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
@@ -97,7 +97,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Counts a duration.
+    /// Records a duration.
     pub fn observe(&self, duration: Duration) {
         let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let bucket = BOUNDS_US.partition_point(|bound| *bound < us);
@@ -105,7 +105,7 @@ impl Histogram {
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// How many durations were counted.
+    /// Returns the number of recorded durations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
@@ -133,7 +133,7 @@ fn line(out: &mut String, name: &str, label: &str, value: impl std::fmt::Display
     written.expect("writing to a string cannot fail");
 }
 
-/// The metrics of compaction.
+/// Log compaction metrics.
 #[derive(Debug, Default)]
 pub struct CleanerMetrics {
     /// Logs compacted.
@@ -142,20 +142,20 @@ pub struct CleanerMetrics {
     pub read_bytes: Counter,
     /// Bytes written.
     pub written_bytes: Counter,
-    /// Partitions whose log is damaged.
+    /// Partitions that cannot be compacted because their log is corrupt.
     pub uncleanable: Gauge,
 }
 
-/// The records of one topic that clients write and read on this node.
+/// Produce and fetch traffic of one topic on this node.
 #[derive(Debug, Default)]
 pub struct TopicTraffic {
     /// Batches appended for producers.
     pub produced_batches: Counter,
-    /// Their records.
+    /// Records appended for producers.
     pub produced_records: Counter,
-    /// Their bytes.
+    /// Bytes appended for producers.
     pub produced_bytes: Counter,
-    /// Reads by consumers, each of one partition.
+    /// Consumer fetches, counted once per partition.
     pub fetches: Counter,
     /// Bytes sent to consumers.
     pub fetched_bytes: Counter,
@@ -164,7 +164,7 @@ pub struct TopicTraffic {
 /// The metrics of one node.
 #[derive(Debug)]
 pub struct Metrics {
-    /// Series of topics and groups that are not shown.
+    /// Topic and group series omitted because of the series limit.
     pub left_out_series: Gauge,
     requests: Vec<Counter>,
     request_errors: Vec<Counter>,
@@ -177,17 +177,17 @@ pub struct Metrics {
     pub connections: Gauge,
     /// Connections accepted.
     pub accepted: Counter,
-    /// Connections refused because of a limit.
+    /// Connections rejected because of a limit.
     pub refused: Counter,
-    /// Requests after which a quota kept the client waiting.
+    /// Requests that were throttled by a quota.
     pub throttled: Counter,
-    /// Memory that requests which still arrive hold.
+    /// Bytes of memory held by requests that are still being received.
     pub request_memory: Gauge,
-    /// Connections that wait for such memory.
+    /// Connections waiting for request memory.
     pub requests_waiting: Gauge,
-    /// How often one had to.
+    /// Number of times a connection had to wait for request memory.
     pub request_waits: Counter,
-    /// Connections closed because others waited for what they held.
+    /// Slow connections closed because others were waiting for the memory they held.
     pub slow_requests_closed: Counter,
     /// Bytes of batches appended for producers.
     pub produced_bytes: Counter,
@@ -195,27 +195,27 @@ pub struct Metrics {
     pub produced_records: Counter,
     /// Bytes of batches sent to consumers.
     pub fetched_bytes: Counter,
-    /// Rounds of group commit.
+    /// Group commits (batched disk syncs) performed.
     pub commits: Counter,
-    /// Time of a round of group commit.
+    /// Duration of a group commit.
     pub commit_seconds: Histogram,
     /// Partitions on this node.
     pub partitions: Gauge,
-    /// Bytes of all logs.
+    /// Total size of all logs in bytes.
     pub log_size_bytes: Gauge,
-    /// Log dirs that failed.
+    /// Offline log directories.
     pub offline_log_dirs: Gauge,
-    /// Log dirs that take nothing from producers, because their disk is nearly full.
+    /// Log directories that reject produce requests because their disk is nearly full.
     pub full_log_dirs: Gauge,
     /// Offset of the newest metadata record.
     pub metadata_offset: Gauge,
-    /// Logs that a start after a crash has not recovered yet.
+    /// Logs still to be recovered after an unclean shutdown.
     pub remaining_logs_to_recover: Gauge,
-    /// Segments that are left to be walked of the logs being recovered.
+    /// Segments still to be scanned in the logs being recovered.
     pub remaining_segments_to_recover: Gauge,
     /// Time from start to ready, in microseconds.
     pub startup_us: Gauge,
-    /// Compaction.
+    /// Log compaction metrics.
     pub cleaner: CleanerMetrics,
     /// The group coordinator's metrics.
     pub groups: GroupMetrics,
@@ -223,9 +223,9 @@ pub struct Metrics {
     pub transactions: TransactionMetrics,
     /// Metrics of share groups.
     pub shares: ShareMetrics,
-    /// Replicas, leaders and controllers.
+    /// Replication, leadership and controller metrics.
     pub replicas: ReplicaMetrics,
-    /// Tiered storage.
+    /// Tiered storage metrics.
     pub tiers: TierMetrics,
 }
 
@@ -270,8 +270,8 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Counts a request of the API with this key; `None` for whatever no API has. All of those are one series, so that
-    /// no client can make series, or two of one name, which Prometheus refuses.
+    /// Records a request with the given API key, or `None` for an unknown API. All unknown APIs share one series, so
+    /// clients cannot create new series or duplicate ones, which Prometheus rejects.
     pub fn request(&self, api: Option<i16>, took: Duration, failed: bool) {
         let at = api.and_then(|key| usize::try_from(key).ok()).filter(|at| *at < UNKNOWN).unwrap_or(UNKNOWN);
         self.requests[at].add(1);
@@ -281,13 +281,13 @@ impl Metrics {
         }
     }
 
-    /// Requests of the API with this key that were answered.
+    /// Returns the number of completed requests with the given API key.
     #[must_use]
     pub fn requests(&self, api: usize) -> u64 {
         self.requests.get(api).map_or(0, Counter::get)
     }
 
-    /// The text that Prometheus reads. `api` names the API with a key.
+    /// Renders all metrics in Prometheus text format. `api` maps an API key to its name.
     #[must_use]
     pub fn render(&self, api: &dyn Fn(i16) -> Option<&'static str>) -> String {
         let mut out = String::new();
@@ -364,10 +364,10 @@ mod tests {
     use crate::CATALOG;
     use std::time::Duration;
 
-    /// Each key without an API had a line of its own, all with the same label, and keys above the table were not
-    /// counted.
+    /// Regression test: each unknown API key produced its own line with the same label, and keys beyond the table were
+    /// not counted.
     #[test]
-    fn requests_of_no_api_are_one_series() {
+    fn unknown_api_requests_share_one_series() {
         let metrics = Metrics::default();
         for api in [None, None, Some(-1), Some(i16::MAX), Some(3)] {
             metrics.request(api, Duration::from_micros(70), true);
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn every_metric_moves_and_is_shown() {
+    fn every_catalog_metric_is_rendered() {
         let metrics = Metrics::default();
         metrics.request(Some(3), Duration::from_micros(70), true);
         metrics.commit_seconds.observe(Duration::from_secs(9));

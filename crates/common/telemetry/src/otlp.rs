@@ -1,35 +1,36 @@
-//! The metrics that a client pushes (KIP-714): OpenTelemetry's MetricsData in protobuf, read in place.
+//! Zero-copy parser for the metrics that clients push (KIP-714), encoded as OpenTelemetry `MetricsData` protobuf.
 //!
-//! Nothing is allocated for what is read: a library would make a structure of a hundred bytes out of two, and any
-//! client may send a megabyte of those. Gauges and sums are read, of which Kafka's clients send nothing else; the rest
-//! is passed over, as are fields that a newer version adds.
+//! The message is not decoded into owned structures: a library could turn two input bytes into a hundred-byte struct,
+//! and any client may send a megabyte of them. Only gauges and sums are read, because Kafka clients send nothing else.
+//! Other metric types and unknown fields are skipped.
 
-/// A value that a client measured.
+/// A data point measured by a client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Point<'a> {
     /// The metric's name, such as `org.apache.kafka.producer.record.send.total`.
     pub name: &'a str,
-    /// Its labels that are text.
+    /// The labels that have string values.
     pub labels: Vec<(&'a str, &'a str)>,
     /// The value.
     pub value: f64,
-    /// Whether it only tells what was added since the last push.
+    /// Whether the value is a delta since the last push.
     pub is_delta: bool,
 }
 
-/// Labels of a point; more are passed over.
+/// Maximum number of labels per data point. Further labels are ignored.
 const LABELS_MAX: usize = 16;
-/// OpenTelemetry's number of sums that begin anew with each push.
+/// OpenTelemetry's enum value for delta aggregation temporality.
 const DELTA: u64 = 1;
 
-/// The bytes are no such message.
+/// The input is not a valid `MetricsData` message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
-/// Shows each point, up to the first thing that is malformed.
+/// Calls `see` for each data point, stopping at the first malformed field.
 ///
 /// # Errors
-/// [`Malformed`].
+///
+/// Returns [`Malformed`] if the input is not a valid message.
 pub fn read_points(bytes: &[u8], mut see: impl FnMut(&Point<'_>)) -> Result<(), Malformed> {
     // MetricsData.resource_metrics, ResourceMetrics.scope_metrics, ScopeMetrics.metrics
     each(bytes, 1, &mut |resource| {
@@ -79,7 +80,7 @@ fn read_point(point: &[u8], name: &str, is_delta: bool, see: &mut dyn FnMut(&Poi
     Ok(())
 }
 
-/// A KeyValue whose value is a string.
+/// Parses a `KeyValue`. Returns `None` if its value is not a string.
 fn label(bytes: &[u8]) -> Result<Option<(&str, &str)>, Malformed> {
     let (mut key, mut value) = ("", None);
     fields(bytes, &mut |number, field| {
@@ -102,7 +103,7 @@ fn text(bytes: &[u8]) -> Result<&str, Malformed> {
     std::str::from_utf8(bytes).map_err(|_| Malformed)
 }
 
-/// A field of a message.
+/// The value of a protobuf field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Field<'a> {
     Number(u64),
@@ -110,7 +111,7 @@ enum Field<'a> {
     Bytes(&'a [u8]),
 }
 
-/// Shows each message that is in the field `wanted`.
+/// Calls `see` for each embedded message with field number `wanted`.
 fn each<'a>(
     bytes: &'a [u8],
     wanted: u64,
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_is_malformed_and_nothing_worse() {
+    fn truncated_input_is_malformed() {
         let pushed = pushed();
         for len in 1..pushed.len() {
             assert_eq!(read_points(&pushed[..len], |_| {}), Err(Malformed), "{len}");

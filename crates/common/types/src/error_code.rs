@@ -1,6 +1,6 @@
 //! Kafka's error codes, as of Kafka 4.4.
 //!
-//! A reply carries one of these as an int16. The table is data: nothing here decides when a code is used.
+//! Responses carry these as int16 values. This module only defines the codes; it does not decide when they are used.
 
 macro_rules! error_codes {
     ($($variant:ident = $code:literal, $name:literal, $retriable:literal;)*) => {
@@ -13,19 +13,19 @@ macro_rules! error_codes {
             /// Every code, in numeric order.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$variant,)*];
 
-            /// The code that travels on the wire.
+            /// Returns the numeric code used on the wire.
             #[must_use]
             pub const fn code(self) -> i16 { self as i16 }
 
-            /// Kafka's own name of the code, such as `NOT_LEADER_OR_FOLLOWER`.
+            /// Returns Kafka's name for the code, such as `NOT_LEADER_OR_FOLLOWER`.
             #[must_use]
             pub const fn name(self) -> &'static str { match self { $(ErrorCode::$variant => $name,)* } }
 
-            /// Whether Kafka's clients retry after this code without being told to.
+            /// Returns whether Kafka clients automatically retry after this error.
             #[must_use]
             pub const fn is_retriable(self) -> bool { match self { $(ErrorCode::$variant => $retriable,)* } }
 
-            /// The code with this number; `None` for a number that Kafka 4.4 does not know.
+            /// Returns the error with this numeric code, or `None` if Kafka 4.4 does not define it.
             #[must_use]
             pub const fn from_code(code: i16) -> Option<ErrorCode> {
                 match code { $($code => Some(ErrorCode::$variant),)* _ => None }

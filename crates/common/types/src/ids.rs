@@ -1,5 +1,5 @@
-//! Newtypes for everything that is "just a number" on the wire, so that an offset can never stand where an epoch
-//! belongs.
+//! Newtypes for values that are plain integers on the wire, so that an offset cannot be passed where an epoch is
+//! expected.
 
 use crate::Uuid;
 use std::fmt;
@@ -24,15 +24,16 @@ number! {
     Offset(i64)
 }
 number! {
-    /// A node of the cluster, broker or controller: 0 or more, -1 for "no node".
+    /// The ID of a broker or controller: 0 or more, -1 for "no node".
     NodeId(i32)
 }
 number! {
-    /// A partition of a topic: 0 or more.
+    /// A partition index: 0 or more.
     PartitionId(i32)
 }
 number! {
-    /// How often leadership of a partition (or of the metadata quorum) has changed: 0 or more, -1 for "unknown".
+    /// The leader epoch of a partition or the metadata quorum, incremented on each leader change: 0 or more, -1 for
+    /// "unknown".
     LeaderEpoch(i32)
 }
 number! {
@@ -44,7 +45,7 @@ number! {
     ProducerId(i64)
 }
 number! {
-    /// Incarnation of a producer id (KIP-98): 0..=32767, -1 for "none".
+    /// The epoch of a producer ID (KIP-98): 0..=32767, -1 for "none".
     ProducerEpoch(i16)
 }
 
@@ -54,10 +55,11 @@ impl Offset {
     /// "No offset" (-1).
     pub const NONE: Offset = Offset(-1);
 
-    /// The offset `by` further on.
+    /// Returns this offset plus `by`.
     ///
     /// # Panics
-    /// On overflow of int64: no log is that long, so the number is corrupt.
+    ///
+    /// Panics on int64 overflow. No log is that long, so the offset must be corrupt.
     #[must_use]
     pub const fn plus(self, by: i64) -> Offset {
         Offset(self.0.checked_add(by).expect("offset overflow: the number is corrupt"))
@@ -89,17 +91,17 @@ impl ProducerEpoch {
     pub const NONE: ProducerEpoch = ProducerEpoch(-1);
 }
 
-/// A partition by its topic's name; also the name of its directory, `topic-partition`.
+/// A partition identified by topic name. Displays as `topic-partition`, which is also the name of its directory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TopicPartition {
     /// The topic's name, 1 to 249 characters of `[a-zA-Z0-9._-]`.
     pub topic: Arc<str>,
-    /// The partition.
+    /// The partition index.
     pub partition: PartitionId,
 }
 
 impl TopicPartition {
-    /// The partition `partition` of `topic`.
+    /// Creates a topic-partition.
     #[must_use]
     pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
         Self { topic: topic.into(), partition: PartitionId(partition) }
@@ -112,22 +114,21 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// A partition by its topic's id (KIP-516): survives nothing but itself; a topic made again under the same name is
-/// another.
+/// A partition identified by topic ID (KIP-516). A topic that is re-created with the same name has a different ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TopicIdPartition {
     /// The topic's id, never [`Uuid::ZERO`].
     pub topic_id: Uuid,
-    /// The partition.
+    /// The partition index.
     pub partition: PartitionId,
 }
 
-/// Records that a reply waits for: all below an offset, as the leader of an epoch wrote them. After a change of leaders
-/// other records may stand there.
+/// The log position that a response waits for: all records below an offset, as written by the leader of a given epoch.
+/// After a leader change, those offsets may hold different records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Awaited {
     /// The offset after the last record.
     pub end: Offset,
-    /// The epoch of the leader that wrote it.
+    /// The epoch of the leader that wrote the records.
     pub epoch: LeaderEpoch,
 }

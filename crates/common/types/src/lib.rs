@@ -1,7 +1,7 @@
-//! Types that every layer shares: ids and newtypes, error codes, refusals, time as data, seeded randomness.
+//! Types shared by all layers: IDs and newtypes, error codes, API errors, time and seeded randomness.
 //!
-//! Pure, dependency-free, and small on purpose: a thing belongs here only when at least three crates of different
-//! layers need it. It knows nothing of wire or disk formats.
+//! This crate does no I/O, has no dependencies and is deliberately small: a type belongs here only if at least three
+//! crates in different layers need it. It knows nothing about wire or disk formats.
 
 mod clock;
 mod error_code;

@@ -1,4 +1,4 @@
-//! Seeded randomness: the only kind a core may use, so that one seed replays one run.
+//! Seeded randomness. State machines may use no other kind, so that a seed reproduces a run.
 
 /// xoshiro256** (Blackman and Vigna, 2018), seeded through SplitMix64. Not for secrets.
 #[derive(Clone, Debug)]
@@ -7,7 +7,7 @@ pub struct SeededRng {
 }
 
 impl SeededRng {
-    /// The generator of this seed; the same seed gives the same numbers.
+    /// Creates a generator. The same seed always produces the same sequence.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut x = seed;
@@ -21,7 +21,7 @@ impl SeededRng {
         Self { state: [next(), next(), next(), next()] }
     }
 
-    /// The next 64 random bits.
+    /// Returns the next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         let s = &mut self.state;
         let result = s[1].wrapping_mul(5).rotate_left(7).wrapping_mul(9);
@@ -35,10 +35,11 @@ impl SeededRng {
         result
     }
 
-    /// A number below `bound`, without modulo bias.
+    /// Returns a number below `bound`, without modulo bias.
     ///
     /// # Panics
-    /// When `bound` is 0: there is no such number.
+    ///
+    /// Panics if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "the bound must be greater than 0");
         let zone = u64::MAX - (u64::MAX % bound);

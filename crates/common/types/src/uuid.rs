@@ -17,28 +17,27 @@ impl Uuid {
     pub const ONE: Uuid = Uuid(1);
     /// The topic id of `__cluster_metadata`.
     pub const METADATA_TOPIC: Uuid = Uuid(1);
-    /// Directory id of a replica that was made before anybody said where (KIP-858, `DirectoryId.MIGRATING`).
+    /// Directory ID of a replica created before directory assignments were tracked (KIP-858, `DirectoryId.MIGRATING`).
     pub const MIGRATING_DIR: Uuid = Uuid(0);
-    /// Directory id of a replica that its broker has not put into a directory yet (`DirectoryId.UNASSIGNED`).
+    /// Directory ID of a replica that its broker has not yet assigned to a log directory (`DirectoryId.UNASSIGNED`).
     pub const UNASSIGNED_DIR: Uuid = Uuid(1);
-    /// Directory id of a replica in a directory that went offline, of which nobody knows which it was
-    /// (`DirectoryId.LOST`).
+    /// Directory ID of a replica in an unidentified offline log directory (`DirectoryId.LOST`).
     pub const LOST_DIR: Uuid = Uuid(2);
 
-    /// Whether the id of a directory names none: the first 100 are reserved (KIP-858).
+    /// Returns whether this is one of the 100 reserved directory IDs, which never identify a real directory (KIP-858).
     #[must_use]
     pub const fn is_reserved_dir(self) -> bool {
         self.0 < 100
     }
 
-    /// Whether it is still open which directory a replica is in: its broker may choose.
+    /// Returns whether the replica's directory is still unassigned, so that its broker may choose one.
     #[must_use]
     pub const fn is_open_dir(self) -> bool {
         self.0 == Self::MIGRATING_DIR.0 || self.0 == Self::UNASSIGNED_DIR.0
     }
 
-    /// A random (version 4) id that is none of Kafka's reserved ones (the first 100) and whose text does not begin with
-    /// `-`, which command lines would take for an option.
+    /// Returns a random (version 4) ID. It is never one of Kafka's 100 reserved IDs, and its text never starts with
+    /// `-`, which a command line would treat as an option.
     #[must_use]
     pub fn random(rng: &mut SeededRng) -> Uuid {
         loop {
@@ -50,13 +49,13 @@ impl Uuid {
         }
     }
 
-    /// Big-endian bytes, as on the wire.
+    /// Returns the big-endian bytes, as on the wire.
     #[must_use]
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
-    /// The id with these big-endian bytes.
+    /// Creates an ID from big-endian bytes.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 16]) -> Uuid {
         Uuid(u128::from_be_bytes(bytes))
@@ -81,7 +80,7 @@ impl fmt::Debug for Uuid {
     }
 }
 
-/// The text is not an id: 22 characters of URL-safe base64 (24 with padding) are needed.
+/// The text is not a valid ID. An ID is 22 characters of URL-safe base64 (24 with padding).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseUuidError(String);
 

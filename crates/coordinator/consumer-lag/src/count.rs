@@ -1,36 +1,37 @@
-//! How many records a group has left in a partition.
+//! Computes a group's lag in one partition.
 
 use crate::walk::Readable;
 use types::Timestamp;
 
-/// The offsets of a partition's log, as its leader knows them.
+/// The offsets of a partition's log, according to its leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Log {
-    /// The first offset that can be read.
+    /// The log start offset.
     pub start: i64,
-    /// The last stable offset: where readers of committed records stop.
+    /// The last stable offset, where `read_committed` consumers stop.
     pub stable_end: i64,
     /// The high watermark.
     pub end: i64,
 }
 
-/// Whether a group's place in a partition is known, and how.
+/// The status of a group's committed offset in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// An offset is committed.
     Committed,
-    /// None is. Where a reader begins is its own setting, so the records count from the log's start.
+    /// No offset is committed. The starting position is a consumer setting, so lag is counted from the log start
+    /// offset.
     NothingCommitted,
-    /// A negative offset is committed, as kafkajs does to have its readers begin at one of the log's ends.
+    /// A negative offset is committed. kafkajs does this to make consumers start at the beginning or end of the log.
     ReaderDecides,
-    /// The commit is after the log's end: there is nothing to read until the log gets there.
+    /// The committed offset is past the log end, so there is nothing to read until the log reaches it.
     PastEnd,
-    /// The partition has no leader, or it does not answer.
+    /// The partition has no leader, or the leader did not respond.
     Unreachable,
 }
 
 impl State {
-    /// Its name in reports.
+    /// Returns the name used in lag reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -43,30 +44,31 @@ impl State {
     }
 }
 
-/// The records that a group has left in a partition.
+/// A group's lag in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Count {
-    /// Whether the group's place is known.
+    /// The status of the group's committed offset.
     pub state: State,
-    /// Records that a reader of committed records still gets; `None` when the partition cannot be reached.
+    /// Unread records that a `read_committed` consumer would receive. `None` if the partition is unreachable.
     pub records: Option<u64>,
-    /// There may be fewer: too many to look at each batch, and some are markers or were compacted away.
+    /// Whether `records` is an upper bound: there were too many batches to scan, and some offsets are markers or were
+    /// compacted.
     pub at_most: bool,
     /// Offsets that were deleted before the group read them.
     pub lost: u64,
-    /// Offsets after the start of the first open transaction, which nobody can read yet.
+    /// Offsets after the start of the first open transaction, which cannot be read yet.
     pub in_transactions: u64,
-    /// The timestamp of the first record that is left, where it is known.
+    /// The timestamp of the first unread record, if known.
     pub oldest: Option<Timestamp>,
 }
 
 impl Count {
-    /// A partition of which nothing is known.
+    /// The lag of an unreachable partition.
     pub const UNREACHABLE: Count =
         Count { state: State::Unreachable, records: None, at_most: false, lost: 0, in_transactions: 0, oldest: None };
 
-    /// How long the first record that is left has been waiting, in ms; 0 when none is left, `None` when that is not
-    /// known. A producer's clock may be ahead of ours: then it is 0, too.
+    /// Returns the time lag in ms: the age of the first unread record. Returns 0 if nothing is unread or the producer's
+    /// clock is ahead of ours, and `None` if the lag is unknown.
     #[must_use]
     pub fn waiting_ms(&self, now: Timestamp) -> Option<u64> {
         match (self.records?, self.oldest) {
@@ -81,14 +83,16 @@ fn offsets(from: i64, to: i64) -> u64 {
     u64::try_from(to.saturating_sub(from)).unwrap_or(0)
 }
 
-/// The offset that a group reads next: its commit, or the log's start where that is later or nothing is committed.
+/// Returns the offset that a group reads next: its committed offset, or the log start offset if that is higher or
+/// nothing is committed.
 #[must_use]
 pub fn begin(committed: Option<i64>, log: &Log) -> i64 {
     committed.unwrap_or(log.start).max(log.start)
 }
 
-/// Counts the records that a group has left. `readable` is the outcome of a [`crate::Walk`] from [`begin`] on; without
-/// it the offsets count, as at most so many records. A share group is `done` with so many records after its offset.
+/// Computes a group's lag. `readable` is the result of a [`crate::Walk`] starting at [`begin`]; without it, the offset
+/// difference is used as an upper bound. For a share group, `done` is the number of completed records after its start
+/// offset.
 #[must_use]
 pub fn count(committed: Option<i64>, log: &Log, readable: Option<&Readable>, done: u64) -> Count {
     let state = match committed {
@@ -127,13 +131,13 @@ mod tests {
         Readable { records, at_most: false, oldest: Some(Timestamp(5)) }
     }
 
-    /// Records left, lost and in open transactions.
+    /// Returns the unread, lost and in-transaction counts.
     fn numbers(count: Count) -> (Option<u64>, u64, u64) {
         (count.records, count.lost, count.in_transactions)
     }
 
     #[test]
-    fn a_group_has_left_what_it_can_read() {
+    fn lag_counts_only_readable_records() {
         assert_eq!(numbers(count(Some(40), &LOG, Some(&all(60)), 0)), (Some(60), 0, 0));
         let cut = Log { start: 80, ..LOG };
         assert_eq!(begin(Some(50), &cut), 80);
@@ -142,14 +146,14 @@ mod tests {
         assert_eq!(numbers(count(Some(50), &emptied, None, 0)), (Some(0), 50, 0));
         let open = Log { stable_end: 10, end: 40, start: 0 };
         assert_eq!(numbers(count(Some(10), &open, None, 0)), (Some(0), 0, 30));
-        // A reader of uncommitted records has gone on.
+        // A `read_uncommitted` consumer has advanced past the last stable offset.
         assert_eq!(numbers(count(Some(35), &open, None, 0)), (Some(0), 0, 5));
         assert_eq!(numbers(count(None, &LOG, Some(&all(100)), 0)), (Some(100), 0, 0));
         assert_eq!(numbers(count(Some(0), &LOG, Some(&all(100)), 30)), (Some(70), 0, 0), "a share group");
     }
 
     #[test]
-    fn no_count_is_negative_and_each_odd_commit_has_its_state() {
+    fn unusual_commits_get_own_state_and_no_negative_lag() {
         let past = count(Some(100), &Log { start: 0, stable_end: 10, end: 10 }, None, 0);
         assert_eq!((past.state, numbers(past)), (State::PastEnd, (Some(0), 0, 0)));
         for committed in [-1, -2, i64::MIN] {
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_time_is_that_of_the_first_record_left() {
+    fn time_lag_is_age_of_first_unread_record() {
         let behind = count(Some(40), &LOG, Some(&all(60)), 0);
         assert_eq!(behind.waiting_ms(Timestamp(1_005)), Some(1_000));
         assert_eq!(behind.waiting_ms(Timestamp(1)), Some(0), "the producer's clock is ahead");

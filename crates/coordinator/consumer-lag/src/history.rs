@@ -1,11 +1,12 @@
-//! The lag of a group over time: by topic a day of minutes, by partition an hour of minutes, both a month of hours.
+//! A group's lag history: one day at minute resolution per topic, one hour at minute resolution per partition, and one
+//! month at hour resolution for both.
 //!
-//! A history is written as records of a compacted topic. Each record holds a [`Chunk`]: a few minutes or hours of all
-//! topics of a group. Its key names a slot, and slots are used again when their time is over, so that compaction keeps
-//! the log at its size and nothing has to be deleted.
+//! The history is stored in a compacted topic. Each record holds a [`Chunk`]: a few minutes or hours of samples for all
+//! topics of a group. The key identifies a slot, and slots are reused when their period has passed, so compaction
+//! bounds the log size and nothing needs to be deleted.
 //!
-//! A chunk that is written again only gains samples: chunks of one time are merged by their highest numbers. So it does
-//! no harm when a coordinator moves and two of them write, or when one begins anew in the middle of a chunk.
+//! Rewriting a chunk only adds samples: chunks for the same period are merged by taking the maximum. It is therefore
+//! safe for two coordinators to write during a move, or for a coordinator to restart in the middle of a chunk.
 
 mod chunk;
 mod view;
@@ -20,39 +21,40 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use types::Timestamp;
 
-/// Milliseconds of a minute.
+/// Milliseconds per minute.
 pub const MINUTE_MS: i64 = 60_000;
-/// Minutes of the group as a whole that are kept as they were counted.
+/// Number of recent minutes for which the group's total lag is kept unrounded.
 pub const RECENT_MAX: usize = 60;
-/// Partitions of a group whose lag is kept one by one; of a larger group it is kept by topic.
+/// Maximum number of partitions for which a group keeps per-partition history. Larger groups keep only per-topic
+/// history.
 pub const PARTITIONS_MAX: usize = 10_000;
 
-/// A record of the topic that histories are in.
+/// A record of the lag history topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Names the group and a slot.
+    /// Identifies the group and the slot.
     pub key: Vec<u8>,
-    /// A chunk; `None` when the group is gone.
+    /// The encoded chunk, or `None` (a tombstone) if the group was deleted.
     pub value: Option<Vec<u8>>,
 }
 
-/// The lag of a topic, or of a whole group: what its partitions have together.
+/// The total lag of a topic or group, summed over its partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sum {
-    /// The records of all partitions, and the longest that one has been waiting.
+    /// The total record lag and the maximum time lag of the partitions.
     pub measure: Measure,
-    /// There may be fewer records.
+    /// Whether the record lag is an upper bound.
     pub at_most: bool,
     /// Offsets that were deleted before they were read.
     pub lost: u64,
     /// Offsets after the start of an open transaction.
     pub in_transactions: u64,
-    /// Partitions of which nothing is known.
+    /// Number of unreachable partitions.
     pub unreachable: usize,
 }
 
 impl Sum {
-    /// Adds a partition.
+    /// Adds a partition's lag.
     pub fn add(&mut self, count: &Count, now: Timestamp) {
         self.unreachable += usize::from(count.records.is_none());
         self.take(Measure { records: count.records, waiting_ms: count.waiting_ms(now) });
@@ -78,17 +80,17 @@ impl Sum {
     }
 }
 
-/// The last sample of a group.
+/// A group's most recent lag sample.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// When it was taken.
+    /// The time when the sample was taken.
     pub at: Timestamp,
-    /// By topic.
+    /// Lag per topic.
     pub topics: BTreeMap<Arc<str>, Sum>,
 }
 
-/// A group's history as far as its coordinator holds it: the chunks that are being filled, and the last hour of the
-/// group as a whole. The rest is in the log.
+/// The part of a group's lag history that its coordinator keeps in memory: the open chunks and the last hour of total
+/// lag. The rest is in the log.
 #[derive(Clone, Debug, Default)]
 pub struct GroupHistory {
     open: Vec<Chunk>,
@@ -97,37 +99,36 @@ pub struct GroupHistory {
 }
 
 impl GroupHistory {
-    /// The minute that a time is in, counted from 1970.
+    /// Returns the minute that contains `at`, counted from the Unix epoch.
     #[must_use]
     pub fn minute(at: Timestamp) -> i64 {
         at.0.div_euclid(MINUTE_MS)
     }
 
-    /// The last sample.
+    /// Returns the most recent sample.
     #[must_use]
     pub fn last(&self) -> &Sample {
         &self.last
     }
 
-    /// The last hour of the group as a whole: minutes and what was counted in them, oldest first.
+    /// Returns the group's total lag for each sampled minute of the last hour, oldest first.
     pub fn recent(&self) -> impl ExactSizeIterator<Item = &(i64, Measure)> {
         self.recent.iter()
     }
 
-    /// Where the lag is going.
+    /// Returns the lag trend.
     #[must_use]
     pub fn trend(&self) -> Trend {
         Trend::of(self.recent.iter().copied())
     }
 
-    /// The chunks that are being filled.
+    /// Returns the chunks that are still being filled.
     #[must_use]
     pub fn open(&self) -> &[Chunk] {
         &self.open
     }
 
-    /// Takes a sample in: the counts of each topic's partitions, by index. Returns the chunks that are due to be
-    /// written.
+    /// Records a sample, given as each topic's lag by partition index. Returns the chunks that are due to be written.
     pub fn sample(&mut self, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<Count>>) -> Vec<Chunk> {
         let minute = Self::minute(now);
         let due = self.turn(minute);
@@ -151,8 +152,8 @@ impl GroupHistory {
         due
     }
 
-    /// Begins new chunks where the time of the old ones is over. The short ones give the beat: with each of them the
-    /// minutes of topics are written, too, and with each hour those the day's hours.
+    /// Starts new chunks for those whose period has ended, and returns the chunks to write. Both minute-resolution
+    /// chunks are written whenever any chunk ends; the hour-resolution chunk is written once an hour.
     fn turn(&mut self, minute: i64) -> Vec<Chunk> {
         if self.open.is_empty() {
             self.open = Kind::ALL.iter().map(|kind| Chunk::begin(*kind, minute)).collect();
@@ -170,13 +171,13 @@ impl GroupHistory {
     }
 
     fn note(&mut self, minute: i64, measure: Measure) {
-        // A clock that went back begins the hour anew.
+        // Also drops samples from the future, in case the clock moved backward.
         self.recent.retain(|(at, _)| *at < minute && *at > minute - RECENT_MAX as i64);
         self.recent.push_back((minute, measure));
     }
 
-    /// Goes on with chunks that the log holds, of a coordinator before this one. Those whose time is over only tell of
-    /// the last hour.
+    /// Resumes from chunks that a previous coordinator wrote to the log. Chunks whose period has ended are only used to
+    /// restore the last hour.
     pub fn resume(&mut self, chunks: &[Chunk], now: Timestamp) {
         let minute = Self::minute(now);
         if self.open.is_empty() {
@@ -204,7 +205,7 @@ impl GroupHistory {
     }
 }
 
-/// The records that make the log forget a group.
+/// Returns the tombstones that delete a group's history.
 pub fn forget(group: &str) -> impl Iterator<Item = Record> {
     Kind::ALL
         .into_iter()

@@ -1,13 +1,13 @@
-//! A number as one of a few thousand levels, so that its changes take a byte or two.
+//! Quantizes numbers into a few thousand levels, so that a change takes one or two bytes to encode.
 //!
-//! Numbers below 64 are exact; larger ones are rounded to 1/64 of the power of two below them, so they are off by less
-//! than 1%. Levels are in the order of their numbers. Level 0 is no number at all.
+//! Numbers below 64 are exact. Larger ones are rounded to 1/64 of the next lower power of two, an error of less than
+//! 1%. Levels preserve order. Level 0 means "no value".
 
 /// Steps between a power of two and the next.
 const STEPS: u64 = 64;
 const STEP_BITS: u32 = STEPS.trailing_zeros();
 
-/// The level of a number.
+/// Returns the level of `number`.
 pub(crate) fn of(number: Option<u64>) -> u16 {
     let Some(number) = number else { return 0 };
     let level = if number < STEPS {
@@ -19,7 +19,7 @@ pub(crate) fn of(number: Option<u64>) -> u16 {
     u16::try_from(level + 1).expect("64 steps of 59 powers are fewer than 65,536")
 }
 
-/// The number in the middle of a level.
+/// Returns the midpoint of a level's range, or `None` for level 0.
 pub(crate) fn number(level: u16) -> Option<u64> {
     let level = u64::from(level).checked_sub(1)?;
     if level < STEPS {
@@ -30,7 +30,7 @@ pub(crate) fn number(level: u16) -> Option<u64> {
     Some(floor + step / 2)
 }
 
-/// Writes levels: each as its difference from the one before, and equal ones as a count.
+/// Encodes levels as deltas, with run-length encoding for repeated levels.
 pub(crate) fn write(levels: impl Iterator<Item = u16>, out: &mut Vec<u8>) {
     let (mut before, mut equal) = (0_i32, 0_u64);
     for level in levels.map(i32::from) {
@@ -53,7 +53,7 @@ fn write_equal(count: &mut u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads as many levels as there is room for; `None` when the bytes are not that.
+/// Decodes enough levels to fill `levels`. Returns `None` if the input is malformed.
 pub(crate) fn read(bytes: &mut &[u8], levels: &mut [u16]) -> Option<()> {
     let (mut before, mut at) = (0_i32, 0);
     while at < levels.len() {
@@ -73,7 +73,7 @@ pub(crate) fn read(bytes: &mut &[u8], levels: &mut [u16]) -> Option<()> {
     Some(())
 }
 
-/// Seven bits a byte, the lowest first.
+/// Writes an unsigned varint: seven bits per byte, least significant first.
 pub(crate) fn write_number(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -100,7 +100,7 @@ mod tests {
     use super::{number, of, read, write};
 
     #[test]
-    fn a_level_is_its_number_but_for_one_percent() {
+    fn quantization_error_is_at_most_one_percent() {
         let mut last = 0;
         for shift in 0..64_u32 {
             for low in [0_u64, 1, 37, 63, 12_345] {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_come_back_and_none_takes_more_than_two_bytes() {
+    fn levels_round_trip_in_at_most_two_bytes_each() {
         let top = of(Some(u64::MAX));
         let series: [&[u16]; 5] =
             [&[0; 60], &[1, 1, 1, 5, 5, 2, 2], &[top, 0, top, 0, top], &[0, 0, 0, 7], &[top, top, 1]];
@@ -131,7 +131,7 @@ mod tests {
             let (mut rest, mut found) = (&*bytes, vec![9; levels.len()]);
             assert_eq!((read(&mut rest, &mut found), rest), (Some(()), &[][..]));
             assert_eq!(found, levels);
-            // Whatever is cut off is noticed.
+            // Truncation is detected.
             assert_eq!(read(&mut &bytes[..bytes.len() - 1], &mut found), None);
         }
         assert_eq!(read(&mut &[0, 0][..], &mut [0; 3]), None, "a run of none goes nowhere");

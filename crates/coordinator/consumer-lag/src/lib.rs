@@ -1,10 +1,14 @@
-//! How far groups are behind. [`count`] says how many records a group can still read in a partition; [`history`] keeps
-//! what was counted, for a month, in about two bytes a sample; [`trend`] says where it leads.
+//! Consumer group lag. [`count`] computes the records that a group can still read in a partition, [`history`] retains
+//! samples for a month at about two bytes each, and [`trend`] derives the direction of the lag.
 //!
-//! Invariants: no count is negative; a group that has read everything there is to read has 0 left, whatever markers,
-//! aborted and compacted records lie between its offset and the end of the log; a history has a bound.
+//! Invariants:
 //!
-//! Pure: it does not know where logs, groups and the time come from.
+//! - Lag is never negative.
+//! - A group that has read all readable records has a lag of 0, regardless of markers and aborted or compacted records
+//!   between its offset and the log end.
+//! - The size of a history is bounded.
+//!
+//! This crate does no I/O: the caller supplies logs, groups and the time.
 
 pub mod count;
 pub mod history;

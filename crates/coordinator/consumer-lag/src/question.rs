@@ -1,36 +1,38 @@
-//! How the coordinator of a group asks the leader of a partition what the group has left there. It travels in a tagged
-//! field of ListOffsets (`protocol::extension::GROUP_LAG`), which Kafka skips: then the answer lacks it.
+//! The lag query that a group coordinator sends to a partition leader. It is carried in a tagged field of ListOffsets
+//! (`protocol::extension::GROUP_LAG`). Kafka ignores the field and omits it from the response.
 //!
-//! Question: a byte, 1 for exact times, and the committed offsets, 8 bytes each. Answer: the log's three offsets, and
-//! for each committed one the records left, a byte, 1 when they are at most so many, and the first one's timestamp.
+//! Request: one byte (1 for exact timestamps), then the committed offsets, 8 bytes each.
+//!
+//! Response: the log's three offsets, then for each committed offset the number of unread records, one byte (1 if that
+//! number is an upper bound) and the timestamp of the first unread record.
 
 use crate::count::Log;
 use crate::walk::Readable;
 use types::Timestamp;
 
-/// Offsets that one question may have.
+/// Maximum number of offsets in one request.
 pub const OFFSETS_MAX: usize = 100;
 
-/// Asks how many records are left from these offsets on.
+/// A request for the number of unread records from each of the given offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Question {
-    /// Whether the first record's time matters to the millisecond: its batch may have to be decompressed.
+    /// Whether the first record's timestamp must be exact, which may require decompressing its batch.
     pub is_exact: bool,
     /// Offsets that groups read next.
     pub offsets: Vec<i64>,
 }
 
-/// The records that are left.
+/// The response to a lag request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The partition's log.
+    /// The offsets of the partition's log.
     pub log: Log,
-    /// In the order of the question.
+    /// The unread records for each requested offset, in request order.
     pub readable: Vec<Readable>,
 }
 
 impl Question {
-    /// As the value of a tagged field.
+    /// Encodes the request as the value of a tagged field.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![u8::from(self.is_exact)];
@@ -38,7 +40,7 @@ impl Question {
         bytes
     }
 
-    /// `None` when it is none, or has more than [`OFFSETS_MAX`] offsets.
+    /// Decodes a request. Returns `None` if it is malformed or has more than [`OFFSETS_MAX`] offsets.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Question> {
         let (exact, offsets) = bytes.split_first()?;
@@ -52,7 +54,7 @@ impl Question {
 }
 
 impl Answer {
-    /// As the value of a tagged field.
+    /// Encodes the response as the value of a tagged field.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let Log { start, stable_end, end } = self.log;
@@ -65,7 +67,7 @@ impl Answer {
         bytes
     }
 
-    /// `None` when it is none.
+    /// Decodes a response. Returns `None` if it is malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Answer> {
         let (log, rest) = bytes.split_first_chunk::<24>()?;
@@ -87,7 +89,7 @@ mod tests {
     use super::{Answer, Log, OFFSETS_MAX, Question, Readable, Timestamp};
 
     #[test]
-    fn questions_and_answers_come_back() {
+    fn request_and_response_round_trip() {
         let question = Question { is_exact: true, offsets: vec![0, 7, i64::MAX] };
         assert_eq!(Question::decode(&question.encode()), Some(question.clone()));
         assert_eq!(Question::decode(&question.encode()[..9 + 3]), None);

@@ -1,4 +1,4 @@
-//! Reports as JSON, as clients get them: docs/internals/groups.md has their fields.
+//! JSON lag reports returned to clients. The fields are documented in `docs/internals/groups.md`.
 
 use crate::count::{Count, Log};
 use crate::history::{GroupHistory, MINUTE_MS, Sample, Series, Sum};
@@ -6,20 +6,20 @@ use crate::trend::{Course, Measure, Trend};
 use serde_json::{Map, Value, json};
 use types::Timestamp;
 
-/// Where a group stands in a partition.
+/// A group's position and lag in one partition.
 #[derive(Clone, Debug)]
 pub struct Place<'a> {
     /// The topic.
     pub topic: &'a str,
     /// The partition.
     pub partition: i32,
-    /// The group's commit.
+    /// The group's committed offset.
     pub committed: Option<i64>,
-    /// The partition's log, unless it cannot be reached.
+    /// The log's offsets, or `None` if the partition is unreachable.
     pub log: Option<Log>,
-    /// The records that are left.
+    /// The group's lag.
     pub count: Count,
-    /// The member that has the partition.
+    /// The member to which the partition is assigned.
     pub member: Option<&'a str>,
 }
 
@@ -38,7 +38,7 @@ fn sum(sum: &Sum) -> Map<String, Value> {
 
 fn trend(trend: &Trend) -> Value {
     let caught_up_in = if let Course::CatchingUp { seconds } = trend.course { Some(seconds.round()) } else { None };
-    // The fifteenth digit says nothing.
+    // Round to two decimals; further digits are noise.
     let rounded = |number: f64| (number * 100.0).round() / 100.0;
     json!({
         "state": trend.course.name(), "records_per_minute": rounded(trend.records_per_minute),
@@ -46,8 +46,8 @@ fn trend(trend: &Trend) -> Value {
     })
 }
 
-/// The last sample of a group, as far as `may_know` lets topics be told; `None` before there is one. How it went in the
-/// last hour is told only to those who may know of all topics.
+/// Reports a group's latest sample for the topics that `may_know` allows, or `None` if there is no sample yet. The
+/// trend and the last hour are included only if all topics are allowed.
 #[must_use]
 pub fn listed(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option<Value> {
     let Sample { at, topics } = history.last();
@@ -83,7 +83,7 @@ pub fn listed(history: &GroupHistory, may_know: &dyn Fn(&str) -> bool) -> Option
     Some(Value::Object(report))
 }
 
-/// A group as it is now, with its partitions and its history.
+/// Reports a group's current lag, with its partitions and history.
 #[must_use]
 pub fn described(now: Timestamp, places: &[Place<'_>], course: &Trend, history: &[Series]) -> Value {
     let mut whole = Sum::default();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_partition_that_holds_a_group_up_is_named() {
+    fn report_names_the_most_lagging_partition() {
         let place = |partition, committed, member| Place {
             topic: "rides",
             partition,
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_one_may_not_know_of_is_not_told() {
+    fn unauthorized_topic_is_omitted() {
         let mut history = GroupHistory::default();
         assert!(listed(&history, &|_| true).is_none());
         let topics = [("rides", 40), ("secret", 10)].map(|(topic, committed)| (topic.into(), vec![left(committed)]));

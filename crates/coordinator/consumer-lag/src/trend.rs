@@ -1,53 +1,54 @@
-//! Where the lag of a group is going, by its last minutes.
+//! Derives a group's lag trend from the last few minutes of samples.
 
-/// Minutes that are looked at.
+/// Number of recent per-minute samples used.
 const MINUTES: usize = 10;
-/// With fewer samples nothing is said.
+/// Minimum number of samples needed to report a trend.
 const SAMPLES_MIN: usize = 3;
-/// A group whose oldest record waits for less keeps up, ms: it is what batches and commits take.
+/// A group counts as keeping up if its oldest unread record is younger than this (ms). Allows for batching and commit
+/// delay.
 const KEEPS_UP_MS: u64 = 10_000;
-/// A group that reads nothing falls behind by a minute a minute; so much of it is taken for that.
+/// A group counts as stalled if its time lag grows at this fraction of real time or faster.
 const NOT_READING: f64 = 0.95;
-/// Changes of less than this part of the lag a minute are none.
+/// Lag counts as steady if it changes by less than this fraction per minute.
 const STEADY: f64 = 0.002;
-/// Of more than a month nothing is said: until then everything will have changed.
+/// Longest catch-up estimate that is reported, in seconds. Estimates beyond a month are meaningless.
 const CAUGHT_UP_MAX_S: f64 = 31.0 * 24.0 * 3600.0;
 
-/// Where a lag is going.
+/// The direction and rate of change of a group's lag.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Trend {
-    /// In a word.
+    /// The direction.
     pub course: Course,
-    /// Records that it grows by in a minute; below 0 when it shrinks.
+    /// Growth of the record lag per minute. Negative if it is shrinking.
     pub records_per_minute: f64,
-    /// Seconds that it grows by in a minute.
+    /// Growth of the time lag, in seconds per minute.
     pub seconds_per_minute: f64,
 }
 
-/// The ways that a lag can go.
+/// The direction of a lag trend.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Course {
     /// Too few samples.
     Unknown,
     /// Nothing is left to read.
     CaughtUp,
-    /// The records that are left have just been written.
+    /// The unread records were written very recently.
     KeepsUp,
-    /// It shrinks, and is gone in so many seconds.
+    /// The lag is shrinking.
     CatchingUp {
-        /// If all goes on as it does.
+        /// Estimated seconds until the lag reaches zero at the current rate.
         seconds: f64,
     },
-    /// It neither grows nor shrinks.
+    /// The lag is neither growing nor shrinking.
     Steady,
-    /// It grows.
+    /// The lag is growing.
     FallingBehind,
-    /// Nothing is read at all.
+    /// The group is not consuming at all.
     NotReading,
 }
 
 impl Course {
-    /// Its name in reports.
+    /// Returns the name used in lag reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -63,7 +64,7 @@ impl Course {
 }
 
 impl Trend {
-    /// The trend of minutes and what was counted in them, oldest first.
+    /// Computes the trend from (minute, lag) samples, oldest first.
     #[must_use]
     pub fn of(samples: impl DoubleEndedIterator<Item = (i64, Measure)>) -> Trend {
         let mut last: Vec<(i64, Measure)> = samples.rev().take(MINUTES).collect();
@@ -94,7 +95,7 @@ impl Trend {
         })
     }
 
-    /// The same as the end of a sentence about the group.
+    /// Describes the trend as a phrase that completes a sentence about the group.
     #[must_use]
     pub fn text(&self) -> String {
         match self.course {
@@ -112,7 +113,7 @@ impl Trend {
     }
 }
 
-/// A duration as people say it, in its largest unit.
+/// Formats a duration for display, using the largest suitable unit.
 #[must_use]
 pub fn duration(seconds: f64) -> String {
     let units = [("day", 86_400.0), ("hour", 3_600.0), ("minute", 60.0)];
@@ -121,7 +122,7 @@ pub fn duration(seconds: f64) -> String {
     format!("{count:.0} {name}{}", if count == 1.0 { "" } else { "s" })
 }
 
-/// By how much the numbers grow from one minute to the next, by least squares; `None` when they are too few.
+/// Returns the least-squares slope per minute, or `None` if there are too few points.
 fn slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> {
     let points: Vec<(i64, f64)> = points.collect();
     let first = points.first()?.0;
@@ -135,12 +136,12 @@ fn slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> {
     (points.len() >= SAMPLES_MIN && below > 0.0).then(|| above / below)
 }
 
-/// A lag at one time, in records and by the clock.
+/// Record lag and time lag at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Measure {
-    /// Records that are left to read; `None` when that is not known.
+    /// Number of unread records, or `None` if unknown.
     pub records: Option<u64>,
-    /// How long the first of them has been waiting, in ms.
+    /// Age of the first unread record, in ms.
     pub waiting_ms: Option<u64>,
 }
 
@@ -149,7 +150,7 @@ mod tests {
     use super::{Trend, duration};
     use crate::trend::Measure;
 
-    /// The trend after ten minutes in which both numbers change so much each time.
+    /// Returns the trend text after ten minutes. Each argument is (initial value, change per minute).
     fn after(records: (i64, i64), seconds: (i64, i64)) -> String {
         let at = |(from, by): (i64, i64), minute: i64| u64::try_from(from + by * minute).ok();
         let sample = |minute: i64| {
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trend_is_told_as_people_do() {
+    fn trend_text_describes_each_direction() {
         assert_eq!(after((2_100, -100), (600, -10)), "caught up in about 12 minutes");
         assert_eq!(after((1_000, 50), (60, 3)), "falls behind by 3 s a minute");
         assert_eq!(after((1_000, 0), (60, 60)), "reads nothing");
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_have_the_largest_unit_that_fits() {
+    fn durations_use_the_largest_suitable_unit() {
         let cases =
             [(0.2, "1 second"), (80.0, "80 seconds"), (720.0, "12 minutes"), (7_200.0, "2 hours"), (2e5, "2 days")];
         assert_eq!(cases.map(|(seconds, _)| duration(seconds)), cases.map(|(_, text)| text));

@@ -1,28 +1,28 @@
-//! Counts records by the headers of their batches.
+//! Counts readable records by scanning batch headers.
 //!
-//! Markers, aborted and compacted records take offsets and are nothing to read. A header says how many records its
-//! batch holds, so that a batch that is cut off after its header still counts.
+//! Markers and aborted or compacted records occupy offsets but cannot be read. A header holds the batch's record count,
+//! so a batch that is truncated after its header is still counted.
 
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Scratch, TimestampType};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use types::{Offset, Timestamp};
 
-/// The most that a record of a batch may take when it is looked into.
+/// Maximum size of a record, in bytes, when a batch's records are inspected.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// The records that can be read of a part of a log.
+/// The readable records in a range of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Readable {
-    /// Records.
+    /// Number of records.
     pub records: u64,
-    /// There may be fewer.
+    /// Whether `records` is an upper bound.
     pub at_most: bool,
-    /// The timestamp of the first of them. Where the batch was not looked into, an estimate by its header.
+    /// Timestamp of the first record. Estimated from the header if the batch's records were not inspected.
     pub oldest: Option<Timestamp>,
 }
 
-/// A walk over the batches between two offsets.
+/// A scan of the batches between two offsets.
 #[derive(Debug)]
 pub struct Walk {
     from: i64,
@@ -31,42 +31,43 @@ pub struct Walk {
     next: i64,
     records: u64,
     oldest: Option<Timestamp>,
-    /// Aborted transactions that begin later: first offset and producer.
+    /// Aborted transactions that the scan has not reached yet, as (first offset, producer ID).
     aborted: BTreeSet<(i64, i64)>,
-    /// Producers whose transaction was aborted, and has not ended yet.
+    /// Producers with an aborted transaction whose marker the scan has not reached yet.
     aborting: BTreeSet<i64>,
-    /// Some offsets hold no record to read, so more may follow of which that is true.
+    /// Whether some scanned offsets held no readable record, so the unscanned range may have gaps too.
     has_gaps: bool,
 }
 
 impl Walk {
-    /// Begins at an offset that a group reads next.
+    /// Starts a scan at `from`, the offset that a group reads next.
     #[must_use]
     pub fn new(from: i64, end: i64) -> Walk {
         let (aborted, aborting) = Default::default();
         Walk { from, end, next: from, records: 0, oldest: None, aborted, aborting, has_gaps: false }
     }
 
-    /// The offset whose batch comes next.
+    /// Returns the next offset to scan.
     #[must_use]
     pub fn next(&self) -> i64 {
         self.next
     }
 
-    /// Whether the end is reached.
+    /// Returns whether the scan has reached the end.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.next >= self.end
     }
 
-    /// Tells of aborted transactions: producers, each with the first offset.
+    /// Adds aborted transactions as (producer ID, first offset) pairs.
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = (i64, i64)>) {
-        // A transaction that began before these batches was told of with earlier ones.
+        // A transaction that started before these batches was already added with earlier batches.
         self.aborted.extend(aborted.into_iter().map(|(producer, first)| (first, producer)));
     }
 
-    /// Goes over batches, the first of which holds the next offset. Returns how many bytes of the log are dealt with:
-    /// more than there are when the last batch is cut off after its header, 0 when not even a header is there.
+    /// Scans batches, the first of which must contain the next offset. Returns the number of log bytes covered. This
+    /// exceeds the input length if the last batch is truncated after its header, and is 0 if there is no complete
+    /// header.
     pub fn look(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while at < bytes.len() && !self.is_done() {
@@ -102,7 +103,7 @@ impl Walk {
         let read_before = (self.from - header.base_offset.0).max(0);
         let looked_into = (read_before > 0).then(|| look_into(bytes, self.from)).flatten();
         let (records, oldest) = looked_into.unwrap_or_else(|| {
-            // Of a batch with gaps that is not whole here nobody can tell which records are left.
+            // If a compacted batch is only partly available, the exact number of unread records is unknown.
             let left = (last - self.from.max(header.base_offset.0) + 1).min(count).max(0);
             (if is_whole { count - read_before } else { left }, Some(estimate(header, read_before)))
         });
@@ -110,8 +111,8 @@ impl Walk {
         self.oldest = self.oldest.or(oldest.filter(|_| records > 0));
     }
 
-    /// The outcome. Where the end was not reached, each offset that is left may be a record; `may_have_gaps` says
-    /// that the log is one of those in which some are not.
+    /// Returns the result. If the scan did not reach the end, each remaining offset is counted as a record.
+    /// `may_have_gaps` indicates that the log can have offsets without a readable record.
     #[must_use]
     pub fn finish(self, may_have_gaps: bool) -> Readable {
         let unseen = u64::try_from(self.end.saturating_sub(self.next)).unwrap_or(0);
@@ -123,7 +124,8 @@ impl Walk {
     }
 }
 
-/// The records of a whole batch from an offset on, and the timestamp of the first; `None` when it is cut off.
+/// Returns the number of records at or after `from` in a batch, and the timestamp of the first. Returns `None` if the
+/// batch is truncated.
 fn look_into(bytes: &[u8], from: i64) -> Option<(i64, Option<Timestamp>)> {
     let (batch, _) = BatchView::parse(bytes).ok()?;
     let (mut count, mut oldest) = (0, None);
@@ -138,7 +140,7 @@ fn look_into(bytes: &[u8], from: i64) -> Option<(i64, Option<Timestamp>)> {
     Some((count, oldest))
 }
 
-/// The time of a record about, by how many offsets of its batch come before it.
+/// Estimates a record's timestamp by interpolation, given the number of offsets before it in its batch.
 fn estimate(header: &BatchHeader, before: i64) -> Timestamp {
     let max = header.max_timestamp;
     if header.timestamp_type() == TimestampType::LogAppendTime || header.has_delete_horizon() {

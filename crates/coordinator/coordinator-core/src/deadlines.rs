@@ -1,10 +1,10 @@
-//! Deadlines as data: of several wishes for one key the earliest holds, so that moving a deadline on costs nothing; its
-//! owner looks when it is woken and sets it again.
+//! Per-key deadlines. If several are set for a key, the earliest wins. Extending a deadline therefore costs nothing:
+//! the owner checks its state when woken and sets a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use types::Monotonic;
 
-/// At most one deadline a key.
+/// A set of deadlines, at most one per key.
 #[derive(Debug)]
 pub struct Deadlines<K> {
     by_key: BTreeMap<K, Monotonic>,
@@ -18,7 +18,7 @@ impl<K> Default for Deadlines<K> {
 }
 
 impl<K: Clone + Ord> Deadlines<K> {
-    /// Wakes `key` at `at`, unless it is woken earlier anyway.
+    /// Schedules `key` for `at`, unless it already has an earlier deadline.
     pub fn wake(&mut self, key: K, at: Monotonic) {
         match self.by_key.get_mut(&key) {
             Some(known) if *known <= at => return,
@@ -33,13 +33,13 @@ impl<K: Clone + Ord> Deadlines<K> {
         self.by_time.insert((at, key));
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     #[must_use]
     pub fn next(&self) -> Option<Monotonic> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// Takes the earliest deadline when it has come.
+    /// Removes and returns the key with the earliest deadline, if it is due.
     pub fn pop_due(&mut self, now: Monotonic) -> Option<K> {
         if self.next()? > now {
             return None;
@@ -49,13 +49,13 @@ impl<K: Clone + Ord> Deadlines<K> {
         Some(key)
     }
 
-    /// Keys that have a deadline.
+    /// Returns the number of keys that have a deadline.
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_key.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no deadlines.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty()
@@ -68,7 +68,7 @@ mod tests {
     use types::Monotonic;
 
     #[test]
-    fn the_earliest_wish_of_a_key_holds_and_keys_come_in_order_of_time() {
+    fn earliest_deadline_wins_and_keys_pop_in_time_order() {
         let mut deadlines = Deadlines::default();
         deadlines.wake("b", Monotonic(20));
         deadlines.wake("a", Monotonic(30));

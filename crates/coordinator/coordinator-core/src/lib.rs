@@ -1,23 +1,28 @@
-//! The skeleton of every coordinator: a [`Machine`]'s state is a fold over the records of one partition of an internal
-//! topic, and a [`Shard`] is that partition's only writer.
+//! The framework shared by all coordinators. A [`Machine`] derives its state by replaying the records of one partition
+//! of an internal topic, and a [`Shard`] is that partition's only writer.
 //!
-//! The way of a request:
-//! - *decide* reads the state and returns records and replies ([`Shard::decide`]);
-//! - the shard applies the records at once and stages them;
-//! - the shell appends them batch by batch ([`Shard::take_batch`], [`Shard::on_appended`]);
-//! - when the high watermark has passed the records that a reply rests on, the shard releases it
-//!   ([`Shard::on_high_watermark`], [`Shard::take_releases`]).
+//! A request is processed in four steps:
 //!
-//! A machine may write within a transaction that another coordinator ends, and end one in its partition
-//! ([`Effects::append_in_transaction`], [`Effects::end_transaction`]). An errand is work outside of the
-//! machine that is done once a decision is committed ([`Effects::once_committed`]).
+//! 1. A decision reads the state and produces records and responses ([`Shard::decide`]).
+//! 2. The shard applies the records immediately and stages them.
+//! 3. The runtime appends them in batches ([`Shard::take_batch`], [`Shard::on_appended`]).
+//! 4. When the high watermark passes the records that a response depends on, the shard releases the response
+//!    ([`Shard::on_high_watermark`], [`Shard::take_releases`]).
 //!
-//! Invariants: no reply leaves before everything that the state held when it was made is committed, so no client is
-//! told what a crash can take back. A batch never ends within a decision, so no load finds half of one. A failed append
-//! ends the shard, whose machine is then ahead of its log, and it is loaded anew. Every parked request is answered
-//! exactly once, at the latest when the shard closes.
+//! A machine can write records inside a transaction that another coordinator ends, and can write transaction markers to
+//! its partition ([`Effects::append_in_transaction`], [`Effects::end_transaction`]). It can also request a post-commit
+//! action: external work that runs once a decision is committed ([`Effects::once_committed`]).
 //!
-//! Pure: no clock, lock, runtime or IO. It does not know topics, wire formats or what a machine is for.
+//! Invariants:
+//!
+//! - A response is not sent until all the state it was computed from is committed, so clients never see anything that a
+//!   crash could undo.
+//! - A batch never ends inside a decision, so loading never finds half of one.
+//! - A failed append closes the shard, because its machine is then ahead of the log. The shard is reloaded.
+//! - Every waiting request gets exactly one response, at the latest when the shard closes.
+//!
+//! This crate uses no clock, locks, async runtime or I/O. It knows nothing about topics, wire formats or the purpose of
+//! a machine.
 
 mod deadlines;
 mod shard;
@@ -30,41 +35,41 @@ pub use shard::{BatchKind, Release, Shard, StagedBatch};
 use std::fmt;
 use types::{Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 
-/// Names a request whose reply is still owed. Chosen by the shell, unique among those of a shard.
+/// Identifies a request that is waiting for its response. Assigned by the runtime and unique within a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// Both clocks, read once for a step.
+/// The monotonic and wall-clock time, read once per step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// For deadlines.
+    /// Monotonic time, for deadlines.
     pub mono: Monotonic,
-    /// For what is written into records.
+    /// Wall-clock time, for timestamps in records.
     pub wall: Timestamp,
 }
 
-/// A transaction as the partitions that it writes to know it: its producer, and that one's epoch.
+/// Identifies a transaction within a partition: the producer ID and epoch.
 pub type Transaction = (ProducerId, ProducerEpoch);
 
-/// Where a record that is applied comes from. One of a transaction counts once that is committed.
+/// The source of a record that is being applied. A transactional record takes effect only when its transaction commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The machine's own decision, just now.
+    /// The machine has just produced the record.
     Decided {
-        /// The transaction that it belongs to.
+        /// The transaction that the record belongs to, if any.
         transaction: Option<Transaction>,
     },
-    /// The log, while the shard loads.
+    /// The record was read from the log while loading the shard.
     Loaded {
-        /// Its place.
+        /// The record's offset.
         offset: Offset,
-        /// The transaction that its batch belongs to.
+        /// The transaction that the record's batch belongs to, if any.
         transaction: Option<Transaction>,
     },
 }
 
 impl Origin {
-    /// The transaction that the record belongs to.
+    /// Returns the transaction that the record belongs to, if any.
     #[must_use]
     pub fn transaction(self) -> Option<Transaction> {
         match self {
@@ -73,69 +78,69 @@ impl Origin {
     }
 }
 
-/// The end of a transaction, as a control record says it.
+/// The result of a transaction, as stored in its marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Its records count.
+    /// The transaction's records take effect.
     Commit,
-    /// Its records are void.
+    /// The transaction's records are discarded.
     Abort,
 }
 
 /// A marker that ends a transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionEnd {
-    /// The producer, and the epoch that the marker carries: that of the transaction, or a later one that fences it.
+    /// The producer ID and the marker's epoch: the transaction's epoch, or a later one that fences it.
     pub transaction: Transaction,
-    /// Whether its records count.
+    /// Whether the transaction commits or aborts.
     pub outcome: Outcome,
-    /// The epoch of the coordinator that ends it.
+    /// The epoch of the transaction coordinator that ends the transaction.
     pub coordinator_epoch: i32,
 }
 
-/// A state that is a fold over records, and decisions that read it.
+/// A coordinator state machine, whose state is built by replaying records.
 ///
-/// [`Machine::apply`] is the only way that durable state changes; what a machine keeps beside it (sessions, waiting
-/// members) is lost with the shard, and clients must be able to build it again.
+/// [`Machine::apply`] is the only way to change durable state. Any other state (sessions, waiting members) is lost with
+/// the shard, and clients must be able to rebuild it.
 pub trait Machine {
-    /// One change of the state, as the log holds it.
+    /// One state change, as stored in the log.
     type Record: Clone + fmt::Debug;
-    /// The answer to a waiting request.
+    /// The response to a waiting request.
     type Reply: fmt::Debug;
-    /// The purpose of a deadline.
+    /// Identifies a timer.
     type Timer: Clone + Ord + fmt::Debug;
-    /// Something to be done outside once a decision is committed; [`std::convert::Infallible`] for machines that want
-    /// nothing. It is lost with the shard: [`Machine::on_loaded`] has to ask for it again.
+    /// An external action to run once a decision is committed, or [`std::convert::Infallible`] if the machine has none.
+    /// Pending actions are lost with the shard, so [`Machine::on_loaded`] must request them again.
     type Errand: fmt::Debug;
 
-    /// Folds one record in. Must not fail: what does not fit is for the decision, or for the log's reader, to refuse.
+    /// Applies one record. Must not fail: invalid records must be rejected earlier, by the decision or the log reader.
     fn apply(&mut self, record: &Self::Record, origin: Origin);
 
     /// Ends a transaction that wrote into this partition.
     fn end_transaction(&mut self, producer: ProducerId, outcome: Outcome);
 
-    /// The log is folded in completely: sessions start to run.
+    /// Called when the log is fully replayed. Session timers start here.
     fn on_loaded(&mut self, now: Now, effects: &mut Effects<Self>);
 
-    /// A deadline that was set with [`Effects::wake`] has come. It may be early, when the machine has moved it on
-    /// since; the machine then sets it again.
+    /// Called when a timer set with [`Effects::wake`] fires. It may fire early if the machine has since extended the
+    /// deadline; the machine then sets it again.
     fn on_timer(&mut self, now: Now, timer: &Self::Timer, effects: &mut Effects<Self>);
 
-    /// Bytes that the record takes in a batch, about; bounds a batch.
+    /// Returns the approximate encoded size of the record, used to limit the batch size.
     fn record_bytes(record: &Self::Record) -> usize;
 }
 
-/// The wishes of a decision. None of them has been carried out yet.
+/// The records, responses, timers and actions that a decision produced. None of them has been executed yet.
 pub struct Effects<M: Machine + ?Sized> {
     pub(crate) changes: Vec<Change<M::Record>>,
-    /// How many changes there were each time a part ended.
+    /// The number of changes at the end of each part.
     pub(crate) parts: Vec<usize>,
     pub(crate) replies: Vec<Release<M::Reply>>,
     pub(crate) timers: Vec<(M::Timer, Monotonic)>,
     pub(crate) errands: Vec<M::Errand>,
 }
 
-/// One thing that a decision puts into the log.
+/// A record or transaction marker that a decision writes to the log.
 pub(crate) enum Change<R> {
     Record { record: R, is_applied: bool, transaction: Option<Transaction> },
     End(TransactionEnd),
@@ -162,8 +167,8 @@ impl<M: Machine + ?Sized> Effects<M> {
         self.changes.push(Change::Record { record, is_applied: false, transaction: None });
     }
 
-    /// Appends a record that counts once `transaction` is committed. It is not mixed with others in one part of a
-    /// decision.
+    /// Appends a record that takes effect when `transaction` commits. It must not be mixed with other kinds of records
+    /// in one part of a decision.
     pub fn append_in_transaction(&mut self, record: M::Record, transaction: Transaction) {
         self.changes.push(Change::Record { record, is_applied: false, transaction: Some(transaction) });
     }
@@ -173,43 +178,44 @@ impl<M: Machine + ?Sized> Effects<M> {
         self.changes.push(Change::End(end));
     }
 
-    /// Appends a record that says what the decision has changed in the state itself; it is not applied again.
+    /// Appends a record for a change that the decision has already made to the state. The record is not applied again.
     pub fn append_applied(&mut self, record: M::Record) {
         self.changes.push(Change::Record { record, is_applied: true, transaction: None });
     }
 
-    /// Ends a part of the decision. Later records may be in the log later than the earlier ones, and a crash may leave
-    /// them out. Without this all records of a decision are in one batch, however large.
+    /// Ends an atomic part of the decision. Later records may go into a later batch, so a crash can lose them but keep
+    /// the earlier ones. Without this call, all records of a decision go into one batch, however large.
     pub fn end_part(&mut self) {
         self.parts.push(self.changes.len());
     }
 
-    /// Asks for `errand` once everything that is staged or appended by now is committed.
+    /// Schedules `errand` to run once everything staged or appended so far is committed.
     pub fn once_committed(&mut self, errand: M::Errand) {
         self.errands.push(errand);
     }
 
-    /// Answers a request, once everything that is staged or appended by now is committed.
+    /// Responds to a request once everything staged or appended so far is committed.
     pub fn reply(&mut self, ticket: Ticket, reply: Result<M::Reply, Refusal>) {
         self.replies.push(Release { ticket, reply });
     }
 
-    /// Asks for [`Machine::on_timer`] at `at` or earlier: of several wishes for one timer the earliest holds.
+    /// Schedules [`Machine::on_timer`] for `at` at the latest. If a timer is set several times, the earliest deadline
+    /// wins.
     pub fn wake(&mut self, timer: M::Timer, at: Monotonic) {
         self.timers.push((timer, at));
     }
 
-    /// The records so far, for tests and for decisions that are made of several.
+    /// Returns the records so far, for tests and composite decisions.
     pub fn records(&self) -> impl Iterator<Item = &M::Record> {
         self.changes.iter().filter_map(Change::record)
     }
 
-    /// The errands so far, for tests.
+    /// Returns the post-commit actions so far, for tests.
     pub fn errands(&self) -> &[M::Errand] {
         &self.errands
     }
 
-    /// The replies so far, for tests.
+    /// Returns the responses so far, for tests.
     pub fn replies(&self) -> &[Release<M::Reply>] {
         &self.replies
     }

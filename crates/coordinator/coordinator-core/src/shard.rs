@@ -1,27 +1,27 @@
-//! The only writer of one partition: stages what the machine decides, holds replies until what they rest on is
-//! committed.
+//! The only writer of one partition. Stages the machine's records and holds back responses until the records they
+//! depend on are committed.
 
 use crate::{Change, Deadlines, Effects, Machine, Now, Origin, Outcome, Ticket, Transaction, TransactionEnd};
 use std::collections::VecDeque;
 use std::fmt;
 use types::{Monotonic, Offset, ProducerId, Refusal};
 
-/// Bytes of records that are taken into one batch. More wait for the next, unless they belong together.
+/// Maximum bytes of records per batch. Further records go into the next batch, unless they must be written atomically.
 const BATCH_BYTES_MAX: usize = 512 * 1024;
 
-/// A reply that may be given.
+/// A response that is ready to be sent.
 #[derive(Debug)]
 pub struct Release<R> {
     /// The request.
     pub ticket: Ticket,
-    /// Its reply.
+    /// The response.
     pub reply: Result<R, Refusal>,
 }
 
 /// The kind of records in a batch of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchKind {
-    /// Records that count at once.
+    /// Non-transactional records, which take effect immediately.
     Plain,
     /// Records of a transaction.
     InTransaction(Transaction),
@@ -32,13 +32,13 @@ pub enum BatchKind {
 /// Records to append as one batch, in order.
 #[derive(Debug)]
 pub struct StagedBatch<R> {
-    /// None for the end of a transaction, else at least one.
+    /// The records. Empty for a transaction marker, otherwise at least one.
     pub records: Vec<R>,
-    /// The kind of its records.
+    /// The kind of batch.
     pub kind: BatchKind,
 }
 
-/// The event that a held reply waits for.
+/// The condition that a held response waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hold {
     /// This many records, counted since the shard opened, must have been appended, and then committed.
@@ -47,22 +47,22 @@ enum Hold {
     Until(Offset),
 }
 
-/// A change that is decided and applied, not appended.
+/// A change that has been applied but not yet appended.
 struct Staged<R> {
-    /// `None` for the end of a transaction.
+    /// `None` for a transaction marker.
     record: Option<R>,
     kind: BatchKind,
-    /// A batch may end here: those before it that belong to it have come.
+    /// Whether this change completes an atomic part, so that a batch may end after it.
     ends_part: bool,
 }
 
-/// Something that waits for a commit.
+/// A response or action that waits for a commit.
 enum Held<M: Machine> {
     Reply(Release<M::Reply>),
     Errand(M::Errand),
 }
 
-/// A machine and what is between it and its log.
+/// A state machine with its staged records, held responses and timers.
 pub struct Shard<M: Machine> {
     machine: M,
     timers: Deadlines<M::Timer>,
@@ -70,11 +70,12 @@ pub struct Shard<M: Machine> {
     /// How many changes were staged, and how many of those appended, since the shard opened.
     staged_count: u64,
     appended_count: u64,
-    /// So many of the staged ones need not wait for a commit before they are appended.
+    /// Number of changes, since the shard opened, that may be appended without waiting for the previous batch to
+    /// commit.
     released_count: u64,
-    /// Records of a batch that was taken and not yet reported.
+    /// Number of changes in the batch that was taken but not yet reported as appended.
     taken: u64,
-    /// In order of what they wait for.
+    /// Held responses and actions, ordered by the position they wait for.
     held: VecDeque<(Hold, Held<M>)>,
     ready: Vec<Release<M::Reply>>,
     errands: Vec<M::Errand>,
@@ -83,7 +84,7 @@ pub struct Shard<M: Machine> {
 }
 
 impl<M: Machine> Shard<M> {
-    /// A shard that has folded nothing in yet.
+    /// Creates a shard that has not replayed any records.
     pub fn new(machine: M) -> Self {
         Self {
             machine,
@@ -101,17 +102,17 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Folds in a record of the log, while loading.
+    /// Replays a record from the log while loading.
     pub fn load(&mut self, record: &M::Record, origin: Origin) {
         self.machine.apply(record, origin);
     }
 
-    /// Folds in a transaction's end of the log, while loading.
+    /// Replays a transaction marker from the log while loading.
     pub fn load_transaction_end(&mut self, producer: ProducerId, outcome: Outcome) {
         self.machine.end_transaction(producer, outcome);
     }
 
-    /// Loading is done up to `log_end`. Call before the first decision.
+    /// Finishes loading at `log_end`. Must be called before the first decision.
     pub fn open(&mut self, now: Now, log_end: Offset, high_watermark: Offset) {
         self.log_end = log_end;
         self.high_watermark = high_watermark;
@@ -120,12 +121,13 @@ impl<M: Machine> Shard<M> {
         self.carry_out(effects);
     }
 
-    /// The machine, to look at. Its state may be uncommitted: replies go through [`Effects::reply`].
+    /// Returns the machine for inspection. Its state may be uncommitted, so responses must go through
+    /// [`Effects::reply`].
     pub fn machine(&self) -> &M {
         &self.machine
     }
 
-    /// Lets the machine decide, applies what it decided and stages it.
+    /// Runs a decision on the machine, then applies and stages its records.
     pub fn decide<T>(&mut self, decide: impl FnOnce(&mut M, &mut Effects<M>) -> T) -> T {
         let mut effects = Effects::default();
         let said = decide(&mut self.machine, &mut effects);
@@ -142,7 +144,8 @@ impl<M: Machine> Shard<M> {
             while parts.next_if(|end| *end <= at).is_some() {}
             self.staged.push_back(Staged { record, kind, ends_part: parts.peek() == Some(&(at + 1)) });
             self.staged_count += 1;
-            // The partition answers questions about transactions, so all that was decided has to stand in it.
+            // Transaction state is queried from the partition, so everything decided so far must be appended without
+            // delay.
             if kind != BatchKind::Plain {
                 self.released_count = self.staged_count;
             }
@@ -187,7 +190,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Wakes the machine for every deadline that has come.
+    /// Fires all timers that are due.
     pub fn tick(&mut self, now: Now) {
         while let Some(timer) = self.timers.pop_due(now.mono) {
             let mut effects = Effects::default();
@@ -196,14 +199,16 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// When [`Shard::tick`] is due.
+    /// Returns when [`Shard::tick`] must next be called.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.timers.next()
     }
 
-    /// The next batch to append. While an earlier batch is not committed only a full one is given, so that under load
-    /// one batch carries many requests, and an idle shard waits for nothing. Records of transactions do not
-    /// wait. A batch is in the log with all of its records or not at all, so none ends within a part of a decision.
+    /// Returns the next batch to append, if any.
+    ///
+    /// While an earlier batch is uncommitted, only full batches are returned. Under load, one batch therefore carries
+    /// many requests, while an idle shard adds no delay. Transactional records never wait. A batch is written
+    /// atomically, so it never ends inside a part of a decision.
     pub fn take_batch(&mut self) -> Option<StagedBatch<M::Record>> {
         if self.taken > 0 {
             return None;
@@ -216,7 +221,7 @@ impl<M: Machine> Shard<M> {
                 break;
             }
             bytes += staged.record.as_ref().map_or(0, M::record_bytes);
-            // A part that is larger than a batch travels alone.
+            // A part that exceeds the batch size gets a batch of its own.
             if bytes > BATCH_BYTES_MAX && count > 0 {
                 break;
             }
@@ -235,7 +240,7 @@ impl<M: Machine> Shard<M> {
         Some(StagedBatch { records, kind })
     }
 
-    /// The batch that was taken is in the log, which now ends at `log_end`.
+    /// Reports that the last taken batch was appended and the log now ends at `log_end`.
     pub fn on_appended(&mut self, log_end: Offset) {
         self.appended_count += self.taken;
         self.taken = 0;
@@ -249,7 +254,7 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// The log is committed below `high_watermark`.
+    /// Reports that the log is committed below `high_watermark`.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.high_watermark = self.high_watermark.max(high_watermark);
         while let Some((Hold::Until(offset), _)) = self.held.front() {
@@ -262,22 +267,22 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Replies that may be given now.
+    /// Takes the responses that are ready to be sent.
     pub fn take_releases(&mut self) -> Vec<Release<M::Reply>> {
         std::mem::take(&mut self.ready)
     }
 
-    /// Errands that may be done now.
+    /// Takes the post-commit actions that are ready to run.
     pub fn take_errands(&mut self) -> Vec<M::Errand> {
         std::mem::take(&mut self.errands)
     }
 
-    /// Changes that are decided and not in the log yet.
+    /// Returns the number of changes that are applied but not yet in the log.
     pub fn staged(&self) -> usize {
         self.staged.len() + usize::try_from(self.taken).unwrap_or(usize::MAX)
     }
 
-    /// Replies that wait for a commit.
+    /// Returns the number of responses and actions that wait for a commit.
     pub fn held(&self) -> usize {
         self.held.len()
     }

@@ -1,22 +1,25 @@
-//! The proof that every machine has to pass: random decisions on a shard with a log in memory, at random moments of
-//! appending, committing, time passing and starting anew.
+//! A randomized test harness that every machine must pass. It runs random decisions on a shard with an in-memory log,
+//! interleaved with appends, commits, clock advances and restarts.
 //!
-//! Checked at each step: a request is answered only when everything that had been decided before it is committed, and
-//! never twice. No deadline that has come is left waiting. The state folded from the log is the machine's.
+//! It checks that:
+//!
+//! - A request gets at most one response, and only after everything decided before it is committed.
+//! - No due timer is left unfired.
+//! - Replaying the log produces the live machine's state.
 
 use crate::{BatchKind, Effects, Machine, Now, Origin, Shard, StagedBatch, Ticket};
 use std::collections::BTreeMap;
 use types::{Monotonic, Offset, SeededRng, Timestamp};
 
-/// How to play with a machine.
+/// Drives a machine in the test harness.
 pub trait Script {
-    /// The machine.
+    /// The machine under test.
     type Machine: Machine;
 
-    /// A machine that has folded nothing in.
+    /// Creates a machine with empty state.
     fn machine(&mut self) -> Self::Machine;
 
-    /// Makes some request; its reply is owed to `ticket`.
+    /// Makes a random request, whose response must go to `ticket`.
     fn act(
         &mut self,
         rng: &mut SeededRng,
@@ -26,19 +29,20 @@ pub trait Script {
         effects: &mut Effects<Self::Machine>,
     );
 
-    /// Hears a reply.
+    /// Receives a response.
     fn hear(&mut self, ticket: Ticket, reply: Result<<Self::Machine as Machine>::Reply, types::Refusal>);
 
-    /// Gets an errand: everything that was decided before it is committed.
+    /// Receives a post-commit action. Everything decided before it is committed.
     fn carry_out(&mut self, errand: <Self::Machine as Machine>::Errand);
 
-    /// The shard starts anew from its log: requests that waited are refused, sessions begin again.
+    /// Called after the shard is reloaded from its log. Waiting requests have failed and sessions start over.
     fn restarted(&mut self);
 
-    /// Whether a machine that was folded from the log holds what the live one does.
+    /// Checks that a machine replayed from the log has the same state as the live one.
     ///
     /// # Errors
-    /// What differs.
+    ///
+    /// Returns a description of the difference.
     fn compare(&self, live: &Self::Machine, folded: &Self::Machine) -> Result<(), String>;
 }
 
@@ -58,17 +62,18 @@ impl<R> Log<R> {
     }
 }
 
-/// Plays `steps` steps with this seed.
+/// Runs `steps` random steps with the given seed.
 ///
 /// # Panics
-/// When a check fails; the message names the seed and the step.
+///
+/// Panics if a check fails. The message includes the seed and the step.
 pub fn play<S: Script>(script: &mut S, seed: u64, steps: usize) {
     let mut rng = SeededRng::new(seed);
     let mut log = Log { entries: Vec::new(), committed: 0 };
     let mut now = Now { mono: Monotonic(0), wall: Timestamp(1_700_000_000_000) };
     let mut shard = Shard::new(script.machine());
     shard.open(now, Offset::ZERO, Offset::ZERO);
-    // For each open request, how many records had been decided when it came.
+    // For each pending request, the number of records decided before it arrived.
     let mut open: BTreeMap<Ticket, usize> = BTreeMap::new();
     for step in 0..steps {
         let place = || format!("seed {seed}, step {step}");

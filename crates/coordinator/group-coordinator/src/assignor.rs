@@ -1,11 +1,11 @@
-//! The server's assignors of KIP-848: which member shall have which partitions.
+//! The server-side assignors of KIP-848, which compute each member's target partitions.
 //!
-//! Pure functions of the members, what they have now and the topics; the same input gives the same output, and it is
-//! what Kafka 4.4's own assignors give, hardly longer than linear in members and partitions. As there neither looks at
-//! racks: KIP-848 has a rack id for every member, but no assignor of Kafka uses it yet.
+//! They are deterministic functions of the members, their current assignments and the topics. They produce the same
+//! results as Kafka 4.4's assignors, in close to linear time in members and partitions. As in Kafka, neither is
+//! rack-aware: KIP-848 defines a rack ID for each member, but no Kafka assignor uses it yet.
 //!
-//! The members' present partitions are not trusted: a partition that two members have ends with one owner, and one that
-//! does not exist with none.
+//! Current assignments are not trusted: a partition held by two members ends up with one owner, and a nonexistent
+//! partition with none.
 
 mod levels;
 mod range;
@@ -16,36 +16,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use types::Uuid;
 
-/// Topic to partitions.
+/// Partition indexes by topic ID.
 pub type TopicPartitions = BTreeMap<Uuid, BTreeSet<i32>>;
 
-/// The partitions that every member shall have, by member id.
+/// The target assignment, by member ID.
 pub type GroupAssignment = BTreeMap<String, TopicPartitions>;
 
-/// A member as an assignor sees it.
+/// An assignor's view of a member.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberSpec<'a> {
-    /// group.instance.id of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
-    /// The topics that it subscribes to; all of them exist.
+    /// The topics that the member subscribes to. All of them exist.
     pub topics: &'a BTreeSet<Uuid>,
-    /// The partitions that it was to have until now.
+    /// The member's previous target assignment.
     pub assigned: &'a TopicPartitions,
 }
 
-/// A group as an assignor sees it.
+/// An assignor's view of a group.
 #[derive(Clone, Debug)]
 pub struct GroupSpec<'a> {
     /// Members by id.
     pub members: BTreeMap<&'a str, MemberSpec<'a>>,
-    /// Partitions of every subscribed topic.
+    /// The partition count of each subscribed topic.
     pub partition_counts: BTreeMap<Uuid, i32>,
-    /// All members subscribe to the same, as Kafka tells it: topics that do not exist count, and so do expressions.
-    /// Those who subscribe to the same topics in different words are not of one kind.
+    /// Whether all members have the same subscription, as Kafka defines it: nonexistent topics and regular expressions
+    /// count too. Subscriptions that are written differently are heterogeneous even if they match the same topics.
     pub is_homogeneous: bool,
 }
 
-/// Why there is no assignment.
+/// An error computing an assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AssignError {
     /// A member subscribes to a topic whose partitions are not known.
@@ -67,14 +67,14 @@ impl std::error::Error for AssignError {}
 /// An assignor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AssignorKind {
-    /// Evenly, and every member keeps as much as it can.
+    /// Distributes partitions evenly while moving as few as possible.
     Uniform,
-    /// Topic by topic in ranges, so that the same member has the same partitions of all topics.
+    /// Assigns a contiguous range of each topic, so that a member gets the same partitions of all topics.
     Range,
 }
 
 impl AssignorKind {
-    /// By its name in group.consumer.assignors.
+    /// Returns the assignor with this name in `group.consumer.assignors`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
@@ -84,7 +84,7 @@ impl AssignorKind {
         }
     }
 
-    /// Its name.
+    /// Returns the assignor's name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -93,10 +93,11 @@ impl AssignorKind {
         }
     }
 
-    /// Shares the partitions out.
+    /// Computes the target assignment.
     ///
     /// # Errors
-    /// See [`AssignError`].
+    ///
+    /// Returns an [`AssignError`] if a member subscribes to a topic with an unknown partition count.
     pub fn assign(self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignError> {
         if let Some(id) =
             group.members.values().flat_map(|member| member.topics).find(|id| !group.partition_counts.contains_key(*id))

@@ -1,62 +1,68 @@
-//! Bytes that classic consumers send to each other and a coordinator passes on: subscriptions
-//! (`ConsumerProtocolSubscription`) and assignments (`ConsumerProtocolAssignment`), each after an int16 with its
+//! The embedded consumer protocol that classic consumers exchange through the coordinator: subscriptions
+//! (`ConsumerProtocolSubscription`) and assignments (`ConsumerProtocolAssignment`), each prefixed with an int16
 //! version.
 //!
-//! A version newer than ours is read as our newest, as in Kafka: versions only add fields at the end. A coordinator
-//! needs to know what stands there to say what a classic group subscribes to, to describe it, and to make a consumer
-//! group of it and back (KIP-848). It is members' own data: nothing of it is believed to exist or to be consistent.
+//! As in Kafka, a newer version is read as the latest known one, because versions only append fields. The coordinator
+//! parses these bytes to determine a classic group's subscriptions, to describe the group, and to convert it to and
+//! from a consumer group (KIP-848). The data comes from members and is untrusted: it may be inconsistent or refer to
+//! things that do not exist.
 
 use protocol::messages::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Writer};
 use std::collections::BTreeSet;
 
-/// The version that a subscription or an assignment begins with; a group is answered in the version that its members
-/// use.
+/// Returns the version prefix of a subscription or assignment. Members are sent data in the version that they use.
 ///
 /// # Errors
-/// When there is none, or none that was ever given.
+///
+/// Fails if the version is missing or negative.
 pub fn version(bytes: &[u8]) -> Result<i16, DecodeError> {
     Reader::new(bytes).i16().and_then(known)
 }
 
-/// A subscription with all fields that its version has.
+/// Decodes a subscription with all fields of its version.
 ///
 /// # Errors
-/// When the bytes are not a subscription.
+///
+/// Fails if the bytes are not a valid subscription.
 pub fn subscription(metadata: &[u8]) -> Result<ConsumerProtocolSubscription<'_>, DecodeError> {
     read(metadata)
 }
 
-/// An assignment with its user data, which only assignors of the clients understand. A member that was assigned nothing
-/// yet has no bytes; those are not an assignment.
+/// Decodes an assignment, including the user data that only client-side assignors understand. A member without an
+/// assignment yet has empty bytes, which are not a valid assignment.
 ///
 /// # Errors
-/// When the bytes are not an assignment.
+///
+/// Fails if the bytes are not a valid assignment.
 pub fn assignment(assignment: &[u8]) -> Result<ConsumerProtocolAssignment<'_>, DecodeError> {
     read(assignment)
 }
 
-/// The bytes of a subscription in this version, or in our newest when it is newer.
+/// Encodes a subscription in `version`, or in the latest known version if `version` is newer.
 ///
 /// # Errors
-/// When a text or a list is too long for its length, or the version is below 0.
+///
+/// Fails if a string or array is too long for its length field, or if the version is negative.
 pub fn subscription_bytes(value: &ConsumerProtocolSubscription<'_>, version: i16) -> Result<Vec<u8>, EncodeError> {
     write(value, version)
 }
 
-/// The bytes of an assignment in this version, or in our newest when it is newer.
+/// Encodes an assignment in `version`, or in the latest known version if `version` is newer.
 ///
 /// # Errors
-/// When a text or a list is too long for its length, or the version is below 0.
+///
+/// Fails if a string or array is too long for its length field, or if the version is negative.
 pub fn assignment_bytes(value: &ConsumerProtocolAssignment<'_>, version: i16) -> Result<Vec<u8>, EncodeError> {
     write(value, version)
 }
 
-/// The topics of a subscription. Only the part that every version begins with is read, so newer versions do no harm.
+/// Returns the topics of a subscription. Reads only the version 0 fields, so it works for any version.
 ///
 /// # Errors
-/// When the bytes are not a subscription.
+///
+/// Fails if the bytes are not a valid subscription.
 pub fn subscribed_topics(metadata: &[u8]) -> Result<BTreeSet<String>, DecodeError> {
     let mut reader = Reader::new(metadata);
     reader.i16().and_then(known)?;
@@ -64,11 +70,11 @@ pub fn subscribed_topics(metadata: &[u8]) -> Result<BTreeSet<String>, DecodeErro
     Ok(subscription.topics.into_iter().map(|topic| topic.into_owned()).collect())
 }
 
-/// The partitions of an assignment, topic by topic; no bytes are no partitions. Only the part that every version begins
-/// with is read.
+/// Returns the partitions of an assignment by topic. Empty bytes mean no partitions. Reads only the version 0 fields.
 ///
 /// # Errors
-/// When the bytes are not an assignment.
+///
+/// Fails if the bytes are not a valid assignment.
 pub fn assigned_partitions(assignment: &[u8]) -> Result<Vec<(String, Vec<i32>)>, DecodeError> {
     if assignment.is_empty() {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! OffsetFetch, one group at a time.
+//! Handles OffsetFetch, one group at a time.
 
 use crate::groups::offsets::Committed;
 use crate::groups::share::no_offsets;
@@ -12,10 +12,11 @@ use std::borrow::Cow;
 use types::{ErrorCode, Uuid};
 
 impl Groups {
-    /// Answers one group of an OffsetFetch. No topics at all means all of them.
+    /// Handles one group of an OffsetFetch request. A null topic list means all topics.
     ///
     /// # Errors
-    /// Through the reply: a member of a consumer group that is not known, or says another epoch than it was told.
+    ///
+    /// The response carries an error if a consumer group member is unknown or its epoch does not match.
     pub fn fetch_offsets(
         &mut self,
         cx: RequestContext<'_>,
@@ -71,8 +72,8 @@ impl Groups {
         }
     }
 
-    /// When offsets must be stable, this also names partitions whose first commit is in an open transaction. A reader
-    /// that did not hear of them would begin at the start again.
+    /// Returns the offsets of all topics. With `require_stable`, this includes partitions whose first commit is in an
+    /// open transaction. A consumer that did not see them would restart from the beginning.
     fn fetch_all(&self, group: &str, require_stable: bool) -> Vec<OffsetFetchResponseTopics<'static>> {
         let mut topics: Vec<OffsetFetchResponseTopics<'static>> = Vec::new();
         for (topic, partition) in self.offsets.places_of_group(group) {

@@ -1,6 +1,6 @@
-//! The id of a group.
+//! The group ID type.
 
 use std::sync::Arc;
 
-/// A group's id: shared, since every deadline and journal names it.
+/// A group ID. Reference-counted because every timer and event history refers to it.
 pub type GroupId = Arc<str>;

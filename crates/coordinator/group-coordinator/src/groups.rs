@@ -1,4 +1,4 @@
-//! All groups of a shard: which group a request or record concerns, and what kind it is.
+//! All groups of a shard. Routes each request and record to its group by ID and group type.
 
 pub mod classic;
 pub mod consumer;
@@ -26,36 +26,36 @@ use std::ops::Bound;
 use std::sync::Arc;
 use types::{ProducerId, SeededRng, Uuid};
 
-/// The sender of a request, and its time.
+/// The sender and time of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestContext<'a> {
-    /// Both clocks.
+    /// The current time.
     pub now: Now,
-    /// The request; its reply is owed.
+    /// The handle for responding to the request.
     pub ticket: Ticket,
     /// Version of the request.
     pub version: i16,
-    /// The client id of its header; empty when it has none.
+    /// The client ID from the request header, or empty if there is none.
     pub client_id: &'a str,
-    /// The peer's address as Kafka writes it, `/127.0.0.1`.
+    /// The client's address in Kafka's format, such as `/127.0.0.1`.
     pub client_host: &'a str,
 }
 
-/// A group.
+/// A group of any type.
 #[derive(Debug)]
 pub enum Group {
-    /// Its members share their partitions out themselves.
+    /// A classic group, whose members compute the assignment themselves.
     Classic(ClassicGroup),
-    /// The coordinator does (KIP-848).
+    /// A consumer group, whose assignment the coordinator computes (KIP-848).
     Consumer(ConsumerGroup, Sessions),
-    /// The coordinator gives them tasks of an application's topology (KIP-1071).
+    /// A streams group, whose members are assigned tasks of an application's topology (KIP-1071).
     Streams(StreamsGroup, Live),
-    /// Its members read the same partitions together (KIP-932).
+    /// A share group, whose members consume the same partitions cooperatively (KIP-932).
     Share(ShareGroup, share::Live),
 }
 
 impl Group {
-    /// How many members it has.
+    /// Returns the number of members.
     #[must_use]
     pub fn member_count(&self) -> usize {
         match self {
@@ -67,59 +67,59 @@ impl Group {
     }
 }
 
-/// The answer to a request.
+/// A response from the group coordinator.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// To JoinGroup.
+    /// The JoinGroup response.
     Join(m::join_group_response::JoinGroupResponse<'static>),
-    /// To SyncGroup.
+    /// The SyncGroup response.
     Sync(m::sync_group_response::SyncGroupResponse<'static>),
-    /// To Heartbeat.
+    /// The Heartbeat response.
     Heartbeat(m::heartbeat_response::HeartbeatResponse),
-    /// To LeaveGroup.
+    /// The LeaveGroup response.
     Leave(m::leave_group_response::LeaveGroupResponse<'static>),
-    /// To OffsetCommit.
+    /// The OffsetCommit response.
     OffsetCommit(m::offset_commit_response::OffsetCommitResponse<'static>),
-    /// To one group of OffsetFetch.
+    /// One group of the OffsetFetch response.
     OffsetFetch(m::offset_fetch_response::OffsetFetchResponseGroup<'static>),
-    /// To OffsetDelete.
+    /// The OffsetDelete response.
     OffsetDelete(m::offset_delete_response::OffsetDeleteResponse<'static>),
-    /// To this shard's part of ListGroups.
+    /// This shard's part of the ListGroups response.
     List(Vec<m::list_groups_response::ListedGroup<'static>>),
-    /// To this shard's part of DescribeGroups.
+    /// This shard's part of the DescribeGroups response.
     Describe(Vec<m::describe_groups_response::DescribedGroup<'static>>),
-    /// To ConsumerGroupHeartbeat.
+    /// The ConsumerGroupHeartbeat response.
     ConsumerHeartbeat(m::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'static>),
-    /// To this shard's part of ConsumerGroupDescribe.
+    /// This shard's part of the ConsumerGroupDescribe response.
     ConsumerDescribe(Vec<m::consumer_group_describe_response::DescribedGroup<'static>>),
-    /// To StreamsGroupHeartbeat.
+    /// The StreamsGroupHeartbeat response.
     StreamsHeartbeat(Box<streams::Heartbeat>),
-    /// To this shard's part of StreamsGroupDescribe.
+    /// This shard's part of the StreamsGroupDescribe response.
     StreamsDescribe(Vec<m::streams_group_describe_response::DescribedGroup<'static>>),
-    /// To ShareGroupHeartbeat.
+    /// The ShareGroupHeartbeat response.
     ShareHeartbeat(Box<share::Heartbeat>),
-    /// To this shard's part of ShareGroupDescribe.
+    /// This shard's part of the ShareGroupDescribe response.
     ShareDescribe(Vec<m::share_group_describe_response::DescribedGroup<'static>>),
-    /// The partitions that a share group has a state for.
+    /// The partitions for which a share group has state.
     SharePlaces(share::Places),
-    /// To AlterShareGroupOffsets, once the share coordinator has agreed.
+    /// The result of AlterShareGroupOffsets, to be sent once the share coordinator has accepted it.
     ShareAltered(share::Altered),
-    /// To DeleteShareGroupOffsets, as far as it is for the share coordinator now.
+    /// The intermediate result of DeleteShareGroupOffsets, which now goes to the share coordinator.
     ShareDeleted(share::Deleted),
-    /// The share groups that are being deleted, with what the share coordinator is to forget of each.
+    /// The share groups being deleted, each with the partitions whose state the share coordinator must delete.
     ShareDoomed(Vec<(String, share::Places)>),
-    /// To this shard's part of DeleteGroups.
+    /// This shard's part of the DeleteGroups response.
     Delete(Vec<m::delete_groups_response::DeletableGroupResult<'static>>),
-    /// To a request whose answer says nothing more: the end of a transaction, a topology's description.
+    /// An empty response, used for transaction markers and topology description updates.
     Done,
 }
 
-/// The purpose of a deadline.
+/// Identifies a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Something of this group: the group knows what.
+    /// A deadline of this group. The group determines which one is due.
     Group(GroupId),
-    /// Offsets that nobody uses any more.
+    /// The periodic check for expired offsets.
     OffsetRetention,
 }
 
@@ -137,14 +137,15 @@ pub struct Groups {
     own_configs: OwnConfigs,
     streams_configs: streams::Configs,
     share_configs: share::Configs,
-    /// The metadata offset at which topics were made last.
+    /// The metadata offset at which a topic was last created.
     new_topics_at: i64,
-    /// While the log is folded in: the group whose offsets were read last, and which exists. A commit has many.
+    /// During log replay, the existing group whose offsets were read last. Saves a lookup for each of a commit's many
+    /// offsets.
     read_last: Option<Box<str>>,
 }
 
 impl Groups {
-    /// No group yet.
+    /// Creates a shard state with no groups.
     #[must_use]
     pub fn new(settings: Arc<Settings>, image: MetadataImage, rng: SeededRng) -> Self {
         Self {
@@ -164,30 +165,31 @@ impl Groups {
         }
     }
 
-    /// A group by its id.
+    /// Returns the group with the given ID.
     #[must_use]
     pub fn group(&self, id: &str) -> Option<&Group> {
         self.groups.get(id)
     }
 
-    /// The ids of all groups, in order.
+    /// Returns the IDs of all groups, in order.
     pub fn ids(&self) -> impl Iterator<Item = &GroupId> {
         self.groups.keys()
     }
 
-    /// The offsets that groups have committed.
+    /// Returns the committed offsets.
     #[must_use]
     pub fn offsets(&self) -> &Offsets {
         &self.offsets
     }
 
-    /// The recent events of groups.
+    /// Returns the groups' recent event history.
     #[must_use]
     pub fn journal(&self) -> &Journal {
         &self.journal
     }
 
-    /// Follows the metadata: offsets of deleted topics go, and groups look anew at topics that they read.
+    /// Applies a metadata update: deletes the offsets of deleted topics, and marks groups that use a changed topic for
+    /// refresh.
     pub fn on_metadata(&mut self, _now: Now, image: MetadataImage, topics: &[Uuid], effects: &mut Effects<Groups>) {
         let name = |image: &MetadataImage, id: &Uuid| Some(Arc::clone(image.topics().by_id(*id)?.name()));
         let changed = topics.iter().flat_map(|id| name(&self.image, id).into_iter().chain(name(&image, id)));
@@ -239,7 +241,7 @@ impl Groups {
         }
     }
 
-    /// A classic group and what its steps need.
+    /// Returns a classic group and the context for operating on it.
     pub(crate) fn classic_step<'a>(
         &'a mut self,
         id: &str,
@@ -263,7 +265,7 @@ impl Groups {
         }
     }
 
-    /// A consumer group and what its steps need.
+    /// Returns a consumer group and the context for operating on it.
     pub(crate) fn consumer_step<'a>(
         &'a mut self,
         id: &str,
@@ -288,7 +290,7 @@ impl Groups {
         Some((group, sessions, step))
     }
 
-    /// A streams group and what its steps need.
+    /// Returns a streams group and the context for operating on it.
     pub(crate) fn streams_step<'a>(
         &'a mut self,
         id: &str,
@@ -309,7 +311,7 @@ impl Groups {
         Some((group, live, step))
     }
 
-    /// A share group and what its steps need.
+    /// Returns a share group and the context for operating on it.
     pub(crate) fn share_step<'a>(
         &'a mut self,
         id: &str,
@@ -330,7 +332,7 @@ impl Groups {
         Some((group, live, step))
     }
 
-    /// The shared form of a group's id, or a new one.
+    /// Returns the existing group's shared ID, or allocates a new one.
     pub(crate) fn id(&self, id: &str) -> GroupId {
         self.groups.get_key_value(id).map_or_else(|| Arc::from(id), |(known, _)| Arc::clone(known))
     }
@@ -340,16 +342,16 @@ impl Groups {
         self.journal.forget(id);
     }
 
-    /// Folds in a record of a group of the kind `G`. A tombstone makes no group, and an odd order of records does no
-    /// harm (R41).
+    /// Applies a record of a group of type `G`. A tombstone never creates a group, and records in an unexpected order
+    /// are tolerated.
     fn apply_kept<G: KeptGroup>(&mut self, record: &Record) {
         let id = record.group();
         match self.groups.get_mut(id).and_then(G::of) {
             Some(_) if G::is_removed_by(record) => self.remove(id),
             Some(group) => group.apply(record),
             None if record.is_tombstone() => {}
-            // A classic group that only holds offsets has no record of its own; of two kinds of records the later ones
-            // hold.
+            // A classic group that only holds offsets has no record of its own. If there are records of two group
+            // types, the later ones win.
             None => {
                 let mut group = G::default();
                 group.apply(record);
@@ -371,7 +373,7 @@ impl Groups {
     }
 }
 
-/// A group and the shared form of its id by one look-up, which is half of what a heartbeat costs.
+/// Returns a group and its shared ID with a single lookup. A lookup is half the cost of a heartbeat.
 fn shared_id_and_group<'a>(groups: &'a mut BTreeMap<GroupId, Group>, id: &str) -> Option<(GroupId, &'a mut Group)> {
     let (known, group) = groups.range_mut::<str, _>((Bound::Included(id), Bound::Unbounded)).next()?;
     (**known == *id).then(|| (Arc::clone(known), group))

@@ -1,6 +1,8 @@
-//! The last rebalances of each group: who joined, left or was fenced, why, how long it took, which partitions moved.
+//! Each group's recent rebalance history: which members joined, left or were fenced and why, how long the rebalance
+//! took, and which partitions moved.
 //!
-//! Kept in memory, bounded, and lost with the coordinator: it explains, it decides nothing.
+//! The history is bounded, kept in memory and lost when the coordinator moves. It is only diagnostic and never affects
+//! decisions.
 
 use crate::group_id::GroupId;
 use coordinator_core::Now;
@@ -9,21 +11,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use types::Timestamp;
 
-/// Rebalances that are kept of a group.
+/// Maximum number of rebalances retained per group.
 pub const REBALANCES_MAX: usize = 32;
-/// Events that are kept of one rebalance; further ones are counted.
+/// Maximum number of events retained per rebalance. Further events are only counted.
 pub const EVENTS_MAX: usize = 64;
-/// Bytes that are kept of what an event says: clients have their say in it.
+/// Maximum length of an event's text in bytes. The text includes client-supplied strings.
 pub const TEXT_MAX: usize = 4_096;
-/// Moves of partitions that are kept of one rebalance; further ones are counted.
+/// Maximum number of partition moves retained per rebalance. Further moves are only counted.
 pub const MOVES_MAX: usize = 256;
-/// Partitions of a group whose owners are remembered for the next rebalance; in a larger group no moves are told.
+/// Maximum number of partitions per group whose owners are tracked between rebalances. Larger groups report no moves.
 pub const OWNED_MAX: usize = 10_000;
 
-/// Bytes that the journals of a shard may take, as far as they are counted; the oldest rebalances of all groups go
-/// first.
+/// Approximate memory limit for a shard's history, in bytes. The oldest rebalances across all groups are evicted first.
 pub const SHARD_BYTES_MAX: usize = 1 << 20;
-/// Bytes of a rebalance, an event and a move besides their text.
+/// Estimated sizes of a rebalance, an event and a move, excluding their text.
 const REBALANCE_BYTES: usize = 200;
 const EVENT_BYTES: usize = 40;
 const MOVE_BYTES: usize = 72;
@@ -31,58 +32,58 @@ const MOVE_BYTES: usize = 72;
 /// The owner of each partition.
 pub type Owners = BTreeMap<(Arc<str>, i32), Arc<str>>;
 
-/// Something that set a rebalance off or happened in it.
+/// An event that triggered a rebalance or occurred during one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// When, wall clock.
+    /// Wall-clock time of the event.
     pub at: Timestamp,
-    /// The event in words, for people.
+    /// Human-readable description.
     pub what: String,
 }
 
-/// A partition that another member has now.
+/// A change of a partition's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The topic.
     pub topic: Arc<str>,
     /// The partition.
     pub partition: i32,
-    /// The member that had it, if any.
+    /// The previous owner, if any.
     pub from: Option<Arc<str>>,
-    /// The member that has it, if any.
+    /// The new owner, if any.
     pub to: Option<Arc<str>>,
 }
 
-/// One rebalance, or something that needed none.
+/// A history entry: one rebalance, or a change that did not need one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rebalance {
-    /// When the first event came.
+    /// Time of the first event.
     pub began: Timestamp,
-    /// When the group was stable again; none while it runs.
+    /// When the group became stable again, or `None` while the rebalance is in progress.
     pub ended: Option<Timestamp>,
-    /// How long it took, ms by the monotonic clock.
+    /// Duration in ms, measured by the monotonic clock.
     pub took_ms: Option<u64>,
-    /// Whether members had to join or take on other partitions; a static member that comes back needs no rebalance.
+    /// Whether members had to rejoin or change partitions. False for a returning static member.
     pub is_rebalance: bool,
-    /// The generation or epoch that came out of it.
+    /// The resulting generation or epoch.
     pub generation: i32,
-    /// Members at its end.
+    /// The number of members at the end.
     pub members: usize,
-    /// The events that set it off or happened in it.
+    /// The events that triggered the rebalance or occurred during it.
     pub events: Vec<Event>,
-    /// Events beyond [`EVENTS_MAX`].
+    /// Number of events dropped beyond [`EVENTS_MAX`].
     pub events_dropped: usize,
-    /// Partitions that changed hands, by topic and partition.
+    /// Partitions that changed owner, sorted by topic and partition.
     pub moves: Vec<Move>,
-    /// Moves beyond [`MOVES_MAX`].
+    /// Number of moves dropped beyond [`MOVES_MAX`].
     pub moves_dropped: usize,
     began_mono: types::Monotonic,
-    /// Counts up over all groups of the shard.
+    /// Sequence number across all groups of the shard.
     number: u64,
     bytes: usize,
 }
 
-/// The journal of one group.
+/// The rebalance history of one group.
 #[derive(Debug, Default)]
 struct History {
     rebalances: VecDeque<Rebalance>,
@@ -90,7 +91,7 @@ struct History {
 }
 
 impl History {
-    /// Forgets the oldest rebalance; the bytes that it took.
+    /// Removes the oldest rebalance and returns its size in bytes.
     fn pop_front(&mut self, order: &mut BTreeMap<u64, GroupId>) -> usize {
         self.rebalances.pop_front().map_or(0, |oldest| {
             order.remove(&oldest.number);
@@ -124,18 +125,18 @@ impl Rebalance {
     }
 }
 
-/// The journals of all groups of a shard.
+/// The rebalance histories of all groups of a shard.
 #[derive(Debug, Default)]
 pub struct Journal {
     groups: BTreeMap<GroupId, History>,
-    /// The group of each kept rebalance, by the rebalance's number: the oldest first.
+    /// The group of each retained rebalance by sequence number, oldest first.
     order: BTreeMap<u64, GroupId>,
     next_number: u64,
     bytes: usize,
 }
 
 impl Journal {
-    /// Something happened that a rebalance comes from, or happened in one.
+    /// Records an event, starting a new rebalance entry if none is in progress.
     pub(crate) fn event(&mut self, group: &GroupId, now: Now, mut what: String) {
         if what.len() > TEXT_MAX {
             what.truncate(what.floor_char_boundary(TEXT_MAX));
@@ -163,8 +164,8 @@ impl Journal {
         self.shrink();
     }
 
-    /// Something happened that needs no rebalance: a static member came back, and the former holder of its instance id
-    /// is fenced.
+    /// Records an event that needs no rebalance, such as a static member returning and fencing the previous holder of
+    /// its instance ID.
     pub(crate) fn note(&mut self, group: &GroupId, now: Now, what: String, generation: i32, members: usize) {
         self.event(group, now, what);
         let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
@@ -174,7 +175,7 @@ impl Journal {
         }
     }
 
-    /// Forgets the oldest rebalances while there are too many.
+    /// Evicts the oldest rebalances until the shard is within its memory limit.
     fn shrink(&mut self) {
         while self.bytes > SHARD_BYTES_MAX && self.order.len() > 1 {
             let Some(group) = self.order.first_entry().map(|oldest| GroupId::clone(oldest.get())) else { return };
@@ -183,7 +184,7 @@ impl Journal {
         }
     }
 
-    /// Takes over the new owners of a group's partitions; differences are told as moves of the running rebalance.
+    /// Stores the new owners of a group's partitions, and records the differences as moves of the current rebalance.
     pub(crate) fn assigned(&mut self, group: &GroupId, mut owners: Owners) {
         let history = self.groups.entry(GroupId::clone(group)).or_default();
         if owners.len() > OWNED_MAX {
@@ -209,20 +210,20 @@ impl Journal {
         self.shrink();
     }
 
-    /// Whether a rebalance of the group has begun and not ended.
+    /// Returns whether the group has a rebalance in progress.
     pub(crate) fn is_running(&self, group: &str) -> bool {
         let last = self.groups.get(group).and_then(|history| history.rebalances.back());
         last.is_some_and(|last| last.ended.is_none())
     }
 
-    /// A member goes on under another id.
+    /// Updates the tracked owners after a member's ID changed.
     pub(crate) fn renamed(&mut self, group: &GroupId, old: &str, new: &str) {
         let Some(history) = self.groups.get_mut(group) else { return };
         let new: Arc<str> = new.into();
         history.owners.values_mut().filter(|owner| ***owner == *old).for_each(|owner| *owner = Arc::clone(&new));
     }
 
-    /// The group is stable again, or empty.
+    /// Closes the current rebalance entry, because the group is stable or empty.
     pub(crate) fn ended(&mut self, group: &GroupId, now: Now, generation: i32, members: usize) {
         let last = self.groups.get_mut(group).and_then(|history| history.rebalances.back_mut());
         if let Some(last) = last.filter(|last| last.ended.is_none()) {
@@ -233,7 +234,7 @@ impl Journal {
         }
     }
 
-    /// The group is gone.
+    /// Removes the history of a deleted group.
     pub(crate) fn forget(&mut self, group: &str) {
         let Some(mut history) = self.groups.remove(group) else { return };
         while !history.rebalances.is_empty() {
@@ -241,12 +242,12 @@ impl Journal {
         }
     }
 
-    /// The last rebalances of a group, oldest first.
+    /// Returns a group's recent rebalances, oldest first.
     pub fn rebalances(&self, group: &str) -> impl Iterator<Item = &Rebalance> {
         self.groups.get(group).into_iter().flat_map(|history| &history.rebalances)
     }
 
-    /// The same as JSON, as [`protocol::extension::GROUP_JOURNAL`] carries it.
+    /// Returns a group's recent rebalances as JSON, in the format of [`protocol::extension::GROUP_JOURNAL`].
     #[must_use]
     pub fn json(&self, group: &str) -> Vec<u8> {
         let rebalances: Vec<serde_json::Value> = self.rebalances(group).map(rebalance_json).collect();
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_full_of_journals_forgets_the_oldest() {
+    fn full_shard_evicts_oldest_rebalances() {
         let mut journal = Journal::default();
         let groups: Vec<GroupId> = (0..200).map(|number| GroupId::from(format!("group-{number}"))).collect();
         for round in 0..40 {
@@ -304,9 +305,9 @@ mod tests {
         assert_eq!((journal.bytes, journal.order.len()), (0, 0));
     }
 
-    /// A client says why it joins, and may say a hundred megabytes.
+    /// Clients supply a join reason, which can be a hundred megabytes long.
     #[test]
-    fn a_long_story_is_cut_short() {
+    fn long_event_text_is_truncated() {
         let mut journal = Journal::default();
         let group = GroupId::from("g");
         (0..EVENTS_MAX).for_each(|_| journal.event(&group, NOW, "\u{e9}".repeat(1 << 20)));
@@ -316,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_keeps_its_last_rebalances() {
+    fn group_retains_its_most_recent_rebalances() {
         let mut journal = Journal::default();
         let group = GroupId::from("g");
         for generation in 0..100 {

@@ -1,11 +1,13 @@
-//! The group coordinator. [`Groups`] is all groups of one partition of `__consumer_offsets`: an rsm
-//! [`Machine`](coordinator_core::Machine) whose records are Kafka's own.
+//! The group coordinator. [`Groups`] holds all groups of one `__consumer_offsets` partition. It is a replicated state
+//! [`Machine`](coordinator_core::Machine) that uses Kafka's record formats.
 //!
-//! Invariants: everything that a record holds changes only by records. Sessions, members that wait and deadlines are
-//! beside it, and clients rebuild them after a move of the coordinator. A reply never tells of an offset that is not
-//! committed.
+//! Invariants:
 //!
-//! Pure: it does not know sockets, logs, threads or clocks.
+//! - Persisted state changes only through records.
+//! - Sessions, waiting members and deadlines are kept in memory. Clients rebuild them after the coordinator moves.
+//! - A response never includes an offset whose record is not yet committed in the log.
+//!
+//! This crate does no I/O and uses no threads or clocks.
 
 pub mod assignor;
 pub mod embedded;
@@ -43,35 +45,36 @@ use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRe
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use types::{ErrorCode, Refusal};
 
-/// The classic protocol's requests.
+/// Requests of the classic protocol.
 impl Groups {
-    /// Answers a JoinGroup, now or when all members have joined.
+    /// Handles a JoinGroup request. The response is sent immediately or when the join phase completes.
     pub fn join(&mut self, cx: RequestContext<'_>, request: &JoinGroupRequest<'_>, effects: &mut Effects<Groups>) {
         classic::join(self, cx, request, effects);
     }
 
-    /// Answers a SyncGroup, now or when the leader has assigned.
+    /// Handles a SyncGroup request. The response is sent immediately or when the leader's assignment arrives.
     pub fn sync(&mut self, cx: RequestContext<'_>, request: &SyncGroupRequest<'_>, effects: &mut Effects<Groups>) {
         classic::sync(self, cx, request, effects);
     }
 
-    /// Answers a Heartbeat.
+    /// Handles a Heartbeat request.
     pub fn heartbeat(&mut self, cx: RequestContext<'_>, request: &HeartbeatRequest<'_>, effects: &mut Effects<Groups>) {
         classic::heartbeat(self, cx, request, effects);
     }
 
-    /// Answers a LeaveGroup.
+    /// Handles a LeaveGroup request.
     pub fn leave(&mut self, cx: RequestContext<'_>, request: &LeaveGroupRequest<'_>, effects: &mut Effects<Groups>) {
         classic::leave(self, cx, request, effects);
     }
 }
 
-/// The consumer protocol's request (KIP-848).
+/// Requests of the consumer protocol (KIP-848).
 impl Groups {
-    /// Answers a ConsumerGroupHeartbeat.
+    /// Handles a ConsumerGroupHeartbeat request.
     ///
     /// # Errors
-    /// Through the reply: what the response tells as code and message.
+    ///
+    /// A rejected heartbeat is reported through the response's error code and message.
     pub fn consumer_heartbeat(
         &mut self,
         cx: RequestContext<'_>,
@@ -81,8 +84,8 @@ impl Groups {
         consumer::heartbeat(self, cx, request, effects);
     }
 
-    /// Leaves topics out of what a group's expressions stand for that the sender of a heartbeat may not know of, as
-    /// Kafka does.
+    /// Restricts a group's regex subscriptions to the topics that the sender of a heartbeat is authorized to describe,
+    /// as Kafka does.
     pub fn see_as(&mut self, group: &str, sight: Sight) {
         if let Some(Group::Consumer(_, sessions)) = self.groups.get_mut(group) {
             sessions.see_as(sight);
@@ -90,12 +93,13 @@ impl Groups {
     }
 }
 
-/// The streams protocol's request (KIP-1071).
+/// Requests of the streams protocol (KIP-1071).
 impl Groups {
-    /// Answers a StreamsGroupHeartbeat.
+    /// Handles a StreamsGroupHeartbeat request.
     ///
     /// # Errors
-    /// Through the reply: what the response tells as code and message.
+    ///
+    /// A rejected heartbeat is reported through the response's error code and message.
     pub fn streams_heartbeat(
         &mut self,
         cx: RequestContext<'_>,
@@ -106,12 +110,13 @@ impl Groups {
     }
 }
 
-/// The share protocol's request (KIP-932).
+/// Requests of the share protocol (KIP-932).
 impl Groups {
-    /// Answers a ShareGroupHeartbeat.
+    /// Handles a ShareGroupHeartbeat request.
     ///
     /// # Errors
-    /// Through the reply: what the response tells as code and message.
+    ///
+    /// A rejected heartbeat is reported through the response's error code and message.
     pub fn share_heartbeat(
         &mut self,
         cx: RequestContext<'_>,
@@ -122,7 +127,7 @@ impl Groups {
     }
 }
 
-/// A refusal without more words than the code's own.
+/// Returns an error whose message is the name of `code`.
 pub(crate) fn refuse(code: ErrorCode) -> Refusal {
     Refusal::new(code, code.name())
 }

@@ -14,10 +14,11 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::{ErrorCode, Refusal};
 
-/// From this version on DescribeGroups calls a missing group missing; before, it is a dead one.
+/// First DescribeGroups version that returns GROUP_ID_NOT_FOUND for a missing group. Earlier versions only report the
+/// state `Dead`.
 const DESCRIBE_NOT_FOUND_FROM: i16 = 6;
 
-/// Which groups ListGroups shall show; an empty list means all. Names in lower case.
+/// The ListGroups filter. Names are lowercase, and an empty list matches all groups.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     /// States, such as `stable`.
@@ -27,7 +28,7 @@ pub struct Filter {
 }
 
 impl Groups {
-    /// Answers this shard's part of a ListGroups.
+    /// Handles this shard's part of a ListGroups request.
     pub fn list(&mut self, cx: RequestContext<'_>, filter: &Filter, effects: &mut Effects<Groups>) {
         let listed = self.groups.iter().map(|(id, group)| match group {
             Group::Classic(group) => ListedGroup {
@@ -66,8 +67,8 @@ impl Groups {
         effects.reply(cx.ticket, Ok(Reply::List(listed)));
     }
 
-    /// Answers this shard's part of a DescribeGroups; `with_journal` adds the last rebalances of each group as a tagged
-    /// field of ours. A group that is named again is not described again: the answer could be of any size.
+    /// Handles this shard's part of a DescribeGroups request. `with_journal` adds each group's recent rebalances in a
+    /// Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response size.
     pub fn describe(
         &mut self,
         cx: RequestContext<'_>,
@@ -106,7 +107,7 @@ impl Groups {
         effects.reply(cx.ticket, Ok(Reply::Describe(described)));
     }
 
-    /// Answers this shard's part of a DeleteGroups.
+    /// Handles this shard's part of a DeleteGroups request.
     pub fn delete(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<Groups>) {
         let results = ids.iter().map(|id| {
             let deleted = self.delete_one(id, effects);
@@ -149,7 +150,7 @@ impl Groups {
     }
 }
 
-/// Removes everything that a group has committed; how many offsets that are.
+/// Deletes all offsets of a group and returns their number.
 fn delete_offsets(offsets: &Offsets, id: &str, effects: &mut Effects<Groups>) -> u64 {
     let records = offsets.tombstones_of_group(id);
     let count = records.len() as u64;
@@ -158,7 +159,7 @@ fn delete_offsets(offsets: &Offsets, id: &str, effects: &mut Effects<Groups>) ->
 }
 
 fn describe_classic(id: &str, group: &ClassicGroup) -> DescribedGroup<'static> {
-    // Members' metadata and assignments are only settled between two rebalances.
+    // Member metadata and assignments are only meaningful while the group is stable.
     let settled = (group.state() == State::Stable).then(|| group.protocol().unwrap_or_default());
     let members = group.members().iter().map(|(member_id, member)| DescribedGroupMember {
         member_id: Cow::Owned(member_id.clone()),

@@ -1,25 +1,25 @@
-//! The rules of membership that the groups of KIP-848, KIP-932 and KIP-1071 have in common, in Kafka's words.
+//! Membership rules shared by KIP-848, KIP-932 and KIP-1071 groups, with Kafka's error messages.
 
 use crate::record::RECORD_BYTES_MAX;
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-/// Bytes that a name takes besides its letters, about.
+/// Approximate encoding overhead per topic name, in bytes.
 const NAME_BYTES: usize = 8;
-/// Bytes that the names may take together; what else a member says of itself is short.
+/// Maximum total size of a member's topic names in bytes. The rest of its metadata is small.
 const NAMES_BYTES_MAX: usize = RECORD_BYTES_MAX - (1 << 20);
 
-/// Whether the topics that a member names fit into one record.
+/// Returns whether a member's subscribed topic names fit in one record.
 pub(crate) fn names_fit(names: Option<&Vec<Cow<'_, str>>>) -> bool {
     names.into_iter().flatten().map(|name| NAME_BYTES + name.len()).sum::<usize>() <= NAMES_BYTES_MAX
 }
 
-/// The refusal of a member id that the group does not have.
+/// Returns the error for a member ID that is not in the group.
 pub(crate) fn unknown_member(group: &str, member_id: &str) -> Refusal {
     Refusal::new(ErrorCode::UnknownMemberId, format!("Member {member_id} is not a member of group {group}."))
 }
 
-/// The refusal of a new member whose instance id still belongs to `owner`.
+/// Returns the error for a new member whose instance ID still belongs to `owner`.
 pub(crate) fn unreleased_instance(member_id: &str, instance: &str, owner: &str) -> Refusal {
     let why = format!(
         "Static member {member_id} with instance id {instance} cannot join the group because the instance id is owned by {owner} member."
@@ -27,10 +27,11 @@ pub(crate) fn unreleased_instance(member_id: &str, instance: &str, owner: &str) 
     Refusal::new(ErrorCode::UnreleasedInstanceId, why)
 }
 
-/// The member that was `found` for an instance id, when it has this member id.
+/// Checks that the member `found` for an instance ID has the given member ID, and returns it.
 ///
 /// # Errors
-/// UNKNOWN_MEMBER_ID when there is none, FENCED_INSTANCE_ID when another member has taken its place.
+///
+/// Returns UNKNOWN_MEMBER_ID if there is no such member, or FENCED_INSTANCE_ID if another member has replaced it.
 pub(crate) fn check_instance<'a, M>(
     found: Option<(&str, &'a M)>,
     member_id: &str,
@@ -45,11 +46,12 @@ pub(crate) fn check_instance<'a, M>(
     Ok(member)
 }
 
-/// Checks the epoch that a member says it is in. It is the one that it was told, or the one before: then it has not
-/// heard the answer, and may hold nothing that the answer takes from it (R43).
+/// Validates the member epoch in a request. It must be the current epoch, or the previous one if the member missed a
+/// response. In that case the member must not own anything outside its current assignment.
 ///
 /// # Errors
-/// FENCED_MEMBER_EPOCH. `kind` is the group's, as in `consumer group`.
+///
+/// Returns FENCED_MEMBER_EPOCH. `kind` is the group type used in the message, such as `consumer`.
 pub(crate) fn check_epoch(
     kind: &str,
     said: i32,
@@ -58,7 +60,7 @@ pub(crate) fn check_epoch(
     has_only_its: impl FnOnce() -> bool,
 ) -> Result<(), Refusal> {
     let differs = match said {
-        // A member that was fenced begins anew, with nothing.
+        // A fenced member rejoins with epoch 0 and no assignment.
         0 => return Ok(()),
         said if said == known => return Ok(()),
         said if said > known => "greater",

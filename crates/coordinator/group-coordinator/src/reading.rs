@@ -1,4 +1,4 @@
-//! The topics that a group reads and how far it has come: its lag is counted from there.
+//! A group's topics and committed offsets, from which its lag is computed.
 
 use crate::groups::classic::ClassicGroup;
 use crate::groups::offsets::{Committed, TopicOffsets};
@@ -9,38 +9,38 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Uuid;
 
-/// A group as those see it who count what it has left.
+/// The view of a group used for lag computation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
     /// `classic`, `consumer`, `streams` or `share`.
     pub group_type: &'static str,
-    /// Such as `Stable`.
+    /// The group state, such as `Stable`.
     pub state: &'static str,
-    /// The assignor, or what else a classic group's members have agreed on; empty while they have not.
+    /// The assignor, or a classic group's selected protocol. Empty if none has been selected.
     pub protocol: String,
-    /// Such as `consumer`; empty for a group that only holds offsets.
+    /// The protocol type, such as `consumer`. Empty for a group that only holds offsets.
     pub protocol_type: String,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
-    /// The topics that it reads or has committed offsets of, as far as they exist, by name.
+    /// The existing topics that the group subscribes to or has offsets for, sorted by name.
     pub topics: Vec<ReadTopic>,
 }
 
-/// A topic that a group reads or has read.
+/// A topic that a group consumes or has consumed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadTopic {
-    /// Its id.
+    /// The topic ID.
     pub id: Uuid,
-    /// Its name.
+    /// The topic name.
     pub name: Arc<str>,
-    /// Its partitions, also those of which nothing is committed.
+    /// All partitions of the topic, including those without a committed offset.
     pub partitions: Vec<i32>,
-    /// Committed offsets by partition. A share group has none here: the share coordinator knows where it is.
+    /// Committed offsets by partition. Empty for a share group, whose offsets the share coordinator stores.
     pub committed: BTreeMap<i32, i64>,
 }
 
 impl Groups {
-    /// The topics of a group and its offsets; `None` when there is no group of this id.
+    /// Returns a group's topics and offsets, or `None` if the group does not exist.
     #[must_use]
     pub fn reading(&self, id: &str) -> Option<Reading> {
         let group = self.groups.get(id)?;
@@ -80,8 +80,7 @@ impl Groups {
         })
     }
 
-    /// The member that has each partition, by topic and partition. Members of a share group have theirs together, so
-    /// none is told.
+    /// Returns the owner of each topic-partition. Empty for a share group, whose partitions have no single owner.
     #[must_use]
     pub fn owners(&self, id: &str) -> Owners {
         match self.groups.get(id) {
@@ -94,7 +93,7 @@ impl Groups {
 }
 
 fn read_topic(topic: &TopicImage, committed: Option<&BTreeMap<i32, Committed>>) -> ReadTopic {
-    // An offset of a topic that was deleted says nothing of a new one of its name.
+    // An offset for a deleted topic does not apply to a new topic with the same name.
     let is_its = |committed: &Committed| committed.topic_id == Uuid::ZERO || committed.topic_id == topic.id();
     let committed = committed.into_iter().flatten().filter(|(_, committed)| is_its(committed));
     ReadTopic {
@@ -106,7 +105,7 @@ fn read_topic(topic: &TopicImage, committed: Option<&BTreeMap<i32, Committed>>) 
 }
 
 impl ClassicGroup {
-    /// The topics that its members subscribe to, where they are consumers whose subscriptions can be read.
+    /// Returns the subscribed topics, if the members are consumers and their subscriptions can be parsed.
     fn subscribed_topics(&self) -> impl Iterator<Item = &str> {
         self.subscribed().into_iter().flatten().map(String::as_str)
     }

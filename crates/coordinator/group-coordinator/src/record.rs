@@ -1,17 +1,17 @@
-//! The records of `__consumer_offsets`, as keys and values of Kafka's own messages.
+//! The records of `__consumer_offsets`, encoded as Kafka's key and value messages.
 //!
-//! A key starts with an int16 that says its kind, a value with one that says its version; a missing value is a
-//! tombstone. Kinds that a later Kafka has added are told apart from corrupt ones, so that its log loads.
+//! A key starts with an int16 record type and a value with an int16 version. A null value is a tombstone. Record types
+//! added by a later Kafka version are distinguished from corrupt records, so that its log can be loaded.
 
 use protocol::messages as m;
 use protocol::wire::{Decode, DecodeError, Encode, Message, Reader, Writer};
 use std::fmt;
 
-/// Bytes that a record may take. A request that would need a larger one is refused, for a log must load again: Kafka
-/// refuses records over the topic's `max.message.bytes`, which is less.
+/// Maximum record size in bytes. A request that would need a larger record is rejected, so that the log can always be
+/// loaded again. Kafka's limit, the topic's `max.message.bytes`, is lower.
 pub const RECORD_BYTES_MAX: usize = 16 << 20;
 
-/// Makes functions that give the key of a record from the names in it.
+/// Generates functions that build a record key from its string fields.
 macro_rules! keys {
     ($($name:ident($($field:ident),+) = $module:ident::$key:ident;)+) => {$(
         fn $name($($field: &str),+) -> protocol::messages::$module::$key<'static> {
@@ -21,18 +21,18 @@ macro_rules! keys {
 }
 pub(crate) use keys;
 
-/// A record that cannot be read.
+/// An error decoding a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordError {
     /// The key has fewer than two bytes.
     NoKind,
-    /// A kind that this coordinator does not keep; another of Kafka's coordinators does.
+    /// A record type that this coordinator does not store, although another Kafka coordinator may.
     OtherKind(i16),
-    /// The bytes are not what their kind and version say.
+    /// The bytes are invalid for their record type and version.
     Corrupt {
-        /// Which message.
+        /// The name of the message type.
         message: &'static str,
-        /// The decoder's reason.
+        /// The decoding error.
         why: DecodeError,
     },
 }
@@ -58,7 +58,7 @@ macro_rules! records {
         }
 
         impl Record {
-            /// The group that it concerns.
+            /// Returns the ID of the record's group.
             #[must_use]
             pub fn group(&self) -> &str {
                 match self {
@@ -66,7 +66,7 @@ macro_rules! records {
                 }
             }
 
-            /// Whether it takes something away; such a record makes no group.
+            /// Returns whether the record is a tombstone. A tombstone never creates a group.
             #[must_use]
             pub fn is_tombstone(&self) -> bool {
                 match self {
@@ -74,10 +74,11 @@ macro_rules! records {
                 }
             }
 
-            /// Key and value as the log holds them.
+            /// Encodes the key and value in the log format.
             ///
             /// # Panics
-            /// Never: what this coordinator makes fits the versions that it writes.
+            ///
+            /// Never in practice: this coordinator's records always fit the versions that it writes.
             #[must_use]
             pub fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
                 match self {
@@ -91,10 +92,11 @@ macro_rules! records {
                 }
             }
 
-            /// Bytes that [`Record::encode`] makes.
+            /// Returns the number of bytes that [`Record::encode`] produces.
             ///
             /// # Panics
-            /// Never, as there.
+            ///
+            /// Never in practice: this coordinator's records always fit the versions that it writes.
             #[must_use]
             pub fn encoded_len(&self) -> usize {
                 match self {
@@ -105,9 +107,10 @@ macro_rules! records {
                 }
             }
 
-            /// Reads a key and its value.
+            /// Decodes a key and its value.
             ///
             /// # Errors
+            ///
             /// See [`RecordError`].
             pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Record, RecordError> {
                 let mut reader = Reader::new(key);
@@ -195,16 +198,16 @@ owned! {
 }
 
 records! {
-    /// A committed offset in the form of Kafka before 0.9.
+    /// A committed offset in the format of Kafka before 0.9.
     0 LegacyOffset: m::offset_commit_key::OffsetCommitKey<'static>, m::offset_commit_value::OffsetCommitValue<'static>, offset_key, offset_value, |_value| 0, group;
-    /// A committed offset. Version 1 carries an expiry of its own.
+    /// A committed offset. Version 1 includes an expiry time.
     1 Offset: m::offset_commit_key::OffsetCommitKey<'static>, m::offset_commit_value::OffsetCommitValue<'static>, offset_key, offset_value,
         |value| if value.expire_timestamp == -1 { 4 } else { 1 }, group;
     /// A classic group with its members.
     2 Classic: m::group_metadata_key::GroupMetadataKey<'static>, m::group_metadata_value::GroupMetadataValue<'static>, classic_key, classic_value, |_value| 3, group;
     /// A consumer group's epoch.
     3 Consumer: m::consumer_group_metadata_key::ConsumerGroupMetadataKey<'static>, m::consumer_group_metadata_value::ConsumerGroupMetadataValue, consumer_key, plain, |_value| 0, group_id;
-    /// Metadata of the subscribed topics, as Kafka before 4.1 kept them; only ever removed.
+    /// Metadata of the subscribed topics, as stored by Kafka before 4.1. Only tombstones are written.
     4 ConsumerPartitions: m::consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey<'static>,
         m::consumer_group_partition_metadata_value::ConsumerGroupPartitionMetadataValue<'static>, consumer_partition_key, consumer_partition_value, |_value| 0, group_id;
     /// A consumer group's member and its subscription.
@@ -216,7 +219,7 @@ records! {
     /// A member's target assignment.
     7 ConsumerTargetMember: m::consumer_group_target_assignment_member_key::ConsumerGroupTargetAssignmentMemberKey<'static>,
         m::consumer_group_target_assignment_member_value::ConsumerGroupTargetAssignmentMemberValue, consumer_target_member_key, plain, |_value| 0, group_id;
-    /// The partitions that a member owns and has to give back.
+    /// A member's assigned partitions and those pending revocation.
     8 ConsumerCurrent: m::consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey<'static>,
         m::consumer_group_current_member_assignment_value::ConsumerGroupCurrentMemberAssignmentValue, consumer_current_key, plain, |_value| 0, group_id;
     /// A share group's member and its subscription.
@@ -227,30 +230,30 @@ records! {
     /// The epoch of a share group's target assignment.
     12 ShareTarget: m::share_group_target_assignment_metadata_key::ShareGroupTargetAssignmentMetadataKey<'static>,
         m::share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue, share_target_key, plain, |_value| 0, group_id;
-    /// The partitions that a member of a share group shall read.
+    /// A share group member's target assignment.
     13 ShareTargetMember: m::share_group_target_assignment_member_key::ShareGroupTargetAssignmentMemberKey<'static>,
         m::share_group_target_assignment_member_value::ShareGroupTargetAssignmentMemberValue, share_target_member_key, plain, |_value| 0, group_id;
-    /// The partitions that a member of a share group reads.
+    /// A share group member's current assignment.
     14 ShareCurrent: m::share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey<'static>,
         m::share_group_current_member_assignment_value::ShareGroupCurrentMemberAssignmentValue, share_current_key, plain, |_value| 0, group_id;
-    /// The partitions that the share coordinator has a state for.
+    /// The partitions that have state in the share coordinator.
     15 ShareStates: m::share_group_state_partition_metadata_key::ShareGroupStatePartitionMetadataKey<'static>,
         m::share_group_state_partition_metadata_value::ShareGroupStatePartitionMetadataValue<'static>, share_states_key, share_states_value, |_value| 0, group_id;
-    /// The topics that a regular expression stands for.
+    /// The topics that a regular expression matches.
     16 ConsumerRegex: m::consumer_group_regular_expression_key::ConsumerGroupRegularExpressionKey<'static>,
         m::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue<'static>, consumer_regex_key, consumer_regex_value, |_value| 0, group_id;
-    /// A streams group's epoch, and what held when it began.
+    /// A streams group's epoch and the metadata at its start.
     17 Streams: m::streams_group_metadata_key::StreamsGroupMetadataKey<'static>, m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>, streams_key, streams_value, |_value| 0, group_id;
-    /// A streams group's member as it describes itself.
+    /// A streams group member's metadata.
     19 StreamsMember: m::streams_group_member_metadata_key::StreamsGroupMemberMetadataKey<'static>,
         m::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue<'static>, streams_member_key, streams_member_value, |_value| 0, group_id;
     /// The epoch of a target assignment of tasks.
     20 StreamsTarget: m::streams_group_target_assignment_metadata_key::StreamsGroupTargetAssignmentMetadataKey<'static>,
         m::streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue, streams_target_key, plain, |_value| 0, group_id;
-    /// The tasks that a member shall have.
+    /// A streams group member's target assignment.
     21 StreamsTargetMember: m::streams_group_target_assignment_member_key::StreamsGroupTargetAssignmentMemberKey<'static>,
         m::streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue<'static>, streams_target_member_key, streams_target_member_value, |_value| 0, group_id;
-    /// The tasks that a member has, and has to give back.
+    /// A streams group member's assigned tasks and those pending revocation.
     22 StreamsCurrent: m::streams_group_current_member_assignment_key::StreamsGroupCurrentMemberAssignmentKey<'static>,
         m::streams_group_current_member_assignment_value::StreamsGroupCurrentMemberAssignmentValue<'static>, streams_current_key, streams_current_value, |_value| 0, group_id;
     /// The topology of a streams application.

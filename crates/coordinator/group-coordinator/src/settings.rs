@@ -1,9 +1,9 @@
-//! The settings that a coordinator gets once, in the units of the configs.
+//! The group coordinator's static settings, in the units of their configs.
 
 /// The group coordinator's configs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// node.id: a dynamic config may be set for this broker alone.
+    /// `node.id`, used to look up per-broker dynamic configs.
     pub node_id: i32,
     /// group.min.session.timeout.ms.
     pub classic_session_timeout_min_ms: i32,
@@ -13,54 +13,54 @@ pub struct Settings {
     pub classic_initial_rebalance_delay_ms: i32,
     /// group.max.size.
     pub classic_size_max: usize,
-    /// offset.metadata.max.bytes, counted in UTF-16 units as Kafka does.
+    /// `offset.metadata.max.bytes`, counted in UTF-16 code units as in Kafka.
     pub offset_metadata_max: usize,
     /// offsets.retention.minutes, in ms.
     pub offsets_retention_ms: i64,
     /// offsets.retention.check.interval.ms.
     pub offsets_retention_check_ms: i64,
-    /// Settings of groups of KIP-848.
+    /// Consumer group settings (KIP-848).
     pub consumer: ConsumerSettings,
-    /// Settings of groups of KIP-1071.
+    /// Streams group settings (KIP-1071).
     pub streams: StreamsSettings,
-    /// Settings of groups of KIP-932.
+    /// Share group settings (KIP-932).
     pub share: ShareSettings,
 }
 
-/// A default and the bounds that a group's own config must keep.
+/// A broker default and the bounds for a group's override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounded {
-    /// The broker's default, ms.
+    /// The broker's default, in ms.
     pub default_ms: i32,
-    /// The least that a group may set, ms.
+    /// The minimum that a group may set, in ms.
     pub min_ms: i32,
-    /// The most that a group may set, ms.
+    /// The maximum that a group may set, in ms.
     pub max_ms: i32,
 }
 
 impl Bounded {
-    /// A group's own value brought into the bounds (KIP-1191), or the default.
+    /// Returns the group's override clamped to the bounds (KIP-1191), or the default.
     #[must_use]
     pub fn effective(&self, own: Option<i32>) -> i32 {
         own.map_or(self.default_ms, |own| own.max(self.min_ms).min(self.max_ms))
     }
 }
 
-/// Which way a group may change its protocol while it has members (KIP-848, group.consumer.migration.policy).
+/// The directions in which a non-empty group may change its protocol (KIP-848, `group.consumer.migration.policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// Neither.
+    /// No online migration.
     Disabled,
-    /// Consumer to classic.
+    /// Consumer group to classic group only.
     Downgrade,
-    /// Classic to consumer.
+    /// Classic group to consumer group only.
     Upgrade,
-    /// Both.
+    /// Both upgrade and downgrade.
     Bidirectional,
 }
 
 impl MigrationPolicy {
-    /// By its config value, in any case.
+    /// Parses the config value, ignoring case.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name.to_ascii_lowercase().as_str() {
@@ -72,13 +72,13 @@ impl MigrationPolicy {
         }
     }
 
-    /// Whether a classic group with members may become a consumer group.
+    /// Returns whether a non-empty classic group may become a consumer group.
     #[must_use]
     pub fn allows_upgrade(self) -> bool {
         matches!(self, Self::Upgrade | Self::Bidirectional)
     }
 
-    /// Whether a consumer group with members may become a classic group.
+    /// Returns whether a non-empty consumer group may become a classic group.
     #[must_use]
     pub fn allows_downgrade(self) -> bool {
         matches!(self, Self::Downgrade | Self::Bidirectional)
@@ -136,7 +136,7 @@ pub struct ShareSettings {
     pub assignment_interval: Bounded,
     /// group.share.max.size.
     pub size_max: usize,
-    /// After so long, ms, the share coordinator is asked again to begin states that it has not confirmed.
+    /// Time in ms after which an unconfirmed state initialization is requested again from the share coordinator.
     pub initialize_retry_ms: i64,
 }
 

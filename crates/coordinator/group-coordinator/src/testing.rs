@@ -1,4 +1,5 @@
-//! A shard with a log in memory that commits at once, and clients that say what they were told.
+//! Test fixture: a shard with an in-memory log that commits immediately, and helpers that send requests and return the
+//! responses.
 
 use crate::{Groups, Record, Reply, RequestContext, Settings};
 use coordinator_core::{Effects, Now, Origin, Shard, Ticket};
@@ -20,7 +21,7 @@ pub(crate) struct World {
     image: MetadataImage,
 }
 
-/// A ConsumerGroupHeartbeat in few words; `-` of a partition list is nothing.
+/// A simplified ConsumerGroupHeartbeat request.
 #[derive(Clone, Debug)]
 pub(crate) struct Beat {
     pub(crate) group: &'static str,
@@ -36,7 +37,7 @@ pub(crate) struct Beat {
     pub(crate) version: i16,
 }
 
-/// A member of group `g` that joins it and reads topic `t`.
+/// Builds the heartbeat with which a member joins group `g` and subscribes to topic `t`.
 pub(crate) fn first_beat(member: &str) -> Beat {
     Beat {
         group: "g",
@@ -53,12 +54,12 @@ pub(crate) fn first_beat(member: &str) -> Beat {
     }
 }
 
-/// A heartbeat that says nothing new.
+/// Builds a heartbeat without any changes.
 pub(crate) fn beats(member: &str, epoch: i32) -> Beat {
     Beat { epoch, rebalance_ms: -1, topics: None, owned: None, ..first_beat(member) }
 }
 
-/// A JoinGroup in few words.
+/// A simplified JoinGroup request.
 #[derive(Clone, Debug)]
 pub(crate) struct Joining {
     pub(crate) group: &'static str,
@@ -71,7 +72,7 @@ pub(crate) struct Joining {
     pub(crate) rebalance_ms: i32,
 }
 
-/// A member of group `g` with one protocol, a session of 10 s and a rebalance timeout of 60 s.
+/// Builds a JoinGroup for group `g` with one protocol, a 10 s session timeout and a 60 s rebalance timeout.
 pub(crate) fn joining(member: &str) -> Joining {
     Joining {
         group: "g",
@@ -99,7 +100,7 @@ impl World {
         Self { shard, now, log: Vec::new(), replies: BTreeMap::new(), next_ticket: 1, settings, image }
     }
 
-    /// Topics were made, changed or removed.
+    /// Publishes a metadata change that creates, changes or deletes `topics`.
     pub(crate) fn publish(&mut self, change: impl FnOnce(&mut MetadataImage), topics: &[Uuid]) {
         change(&mut self.image);
         let offset = Offset(self.image.provenance().offset.0 + 1);
@@ -109,7 +110,7 @@ impl World {
         self.commit();
     }
 
-    /// A heartbeat and its answer.
+    /// Sends a ConsumerGroupHeartbeat and returns the response.
     pub(crate) fn beat(
         &mut self,
         beat: &Beat,
@@ -144,7 +145,7 @@ impl World {
         }
     }
 
-    /// Makes a request and returns its ticket.
+    /// Runs a request and returns its ticket.
     pub(crate) fn ask(
         &mut self,
         version: i16,
@@ -177,7 +178,7 @@ impl World {
         }
     }
 
-    /// Lets time pass, firing what is due in between.
+    /// Advances the clock, firing timers as they become due.
     pub(crate) fn pass(&mut self, ms: i64) {
         let end = self.now.mono.plus_millis(ms);
         let began = self.now;
@@ -194,7 +195,7 @@ impl World {
         }
     }
 
-    /// The reply to a ticket, if there is one.
+    /// Takes the response for a ticket, if there is one.
     pub(crate) fn reply(&mut self, ticket: u64) -> Option<Result<Reply, Refusal>> {
         self.replies.remove(&ticket)
     }
@@ -203,7 +204,7 @@ impl World {
         !self.replies.contains_key(&ticket)
     }
 
-    /// A new machine that has folded the log in.
+    /// Replaces the shard with a new one loaded from the log.
     pub(crate) fn reload(&mut self) {
         let groups = Groups::new(Arc::clone(&self.settings), self.image.clone(), SeededRng::new(8));
         let mut shard = Shard::new(groups);
@@ -240,7 +241,7 @@ impl World {
         self.ask(joining.version, |groups, cx, effects| groups.join(cx, &request, effects))
     }
 
-    /// The answer to a join that must be there.
+    /// Takes a JoinGroup response. Panics if there is none.
     pub(crate) fn joined(&mut self, ticket: u64) -> m::join_group_response::JoinGroupResponse<'static> {
         match self.reply(ticket) {
             Some(Ok(Reply::Join(response))) => response,
@@ -248,7 +249,7 @@ impl World {
         }
     }
 
-    /// Joins twice, as a client without an id has to (KIP-394), and returns id and ticket.
+    /// Joins twice, as a client without a member ID must (KIP-394). Returns the member ID and the ticket.
     pub(crate) fn join_new(&mut self, joining: &Joining) -> (String, u64) {
         let first = self.join(joining);
         let first = self.joined(first);
@@ -258,7 +259,7 @@ impl World {
         (with_id.member, ticket)
     }
 
-    /// A LeaveGroup in a version that knows one member.
+    /// Sends LeaveGroup version 2, which removes a single member.
     pub(crate) fn leave_v2(&mut self, member: &str) -> ErrorCode {
         let request = m::leave_group_request::LeaveGroupRequest {
             group_id: "g".into(),
@@ -288,7 +289,7 @@ impl World {
         self.ask(5, |groups, cx, effects| groups.sync(cx, &request, effects))
     }
 
-    /// The answer to a sync that must be there: code and assignment.
+    /// Takes a SyncGroup response as an error code and assignment. Panics if there is none.
     pub(crate) fn synced(&mut self, ticket: u64) -> (ErrorCode, Vec<u8>) {
         match self.reply(ticket) {
             Some(Ok(Reply::Sync(response))) => (code(response.error_code), response.assignment.to_vec()),
@@ -311,7 +312,7 @@ impl World {
         }
     }
 
-    /// Leaves and returns the code of each member.
+    /// Sends LeaveGroup and returns each member's error code.
     pub(crate) fn leave(&mut self, members: &[(&str, Option<&str>)]) -> Vec<ErrorCode> {
         let members = members.iter().map(|(id, instance)| m::leave_group_request::MemberIdentity {
             member_id: Cow::Borrowed(*id),
@@ -330,12 +331,12 @@ impl World {
         }
     }
 
-    /// Commits one offset of topic `t` and returns the code.
+    /// Commits one offset of topic `t` and returns the error code.
     pub(crate) fn commit_offset(&mut self, member: &str, generation: i32, partition: i32, offset: i64) -> ErrorCode {
         self.commit_offset_v(9, member, generation, partition, offset)
     }
 
-    /// The same in a version of OffsetCommit.
+    /// Like `commit_offset`, with the given OffsetCommit version.
     pub(crate) fn commit_offset_v(
         &mut self,
         version: i16,
@@ -347,7 +348,7 @@ impl World {
         self.commit_offset_of(version, member, None, generation, partition, offset)
     }
 
-    /// The same of a static member.
+    /// Like `commit_offset_v`, with an optional instance ID.
     pub(crate) fn commit_offset_of(
         &mut self,
         version: i16,
@@ -384,7 +385,7 @@ impl World {
         }
     }
 
-    /// Fetches all offsets and returns the code.
+    /// Fetches all offsets and returns the error code.
     pub(crate) fn fetch_offsets(&mut self, member: Option<&str>, epoch: i32) -> ErrorCode {
         let request = m::offset_fetch_request::OffsetFetchRequestGroup {
             group_id: Cow::Borrowed("g"),
@@ -401,7 +402,7 @@ impl World {
         }
     }
 
-    /// Deletes a group and returns the code.
+    /// Deletes a group and returns the error code.
     pub(crate) fn delete(&mut self, group: &str) -> ErrorCode {
         let ticket = self.ask(2, |groups, cx, effects| groups.delete(cx, &[group], effects));
         match self.reply(ticket) {
@@ -410,7 +411,7 @@ impl World {
         }
     }
 
-    /// A group as ConsumerGroupDescribe tells it.
+    /// Describes a group with ConsumerGroupDescribe.
     pub(crate) fn describe_consumer(
         &mut self,
         group: &str,
@@ -422,7 +423,7 @@ impl World {
         }
     }
 
-    /// Sets a config of a resource: 4 for brokers, 32 for a group.
+    /// Sets a config. `kind` is the resource type: 4 for a broker, 32 for a group.
     pub(crate) fn set_config(&mut self, kind: i8, of: &str, name: &str, value: &str) {
         let record = m::config_record::ConfigRecord {
             resource_type: kind,

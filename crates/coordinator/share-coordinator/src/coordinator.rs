@@ -1,8 +1,8 @@
-//! The share coordinator: [`ShareStates`] is what one partition of `__share_group_state` says of share groups'
-//! partitions, an rsm [`Machine`] whose records are Kafka's own.
+//! The share coordinator. [`ShareStates`] holds the share-partition state stored in one partition of
+//! `__share_group_state`. It is a replicated state [`Machine`] that uses Kafka's record formats.
 //!
-//! A write adds to what is known, and may come late or twice: of what is said of one record the most deliveries count,
-//! and the start only moves on. A change from before the last leader or the last reset is refused by its epoch.
+//! Writes are incremental and may arrive late or twice: for each record the highest delivery count wins, and the start
+//! offset only advances. A write from before the last leader change or reset is fenced by its epoch.
 
 mod merge;
 mod record;
@@ -18,9 +18,9 @@ use record::{of_snapshot, of_update, to_snapshot, to_update};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, Refusal, Uuid};
 
-/// The start of a group that has not begun: its leader looks up where it begins.
+/// The start offset of a share-partition that has none yet. Its leader determines where to start.
 pub const NO_START: i64 = -1;
-/// How many records are done with, while there is no start that they could be counted from.
+/// The delivery complete count while there is no start offset.
 const NO_COUNT: i32 = -1;
 
 /// The settings of a coordinator.
@@ -37,84 +37,84 @@ impl Default for Settings {
     }
 }
 
-/// A partition's state as it begins, or begins anew.
+/// The initial state of a new or reset share-partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Initial {
-    /// Rises with each reset: what was written before does not count.
+    /// The state epoch. It increases with each reset and fences earlier writes.
     pub state_epoch: i32,
-    /// The first offset; [`NO_START`] to look it up.
+    /// The start offset, or [`NO_START`] to let the leader determine it.
     pub start: i64,
 }
 
-/// A change that the leader of a partition writes.
+/// A state update from a partition leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The state's epoch, as the leader has read it.
+    /// The state epoch that the leader read.
     pub state_epoch: i32,
     /// The leader's epoch.
     pub leader_epoch: i32,
-    /// Everything before this offset is done with.
+    /// The start offset. All records before it are complete.
     pub start: i64,
-    /// How many records after that are.
+    /// The number of complete records at or after the start offset.
     pub complete_count: i32,
-    /// The records that have changed.
+    /// The record ranges whose state has changed.
     pub batches: Vec<StateBatch>,
 }
 
-/// How far a group is, without its single records.
+/// A share-partition's progress, without per-record state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// The state's epoch.
+    /// The state epoch.
     pub state_epoch: i32,
-    /// The epoch of the leader that has read or written it last.
+    /// The epoch of the leader that last read or wrote the state.
     pub leader_epoch: i32,
-    /// The first offset that is not done with; [`NO_START`] while the group has not begun.
+    /// The first offset that is not complete, or [`NO_START`] if there is no start offset yet.
     pub start: i64,
-    /// How many records after that are; -1 while there is no start.
+    /// The number of complete records after the start offset, or -1 if there is no start offset.
     pub complete_count: i32,
 }
 
-/// The answer to a request.
+/// A response from the share coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To a request that changes something.
+    /// The response to a request that modifies state.
     Done,
-    /// To a leader that reads all of a partition's state.
+    /// A share-partition's full state, as read by its leader.
     Read {
-        /// The state's epoch.
+        /// The state epoch.
         state_epoch: i32,
-        /// The first offset that is not done with.
+        /// The first offset that is not complete.
         start: i64,
-        /// The records after it about which something was decided, in their order.
+        /// The persisted record states from the start offset on, in offset order.
         batches: Vec<StateBatch>,
     },
-    /// To ReadShareGroupStateSummary.
+    /// The ReadShareGroupStateSummary response.
     Summary(Summary),
 }
 
-/// The state of one partition of one group.
+/// The state of one share-partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct State {
     snapshot_epoch: i32,
     summary: Summary,
-    /// The highest epoch of a leader that was seen, which outlives a reset.
+    /// The highest leader epoch seen. It is retained across resets.
     leader_seen: i32,
     batches: Vec<StateBatch>,
     /// Updates since the last snapshot.
     updates: u32,
 }
 
-/// All that one partition of `__share_group_state` says.
+/// All share-partition state in one partition of `__share_group_state`.
 #[derive(Debug)]
 pub struct ShareStates {
     settings: Settings,
     image: MetadataImage,
     states: BTreeMap<Key, State>,
-    /// Records of the log since the last rewrite.
+    /// Number of records in the log since the last rewrite.
     records: u64,
 }
 
-/// The state of a partition that nobody has written of.
+/// The summary of a share-partition that has no state.
 const UNKNOWN: Summary = Summary { state_epoch: 0, leader_epoch: 0, start: NO_START, complete_count: NO_COUNT };
 
 fn invalid(why: &'static str) -> Refusal {
@@ -122,25 +122,25 @@ fn invalid(why: &'static str) -> Refusal {
 }
 
 impl ShareStates {
-    /// Nothing is known yet.
+    /// Creates an empty coordinator state.
     #[must_use]
     pub fn new(settings: Settings, image: MetadataImage) -> Self {
         Self { settings, image, states: BTreeMap::new(), records: 0 }
     }
 
-    /// How many partitions of groups are known.
+    /// Returns the number of share-partitions with state.
     #[must_use]
     pub fn len(&self) -> usize {
         self.states.len()
     }
 
-    /// Whether none is.
+    /// Returns whether no share-partition has state.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.states.is_empty()
     }
 
-    /// Follows the metadata: what is known of deleted topics goes.
+    /// Applies a metadata update and deletes the state of deleted topics.
     pub fn on_metadata(&mut self, image: MetadataImage, topics: &[Uuid], effects: &mut Effects<Self>) {
         let is_gone = |id: &&Uuid| image.topics().by_id(**id).is_none();
         let gone: BTreeSet<Uuid> = topics.iter().filter(is_gone).copied().collect();
@@ -162,7 +162,7 @@ impl ShareStates {
         Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition."))
     }
 
-    /// The state that a leader may read or write.
+    /// Returns a share-partition's state, checking that it exists and that the leader epoch is not fenced.
     fn led(&self, key: &Key, leader_epoch: i32, unknown: &'static str) -> Result<&State, Refusal> {
         let state = self.states.get(key).ok_or_else(|| invalid(unknown))?;
         if leader_epoch < state.leader_seen {
@@ -172,10 +172,11 @@ impl ShareStates {
         Ok(state)
     }
 
-    /// Begins a partition's state, or begins it anew.
+    /// Initializes or resets a share-partition's state.
     ///
     /// # Errors
-    /// Through the reply: INVALID_REQUEST, FENCED_STATE_EPOCH, UNKNOWN_TOPIC_OR_PARTITION.
+    ///
+    /// The response carries INVALID_REQUEST, FENCED_STATE_EPOCH or UNKNOWN_TOPIC_OR_PARTITION.
     pub fn initialize(&mut self, now: Now, ticket: Ticket, key: &Key, initial: Initial, effects: &mut Effects<Self>) {
         let checked = check(key, None, Some(initial.state_epoch)).and_then(|()| {
             check_offsets([initial.start])?;
@@ -194,10 +195,11 @@ impl ShareStates {
         effects.reply(ticket, reply);
     }
 
-    /// Answers a leader that takes the partition over. From now on no older leader may write.
+    /// Reads the state for a leader that takes over the partition. Older leaders can no longer write afterward.
     ///
     /// # Errors
-    /// Through the reply: INVALID_REQUEST, also when there is no state, FENCED_LEADER_EPOCH,
+    ///
+    /// The response carries INVALID_REQUEST (also if there is no state), FENCED_LEADER_EPOCH or
     /// UNKNOWN_TOPIC_OR_PARTITION.
     pub fn read(&mut self, now: Now, ticket: Ticket, key: &Key, leader_epoch: i32, effects: &mut Effects<Self>) {
         let unknown = "Read operation on uninitialized share partition not allowed.";
@@ -213,10 +215,11 @@ impl ShareStates {
         effects.reply(ticket, read);
     }
 
-    /// Takes a leader's change.
+    /// Applies a leader's state update.
     ///
     /// # Errors
-    /// Through the reply: INVALID_REQUEST, FENCED_LEADER_EPOCH, FENCED_STATE_EPOCH, UNKNOWN_TOPIC_OR_PARTITION.
+    ///
+    /// The response carries INVALID_REQUEST, FENCED_LEADER_EPOCH, FENCED_STATE_EPOCH or UNKNOWN_TOPIC_OR_PARTITION.
     pub fn write(&mut self, now: Now, ticket: Ticket, key: &Key, written: &Written, effects: &mut Effects<Self>) {
         let checked = check(key, Some(written.leader_epoch), Some(written.state_epoch)).and_then(|()| {
             check_offsets(written.batches.iter().flat_map(|batch| [batch.first, batch.last]).chain([written.start]))?;
@@ -242,20 +245,22 @@ impl ShareStates {
         effects.reply(ticket, reply);
     }
 
-    /// Answers how far a group is. A partition that nobody has written of has no start.
+    /// Responds with a share-partition's summary. A share-partition without state has no start offset.
     ///
     /// # Errors
-    /// Through the reply: INVALID_REQUEST, UNKNOWN_TOPIC_OR_PARTITION.
+    ///
+    /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
     pub fn summary(&mut self, ticket: Ticket, key: &Key, effects: &mut Effects<Self>) {
         let checked = check(key, None, None).and_then(|()| self.check_exists(key));
         let summary = self.states.get(key).map_or(UNKNOWN, |state| state.summary);
         effects.reply(ticket, checked.map(|()| Reply::Summary(summary)));
     }
 
-    /// Forgets a partition's state, if there is one.
+    /// Deletes a share-partition's state, if it has any.
     ///
     /// # Errors
-    /// Through the reply: INVALID_REQUEST, UNKNOWN_TOPIC_OR_PARTITION.
+    ///
+    /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
     pub fn delete(&mut self, ticket: Ticket, key: &Key, effects: &mut Effects<Self>) {
         let checked = check(key, None, None).and_then(|()| self.check_exists(key));
         if checked.is_ok() && self.states.contains_key(key) {
@@ -264,9 +269,9 @@ impl ShareStates {
         effects.reply(ticket, checked.map(|()| Reply::Done));
     }
 
-    /// Writes all that is known anew, so that the log before these records is not needed any more. The topic is not
-    /// compacted: as in Kafka its coordinator cuts it. `false` when the log is too short for that to be worth it, and
-    /// nothing is written.
+    /// Writes a new snapshot of every share-partition, so that the log before them can be deleted. The topic is not
+    /// compacted: as in Kafka, the coordinator prunes it. Returns `false` and writes nothing if the log is too short to
+    /// be worth pruning.
     pub fn rewrite(&mut self, now: Now, effects: &mut Effects<Self>) -> bool {
         if self.records < RECORDS_BEFORE_REWRITE.max(4 * self.states.len() as u64) {
             return false;
@@ -279,7 +284,7 @@ impl ShareStates {
         true
     }
 
-    /// The record of a change: an update, or now and then a whole snapshot.
+    /// Returns the record for a change: usually an update, and periodically a full snapshot.
     fn next(&self, now: Now, key: &Key, state: &State, summary: Summary, changed: &[StateBatch]) -> Record {
         if state.updates >= self.settings.updates_per_snapshot {
             let batches = merge::merged(&state.batches, changed, summary.start);
@@ -297,7 +302,7 @@ impl ShareStates {
     }
 }
 
-/// A log with fewer records than this is not worth a rewrite.
+/// Minimum number of log records before a rewrite is worthwhile.
 const RECORDS_BEFORE_REWRITE: u64 = 1_000;
 
 /// Rejects offsets that no log can reach. Sums and differences of the remaining ones cannot overflow.
@@ -311,7 +316,7 @@ pub fn check_offsets(offsets: impl IntoIterator<Item = i64>) -> Result<(), Refus
     }
 }
 
-/// The rules that a request keeps, whatever is known.
+/// Validates the request fields, independent of the stored state.
 fn check(key: &Key, leader_epoch: Option<i32>, state_epoch: Option<i32>) -> Result<(), Refusal> {
     let is_negative = |epoch: Option<i32>| epoch.is_some_and(|epoch| epoch < 0);
     if key.partition < 0 {
@@ -384,7 +389,7 @@ impl Machine for ShareStates {
                     updates: 0,
                 });
                 let known = &mut state.summary;
-                // As in Kafka -1 says that it has not changed.
+                // As in Kafka, -1 means unchanged.
                 if value.leader_epoch != -1 {
                     known.leader_epoch = value.leader_epoch;
                 }
@@ -400,7 +405,7 @@ impl Machine for ShareStates {
         }
     }
 
-    /// Clients cannot write here, and so there are no transactions.
+    /// Does nothing. Clients cannot write to this topic, so it has no transactions.
     fn end_transaction(&mut self, _: types::ProducerId, _: Outcome) {}
 
     fn on_loaded(&mut self, _: Now, _: &mut Effects<Self>) {}

@@ -1,16 +1,20 @@
-//! Share groups (KIP-932): queues over topics. The members of a share group take records of the same partitions, each
-//! record by one member at a time, and say of each what became of it.
+//! Share groups (KIP-932): queue semantics on topics. Members of a share group consume the same partitions, each record
+//! is held by one member at a time, and members acknowledge records individually.
 //!
-//! Three machines, apart from the group's membership, which the `group` crate has:
-//! - [`ShareStates`] is one partition of `__share_group_state`: it remembers, for a group and a partition, where the
-//!   group begins and what has been decided about the records after that.
-//! - [`SharePartition`] is what the leader of a partition knows for one group: who holds which records, and until when.
-//! - [`Sessions`] are the members that fetch from this node, and which partitions each of them reads.
+//! This crate has three state machines. Group membership is in the group coordinator crate.
 //!
-//! Invariants: a record is held by one member at most; what a member has decided is confirmed once it is written; a
-//! record that nobody confirms comes again, up to the group's limit.
+//! - [`ShareStates`] is one partition of `__share_group_state`. For each group and partition, it persists the start
+//!   offset and the state of the records after it.
+//! - [`SharePartition`] is a partition leader's state for one group: which member holds which records, and until when.
+//! - [`Sessions`] tracks the members that fetch from this node, and the partitions of each.
 //!
-//! Pure: no clock, lock, socket, log or thread. Nothing here reads records: their offsets are enough.
+//! Invariants:
+//!
+//! - A record is acquired by at most one member.
+//! - An acknowledgement is confirmed only after it is persisted.
+//! - An unacknowledged record is redelivered, up to the group's delivery limit.
+//!
+//! This crate does no I/O and uses no clocks, locks or threads. It works with offsets only and never reads records.
 
 pub mod coordinator;
 pub mod partition;
@@ -26,7 +30,7 @@ use std::fmt;
 use std::sync::Arc;
 use types::Uuid;
 
-/// A partition as one share group reads it.
+/// Identifies a share-partition: a topic-partition as consumed by one share group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// The group.
@@ -38,7 +42,7 @@ pub struct Key {
 }
 
 impl Key {
-    /// Reads what [`Key`] displays as; a group's id may have colons of its own.
+    /// Parses the display form of a [`Key`]. The group ID may itself contain colons.
     #[must_use]
     pub fn parse(text: &str) -> Option<Key> {
         let mut parts = text.rsplitn(3, ':');
@@ -50,25 +54,25 @@ impl Key {
 }
 
 impl fmt::Display for Key {
-    /// The form whose hash says which shard has the state, and which FindCoordinator takes.
+    /// Formats the key as FindCoordinator expects it. The hash of this form selects the shard that holds the state.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.group, self.topic, self.partition)
     }
 }
 
-/// The states of records, with Kafka's numbers.
+/// Record delivery states, with Kafka's numeric codes.
 pub mod delivery_state {
-    /// The next member that asks may have them.
+    /// The records can be acquired.
     pub const AVAILABLE: i8 = 0;
-    /// A member has dealt with them.
+    /// A member has processed the records.
     pub const ACKNOWLEDGED: i8 = 2;
-    /// The group has given up on them, and they are on their way to its dead letters.
+    /// The records will not be redelivered and are being written to the group's dead-letter topic.
     pub const ARCHIVING: i8 = 3;
-    /// The group has given up on them.
+    /// The records will not be redelivered.
     pub const ARCHIVED: i8 = 4;
 }
 
-/// Records of which the same has been decided.
+/// A range of records with the same state and delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateBatch {
     /// The first offset.
@@ -77,7 +81,7 @@ pub struct StateBatch {
     pub last: i64,
     /// One of [`delivery_state`].
     pub state: i8,
-    /// How often they were delivered.
+    /// The delivery count.
     pub count: i16,
 }
 
@@ -86,7 +90,7 @@ mod tests {
     use super::Key;
 
     #[test]
-    fn a_key_is_read_as_it_is_written() {
+    fn key_round_trips_through_text() {
         let key = Key { group: "a:b".into(), topic: types::Uuid(7), partition: 3 };
         assert_eq!(Key::parse(&key.to_string()), Some(key));
         for wrong in ["", "a", "a:3", ":AAAAAAAAAAAAAAAAAAAABw:3", "a:AAAAAAAAAAAAAAAAAAAABw:x", "a:-:3"] {

@@ -1,16 +1,26 @@
-//! A partition as one share group reads it, on its leader: which records are held, by whom and until when.
+//! The leader-side state of a share-partition: which records are acquired, by which member and until when.
 //!
-//! Offsets from `start` to `next` are in flight. Each of them is in a run of records that share their fate; a hole
-//! between runs was never delivered. Records that were taken together stay together: what is released of them is taken
-//! together again, and fewer at a time when the group is about to give up on them.
+//! Offsets from `start` to `next` are in flight. They are grouped into runs of records with the same state; a gap
+//! between runs was never delivered. Records that were acquired together stay together: released records are reacquired
+//! together, and in smaller groups as they approach the delivery limit.
 //!
 //! ```text
 //!          start                                      next
 //!   done   |  acquired by a  | free, once | done | hole |   never read
 //! ```
 //!
-//! A member's decision takes effect when it is written ([`SharePartition::settle`]). The end of a lock, or of a member,
-//! takes effect at once: if the write is lost, a record is delivered once more than it should.
+//! Record state transitions:
+//!
+//! - Available to acquired: a member fetches the record, which increments its delivery count.
+//! - Acquired to acknowledged: the member accepts it.
+//! - Acquired to available: the member releases it, its lock expires or the member leaves, below the delivery limit.
+//! - Acquired to archiving: the member rejects it, or it is released at the delivery limit. Without a dead-letter topic
+//!   it is archived directly.
+//! - Archiving to archived: the dead-letter write completes or is abandoned.
+//! - Available or acquired to archived: the offset has no record or belongs to an aborted transaction.
+//!
+//! An acknowledgement takes effect when it is persisted ([`SharePartition::settle`]). Lock expiry and a member leaving
+//! take effect immediately; if that write is lost, a record is delivered one extra time.
 
 mod acknowledge;
 mod acquire;
@@ -25,34 +35,34 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::Monotonic;
 
-/// The group's settings that a leader heeds.
+/// The share group settings that a partition leader enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// `share.record.lock.duration.ms`.
     pub lock_ms: i32,
-    /// `share.partition.max.record.locks`: records in flight.
+    /// `share.partition.max.record.locks`: the maximum number of records in flight.
     pub locks_max: i64,
     /// `share.delivery.count.limit`.
     pub deliveries_max: i16,
     /// `share.renew.acknowledge.enable`.
     pub may_renew: bool,
-    /// Whether the group keeps what it gives up on.
+    /// Whether the group has a dead-letter topic.
     pub has_dead_letters: bool,
 }
 
-/// A member's hold on records.
+/// A member's acquisition lock on records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Lock {
     member: Arc<str>,
     until: Monotonic,
 }
 
-/// The outcome of records.
+/// The state of records that are not acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Available,
     Acknowledged,
-    /// Given up on, and on the way to the dead letters.
+    /// The records will not be redelivered and are being written to the dead-letter topic.
     Archiving,
     Archived,
 }
@@ -81,18 +91,18 @@ impl Outcome {
 enum State {
     Is(Outcome),
     Held(Lock),
-    /// Its holder has decided, and the write with this number is on its way.
+    /// The holder has acknowledged the records, and the write with this number is in flight.
     Deciding(Outcome, Lock, u64),
 }
 
-/// Records next to each other that share their fate.
+/// A range of consecutive records with the same state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Run {
     last: i64,
-    /// Deliveries so far.
+    /// The delivery count.
     count: i16,
     state: State,
-    /// The first and last record that these were taken with at first.
+    /// The first and last offsets of the range in which these records were first acquired.
     taken_with: (i64, i64),
 }
 
@@ -101,56 +111,57 @@ impl Run {
         self.state == State::Is(Outcome::Available)
     }
 
-    /// Whether nobody will get these any more, if what is being written gets there.
+    /// Returns whether the records are complete, assuming that the in-flight write succeeds.
     fn is_done(&self) -> bool {
         matches!(self.state, State::Is(outcome) | State::Deciding(outcome, ..) if outcome.is_final())
     }
 }
 
-/// Records that the group has given up on, for its dead letters.
+/// A range of records to write to the group's dead-letter topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadLetters {
     /// The first offset.
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// How often they were delivered.
+    /// The delivery count.
     pub count: i16,
-    /// A member has rejected them; else they were delivered too often.
+    /// True if a member rejected the records, false if they reached the delivery limit.
     pub is_rejected: bool,
 }
 
-/// A change that the share coordinator has to write down.
+/// A state change that the share coordinator must persist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
     number: u64,
-    /// The first offset that is not done with.
+    /// The first offset that is not complete.
     pub start: i64,
-    /// How many records after that are.
+    /// The number of complete records after the start offset.
     pub complete_count: i32,
-    /// The records that have changed.
+    /// The record ranges whose state has changed.
     pub batches: Vec<StateBatch>,
-    /// Of those, the ones that go to the dead letters once this is written.
+    /// The changed records that go to the dead-letter topic once this write is persisted.
     pub dead: Vec<DeadLetters>,
 }
 
-/// A partition as one share group reads it.
+/// A partition leader's delivery state for one share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharePartition {
     start: i64,
     next: i64,
     runs: BTreeMap<i64, Run>,
     writes: u64,
-    /// No lock runs out before.
+    /// A lower bound on the earliest lock expiry.
     locked_until: Option<Monotonic>,
 }
 
 impl SharePartition {
-    /// The partition as the share coordinator knows it. Records that were held when the last leader went were not
-    /// written: they are a hole, and delivered again.
+    /// Restores a share-partition from its persisted state. Acquisitions under the previous leader were not persisted,
+    /// so those records form a gap and are redelivered.
     ///
     /// # Errors
-    /// When the batches contradict each other or the start.
+    ///
+    /// Fails if the batches are inconsistent with each other or with the start offset.
     pub fn new(start: i64, batches: &[StateBatch]) -> Result<Self, String> {
         let offsets = batches.iter().map(|batch| batch.last).chain([start]);
         crate::check_offsets(offsets).map_err(|refusal| refusal.message.into_owned())?;
@@ -166,13 +177,13 @@ impl SharePartition {
         Ok(partition)
     }
 
-    /// The first offset that is not done with.
+    /// Returns the start offset: the first offset that is not complete.
     #[must_use]
     pub fn start(&self) -> i64 {
         self.start
     }
 
-    /// Records that were given up on and have not reached the dead letters, as far as is known.
+    /// Returns the records that are not yet known to have reached the dead-letter topic.
     #[must_use]
     pub fn dying(&self, limits: &Limits) -> Vec<DeadLetters> {
         let dying = self.runs.iter().filter(|(_, run)| run.state == State::Is(Outcome::Archiving));
@@ -185,19 +196,20 @@ impl SharePartition {
         letters.collect()
     }
 
-    /// No lock runs out before this time.
+    /// Returns a lower bound on the earliest lock expiry.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.locked_until
     }
 
-    /// Records from the start to the last that was ever delivered.
+    /// Returns the number of offsets from the start offset through the last delivered record.
     #[must_use]
     pub fn in_flight(&self) -> i64 {
         if self.runs.is_empty() { 0 } else { self.next - self.start }
     }
 
-    /// The log begins here now: records before it are done with, also those that a member holds.
+    /// Advances the start offset to a new log start offset. Earlier records count as complete, even if a member holds
+    /// them.
     pub fn begin_at(&mut self, log_start: i64) {
         if log_start <= self.start {
             return;
@@ -209,7 +221,7 @@ impl SharePartition {
         self.advance();
     }
 
-    /// Makes a run begin at `at`, if there is one around it.
+    /// Splits the run that contains `at`, if any, so that a run starts there.
     fn cut(&mut self, at: i64) {
         let Some((_, run)) = self.runs.range_mut(..at).next_back() else { return };
         if run.last >= at {
@@ -219,14 +231,14 @@ impl SharePartition {
         }
     }
 
-    /// The runs within these offsets, cut so that none reaches out of them.
+    /// Returns the runs from `first` to `last`, splitting those that cross the boundaries.
     fn within(&mut self, first: i64, last: i64) -> impl Iterator<Item = (i64, &mut Run)> {
         self.cut(first);
         self.cut(last + 1);
         self.runs.range_mut(first..=last).map(|(first, run)| (*first, run))
     }
 
-    /// Moves the start past what is done with.
+    /// Advances the start offset past complete records.
     fn advance(&mut self) {
         while let Some(entry) = self.runs.first_entry() {
             let is_final = matches!(entry.get().state, State::Is(outcome) if outcome.is_final());
@@ -237,7 +249,7 @@ impl SharePartition {
         }
     }
 
-    /// How many records from the start on are done with.
+    /// Returns the number of complete records at or after the start offset.
     fn complete_count(&self) -> i32 {
         let done = self.runs.iter().filter(|(_, run)| run.is_done()).map(|(first, run)| run.last - first + 1);
         i32::try_from(done.sum::<i64>()).unwrap_or(i32::MAX)
@@ -249,7 +261,7 @@ impl SharePartition {
     }
 }
 
-/// The outcome of a record that is given back after so many deliveries.
+/// Returns the state of a record that is released after `count` deliveries.
 fn given_back(count: i16, limits: &Limits) -> Outcome {
     match (count >= limits.deliveries_max, limits.has_dead_letters) {
         (false, _) => Outcome::Available,

@@ -1,30 +1,30 @@
-//! Share sessions: which partitions each member fetches from this node, and how far its requests are.
+//! Share sessions: the partitions that each member fetches from this node, and its session epoch.
 //!
-//! ShareFetch and ShareAcknowledge of a member count one epoch together. A session ends with the connection that it was
-//! begun on.
+//! A member's ShareFetch and ShareAcknowledge requests share one epoch sequence. A session ends when the connection
+//! that opened it closes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal, Uuid};
 
-/// The epoch that begins a session.
+/// The epoch that opens a session.
 pub const FIRST: i32 = 0;
-/// The epoch that ends it.
+/// The epoch that closes a session.
 pub const FINAL: i32 = -1;
-/// Partitions that all sessions may have together.
+/// Maximum total number of partitions across all sessions.
 const PARTITIONS_MAX: usize = 1_000_000;
 
-/// A partition: its topic's id and its index.
+/// A topic ID and partition index.
 pub type Place = (Uuid, i32);
 
-/// The fetch session of a member.
+/// A member's share session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
     /// The epoch of the next request.
     epoch: i32,
-    /// The partitions that it reads, in the order in which they were named.
+    /// The session's partitions, in the order in which they were added.
     pub partitions: Vec<Place>,
-    /// The connection that it was begun on.
+    /// The connection that opened the session.
     pub connection: u64,
 }
 
@@ -49,34 +49,35 @@ fn invalid_epoch() -> Refusal {
 }
 
 impl Sessions {
-    /// No session yet; `sessions_max` is `group.share.max.share.sessions`.
+    /// Creates an empty session cache. `sessions_max` is `group.share.max.share.sessions`.
     #[must_use]
     pub fn new(sessions_max: usize) -> Self {
         Self { sessions_max, groups: BTreeMap::new(), partitions: 0 }
     }
 
-    /// How many there are.
+    /// Returns the number of sessions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.groups.values().map(BTreeMap::len).sum()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no sessions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
 
-    /// Whether a member of the group has one.
+    /// Returns whether any member of the group has a session.
     #[must_use]
     pub fn has_group(&self, group: &str) -> bool {
         self.groups.contains_key(group)
     }
 
-    /// Begins a session, in the place of one that the member may have had.
+    /// Opens a session, replacing the member's existing one, if any.
     ///
     /// # Errors
-    /// SHARE_SESSION_LIMIT_REACHED.
+    ///
+    /// Returns SHARE_SESSION_LIMIT_REACHED if there are too many sessions or partitions.
     pub fn begin(
         &mut self,
         group: &Arc<str>,
@@ -96,10 +97,12 @@ impl Sessions {
         Ok(())
     }
 
-    /// Checks a request's epoch, and counts it. The final one only needs a session.
+    /// Validates a request's epoch and increments the session epoch. The final epoch only requires that the session
+    /// exists.
     ///
     /// # Errors
-    /// SHARE_SESSION_NOT_FOUND, INVALID_SHARE_SESSION_EPOCH.
+    ///
+    /// Returns SHARE_SESSION_NOT_FOUND or INVALID_SHARE_SESSION_EPOCH.
     pub fn count(&mut self, group: &str, member: &str, epoch: i32) -> Result<&mut Session, Refusal> {
         if epoch == FIRST {
             return Err(invalid_epoch());
@@ -115,10 +118,11 @@ impl Sessions {
         Ok(session)
     }
 
-    /// As [`Sessions::count`] for a fetch, which may read other partitions from now on. The partitions that it reads.
+    /// Like [`Sessions::count`], for a fetch that may add and remove partitions. Returns the session's partitions.
     ///
     /// # Errors
-    /// As there.
+    ///
+    /// Returns SHARE_SESSION_NOT_FOUND or INVALID_SHARE_SESSION_EPOCH.
     pub fn go_on(
         &mut self,
         group: &str,
@@ -140,7 +144,7 @@ impl Sessions {
         Ok(partitions)
     }
 
-    /// Ends a member's session.
+    /// Closes a member's session.
     pub fn end(&mut self, group: &str, member: &str) -> Option<Session> {
         let members = self.groups.get_mut(group)?;
         let session = members.remove(member)?;
@@ -151,7 +155,7 @@ impl Sessions {
         Some(session)
     }
 
-    /// Ends a member's session if it was begun on this connection.
+    /// Closes a member's session if it was opened on this connection.
     pub fn end_with(&mut self, group: &str, member: &str, connection: u64) -> Option<Session> {
         let session = self.groups.get(group)?.get(member)?;
         if session.connection == connection { self.end(group, member) } else { None }
@@ -183,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_and_an_acknowledgement_count_one_epoch() {
+    fn fetch_and_acknowledge_share_one_epoch_sequence() {
         let mut sessions = Sessions::new(2);
         let (group, a): (Arc<str>, Arc<str>) = ("g".into(), "a".into());
         assert_eq!(code(sessions.count("g", "a", 1)), ErrorCode::ShareSessionNotFound);
@@ -199,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_have_a_limit_and_a_member_has_one() {
+    fn sessions_are_limited_and_one_per_member() {
         let mut sessions = Sessions::new(2);
         let group: Arc<str> = "g".into();
         let mut begin = |member: &str| code(sessions.begin(&group, &member.into(), vec![place(0)], 0));

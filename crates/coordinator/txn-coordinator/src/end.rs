@@ -1,7 +1,7 @@
-//! The end of a transaction: by its producer (EndTxn), because its time is over, or because another producer has come.
+//! Ends transactions: on EndTxn, on timeout, or when a new producer fences the old one.
 //!
-//! Since KIP-890 each end raises the producer's epoch, so that no request of a transaction can be taken for one of the
-//! next. Clients that do not know that keep their epoch, unless the coordinator ends the transaction by itself.
+//! With KIP-890, every transaction end bumps the producer epoch, so that a request from one transaction cannot be
+//! mistaken for one from the next. Older clients keep their epoch unless the coordinator ends the transaction itself.
 
 use crate::entry::{Entry, Partitions, State};
 use crate::waiting::{End, Request};
@@ -9,24 +9,26 @@ use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
 use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
-/// How long a partition that could not be told is left alone.
+/// Backoff in ms before a failed marker write is retried.
 const TELL_AGAIN_MS: i64 = 20;
 
-/// The decision about an EndTxn.
+/// The result of validating an EndTxn request.
 enum Answer {
-    /// The transaction ends.
+    /// The request ends the transaction.
     Ends,
-    /// It has ended so before, and the answer was lost.
+    /// The request is a retry: the transaction already ended with this outcome, and the response was lost.
     Again,
 }
 
 impl Transactions {
-    /// Ends a transaction. It is answered when that is decided for good; the partitions are told after that.
+    /// Handles EndTxn. The response is sent once the outcome is committed to the log; the markers are written
+    /// afterward.
     ///
     /// # Errors
-    /// Through the reply: INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED, INVALID_TXN_STATE.
+    ///
+    /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or INVALID_TXN_STATE.
     pub fn end(&mut self, now: Now, ticket: Ticket, end: &End, effects: &mut Effects<Transactions>) {
-        // It ends a transaction that has nothing in it yet, and only has to wait for the one before.
+        // The request ends a new, still empty transaction, so it only has to wait for the previous one to complete.
         if end.client_version >= 2 && self.entries.get(&end.id).is_some_and(|entry| entry.is_early(end.producer)) {
             return self.wait(now, ticket, &end.id, Request::End(end.clone()), effects);
         }
@@ -57,7 +59,8 @@ impl Transactions {
         Reply::Producer(producer)
     }
 
-    /// A producer that was fenced with the last epoch of its id needs another id to go on.
+    /// Responds to a retried EndTxn. A producer that was fenced at the last epoch of its ID needs a new producer ID to
+    /// continue.
     fn answer_again(&mut self, end: &End, effects: &mut Effects<Transactions>) -> Reply {
         let entry = &self.entries[&end.id];
         if entry.producer.1 < ProducerEpoch(i16::MAX) || entry.next_id != ProducerId::NONE {
@@ -75,11 +78,11 @@ impl Transactions {
         Reply::Producer(producer)
     }
 
-    /// Aborts the open transaction of a producer that is to write nothing more with its epoch.
+    /// Bumps the epoch to fence the producer, and aborts its open transaction.
     pub(crate) fn fence(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let mut entry = self.entries[id].clone();
         raise_epoch(&mut entry);
-        // In a cluster that knows nothing else yet a fenced producer has to begin anew.
+        // Before `transaction.version` 2, a fenced producer cannot resume with its previous epoch.
         if self.version < 2 {
             entry.last_epoch = ProducerEpoch::NONE;
         }
@@ -115,7 +118,8 @@ impl Transactions {
         }
     }
 
-    /// Hears which partitions were told of the end of `transaction`, and which could not be; those are told again.
+    /// Handles the result of writing the markers of `transaction`. `told` are the partitions that succeeded; those in
+    /// `failed` are retried.
     pub fn on_markers_written(
         &mut self,
         now: Now,
@@ -142,7 +146,7 @@ impl Transactions {
         }
     }
 
-    /// All partitions know of the end.
+    /// Completes a transaction after all its markers have been written.
     pub(crate) fn complete(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let mut entry = self.entries[id].clone();
         entry.state = match entry.state {
@@ -181,7 +185,7 @@ fn fenced(entry: &Entry, (id, epoch): Transaction) -> Refusal {
     Refusal::new(ErrorCode::ProducerFenced, why)
 }
 
-/// The rules for clients whose epoch rises with each transaction.
+/// Validates an EndTxn from a client whose epoch is bumped with each transaction.
 fn check(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answer, Refusal> {
     let ((id, epoch), (known_id, known_epoch)) = (producer, entry.producer);
     let got_another = known_id != id && entry.previous_id == id && known_epoch == ProducerEpoch(0);
@@ -193,7 +197,7 @@ fn check(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answe
     let is_repeated = epoch == entry.last_epoch && (known_id == id || got_another);
     match entry.state {
         State::Ongoing if is_current => Ok(Answer::Ends),
-        // Aborting what was never begun is how a client gets rid of whatever may still be on its way.
+        // Clients abort a transaction that never started in order to fence requests that may still be in flight.
         State::Empty | State::CompleteCommit | State::CompleteAbort if is_current => match outcome {
             Outcome::Abort => Ok(Answer::Ends),
             Outcome::Commit => Err(invalid_state(entry, outcome)),
@@ -201,14 +205,15 @@ fn check(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answe
         _ if !is_repeated => Err(fenced(entry, producer)),
         state => match state.outcome() {
             Some(ended) if ended == outcome => Ok(Answer::Again),
-            // It timed out before it could commit. Applications recover from being fenced, and from no other error.
+            // The transaction timed out before the commit. Applications can recover from being fenced, but not from
+            // other errors.
             Some(Outcome::Abort) | None => Err(fenced(entry, producer)),
             Some(Outcome::Commit) => Err(invalid_state(entry, outcome)),
         },
     }
 }
 
-/// The rules for clients that keep their epoch.
+/// Validates an EndTxn from a client that keeps its epoch across transactions.
 fn check_without_bump(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answer, Refusal> {
     if entry.producer.0 != producer.0 {
         let why = format!("producer {} is not assigned to this transactional ID", producer.0);

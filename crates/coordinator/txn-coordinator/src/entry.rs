@@ -1,4 +1,4 @@
-//! One transactional id: its producer, and its transaction if one is open.
+//! The state of one transactional ID: its producer and its current transaction.
 
 use crate::waiting::Waiting;
 use crate::{Markers, TransactionalId};
@@ -8,29 +8,29 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{Monotonic, ProducerEpoch, ProducerId, Timestamp};
 
-/// From this epoch on a producer gets another id for its next transaction, so that there is always one left to fence it
-/// with.
+/// The last usable epoch. From here on, a producer gets a new ID for its next transaction, so that one epoch always
+/// remains for fencing.
 const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
-/// Where a transactional id stands.
+/// The transaction state of a transactional ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// Its producer has begun no transaction yet.
+    /// The producer has not started a transaction yet.
     Empty,
     /// A transaction is open.
     Ongoing,
-    /// A transaction is committed, and the partitions are being told.
+    /// The transaction is committed, and its markers are being written.
     PrepareCommit,
-    /// A transaction is aborted, and the partitions are being told.
+    /// The transaction is aborted, and its markers are being written.
     PrepareAbort,
-    /// Its last transaction was committed.
+    /// The last transaction was committed.
     CompleteCommit,
-    /// Its last transaction was aborted.
+    /// The last transaction was aborted.
     CompleteAbort,
 }
 
 impl State {
-    /// All of them, in the order of their codes.
+    /// All states, in the order of their codes.
     pub const ALL: [State; 6] = [
         State::Empty,
         State::Ongoing,
@@ -40,7 +40,7 @@ impl State {
         State::CompleteAbort,
     ];
 
-    /// Its code in the log.
+    /// Returns the state's code in the log.
     #[must_use]
     pub fn code(self) -> i8 {
         self as i8
@@ -50,7 +50,7 @@ impl State {
         State::ALL.into_iter().find(|state| state.code() == code)
     }
 
-    /// Kafka's name for it.
+    /// Returns Kafka's name for the state.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -63,7 +63,7 @@ impl State {
         }
     }
 
-    /// How its last transaction ended, if it has.
+    /// Returns the outcome of the last transaction, if it has one.
     pub(crate) fn outcome(self) -> Option<Outcome> {
         match self {
             State::PrepareCommit | State::CompleteCommit => Some(Outcome::Commit),
@@ -72,7 +72,7 @@ impl State {
         }
     }
 
-    /// Whether partitions have yet to be told.
+    /// Returns whether markers remain to be written.
     pub(crate) fn is_prepared(self) -> bool {
         matches!(self, State::PrepareCommit | State::PrepareAbort)
     }
@@ -81,40 +81,40 @@ impl State {
 /// Partitions by topic.
 pub type Partitions = BTreeMap<Box<str>, BTreeSet<i32>>;
 
-/// A transactional id.
+/// The metadata of one transactional ID.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// The producer that may write, with its epoch. While partitions are being told, what their markers carry.
+    /// The current producer ID and epoch. While markers are being written, these are the values that the markers carry.
     pub producer: Transaction,
-    /// The producer id of its last transaction.
+    /// The producer ID of the last transaction.
     pub previous_id: ProducerId,
-    /// The producer id after the transaction that ends now, when its epochs are used up.
+    /// The producer ID to use after the ending transaction, if the current ID's epochs are exhausted.
     pub next_id: ProducerId,
-    /// How long a transaction may be open, ms.
+    /// The transaction timeout in ms.
     pub timeout_ms: i32,
-    /// Where it stands.
+    /// The transaction state.
     pub state: State,
-    /// The partitions of its transaction.
+    /// The partitions in the current transaction.
     pub partitions: Partitions,
-    /// When anything was last heard of it.
+    /// The time of the last update.
     pub updated: Timestamp,
-    /// When its transaction began; `NONE` before the first.
+    /// When the transaction started, or `NONE` before the first transaction.
     pub started: Timestamp,
-    /// The transaction.version that the client spoke in its last transaction.
+    /// The `transaction.version` that the client used in its last transaction.
     pub client_version: i16,
-    /// The epoch before the last change of it, which a client that has missed the answer still has; `NONE` when nobody
-    /// can have it. Not in the log.
+    /// The epoch before the last bump, which a client that missed the response still has. `NONE` if no client can have
+    /// it. Not persisted.
     pub(crate) last_epoch: ProducerEpoch,
-    /// The partitions that have not confirmed their marker.
+    /// The partitions whose marker write is not yet acknowledged.
     pub(crate) untold: Partitions,
-    /// When to tell those again that have failed.
+    /// When to retry the failed marker writes.
     pub(crate) tells_at: Option<Monotonic>,
-    /// Requests that wait until the transaction is over.
+    /// Requests that wait for the transaction to complete.
     pub(crate) waiting: Vec<Waiting>,
 }
 
 impl Entry {
-    /// A producer that has done nothing yet.
+    /// Creates the entry for a new producer, at epoch 0.
     pub(crate) fn new(id: ProducerId, timeout_ms: i32, now: Timestamp) -> Entry {
         Entry {
             producer: (id, ProducerEpoch(0)),
@@ -133,7 +133,7 @@ impl Entry {
         }
     }
 
-    /// The entry that a record tells of; `None` for a state that does not exist.
+    /// Restores an entry from a log record. Returns `None` if the state is unknown.
     pub(crate) fn of_record(value: &TransactionLogValue<'_>) -> Option<Entry> {
         let state = State::from_code(value.transaction_status)?;
         let partitions: Partitions = value
@@ -161,7 +161,7 @@ impl Entry {
         Some(entry)
     }
 
-    /// The epoch that the client had before its transaction ended, as the log tells it.
+    /// Derives from the persisted state the epoch that the client had before its transaction ended.
     fn epoch_before(&self) -> ProducerEpoch {
         let (id, epoch) = self.producer;
         match self.state.outcome() {
@@ -199,32 +199,33 @@ impl Entry {
         }
     }
 
-    /// Whether each end of a transaction raises the epoch (KIP-890).
+    /// Returns whether every transaction end bumps the epoch (KIP-890).
     pub(crate) fn bumps(&self) -> bool {
         self.client_version >= 2
     }
 
-    /// Whether the producer needs another id for its next transaction.
+    /// Returns whether the producer needs a new ID for its next transaction.
     pub(crate) fn is_used_up(&self) -> bool {
         is_used_up(self.producer.1)
     }
 
-    /// The producer as its client goes on, now or after the transaction that ends.
+    /// Returns the producer ID and epoch that the client uses now, or after the ending transaction.
     pub(crate) fn next_producer(&self) -> Transaction {
         if self.next_id == ProducerId::NONE { self.producer } else { (self.next_id, ProducerEpoch(0)) }
     }
 
-    /// Whether this producer wants to go on while the partitions of its last transaction are being told.
+    /// Returns whether `producer` is starting its next transaction while the previous one's markers are still being
+    /// written.
     pub(crate) fn is_early(&self, producer: Transaction) -> bool {
         self.state.is_prepared() && producer == self.next_producer()
     }
 
-    /// Whether a partition belongs to its transaction.
+    /// Returns whether a partition is part of the transaction.
     pub(crate) fn has(&self, topic: &str, partition: i32) -> bool {
         self.partitions.get(topic).is_some_and(|partitions| partitions.contains(&partition))
     }
 
-    /// The markers for the partitions that have none yet.
+    /// Returns the markers that remain to be written.
     pub(crate) fn markers(&self, id: &TransactionalId) -> Option<Markers> {
         let outcome = self.state.outcome().filter(|_| self.state.is_prepared())?;
         Some(Markers {
@@ -236,13 +237,13 @@ impl Entry {
         })
     }
 
-    /// When its transaction has been open for too long.
+    /// Returns when the open transaction times out, if there is one.
     pub(crate) fn times_out_at(&self) -> Option<Timestamp> {
         (self.state == State::Ongoing).then(|| self.started.plus_millis(i64::from(self.timeout_ms)))
     }
 }
 
-/// Whether no transaction may be begun with this epoch any more.
+/// Returns whether the epoch is exhausted, so that the producer needs a new ID.
 pub(crate) fn is_used_up(epoch: ProducerEpoch) -> bool {
     epoch >= LAST_EPOCH
 }

@@ -1,4 +1,4 @@
-//! InitProducerId: who may write under a transactional id from now on (KIP-98, KIP-360).
+//! Handles InitProducerId, which determines the producer that may use a transactional ID (KIP-98, KIP-360).
 
 use crate::entry::{Entry, State, is_used_up};
 use crate::waiting::{Init, Request};
@@ -6,21 +6,22 @@ use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Ticket, Transaction};
 use types::{ErrorCode, ProducerEpoch, Refusal, Timestamp};
 
-/// How a producer goes on.
+/// The producer ID and epoch that InitProducerId returns.
 enum Next {
-    /// It has missed an answer, and gets it again.
+    /// The current ones, because the client missed the previous response.
     Same,
-    /// With the next epoch.
+    /// The same producer ID with a bumped epoch.
     Epoch,
-    /// With another id.
+    /// A new producer ID.
     Id,
 }
 
 impl Transactions {
-    /// Gives the transactional id to a producer. Its last one is fenced, and that one's open transaction is aborted.
+    /// Assigns the transactional ID to a producer. The previous producer is fenced and its open transaction is aborted.
     ///
     /// # Errors
-    /// Through the reply: INVALID_TRANSACTION_TIMEOUT, PRODUCER_FENCED, CONCURRENT_TRANSACTIONS.
+    ///
+    /// The response carries INVALID_TRANSACTION_TIMEOUT, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
     pub fn init(&mut self, now: Now, ticket: Ticket, init: Init, effects: &mut Effects<Transactions>) {
         if init.timeout_ms <= 0 || init.timeout_ms > self.settings.timeout_ms_max {
             let why = format!(
@@ -69,7 +70,7 @@ impl Transactions {
     fn renew(&mut self, now: Now, init: &Init, next: &Next, effects: &mut Effects<Transactions>) -> Reply {
         let entry = &self.entries[&init.id];
         let (id, epoch) = entry.producer;
-        // A client that does not say who it was cannot have missed an answer.
+        // A client that sends no producer ID and epoch cannot be identified on a retry, so no previous epoch is kept.
         let last_epoch = if init.known.is_some() { epoch } else { ProducerEpoch::NONE };
         let (producer, last_epoch) = match (next, init.spare) {
             (Next::Same, _) => (entry.producer, entry.last_epoch),
@@ -90,10 +91,11 @@ impl Transactions {
     }
 }
 
-/// How the producer that asks goes on.
+/// Determines the producer ID and epoch to return to the requester.
 ///
 /// # Errors
-/// PRODUCER_FENCED when another one has taken its place.
+///
+/// Returns PRODUCER_FENCED if another producer has replaced it.
 fn next(entry: &Entry, known: Option<Transaction>) -> Result<Next, Refusal> {
     let (id, epoch) = entry.producer;
     let anew = if entry.is_used_up() { Next::Id } else { Next::Epoch };

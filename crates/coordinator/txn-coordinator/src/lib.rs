@@ -1,14 +1,26 @@
-//! The transaction coordinator. [`Transactions`] is all transactional ids of one partition of `__transaction_state`: an
-//! rsm [`Machine`] whose records are Kafka's own.
+//! The transaction coordinator. [`Transactions`] holds all transactional IDs of one `__transaction_state` partition. It
+//! is a replicated state [`Machine`] that uses Kafka's record formats.
 //!
-//! A transaction begins with its first partition and ends twice: first here, when its outcome is in the log for good,
-//! then in each of its partitions, which are told by a marker. The outcome never changes after that, whatever
-//! fails.
+//! A transaction starts when its first partition is added and ends in two phases: its outcome is committed to this log,
+//! then a marker is written to each of its partitions. No failure can change the outcome after the first phase.
 //!
-//! Invariants: a producer's epoch only rises, or its id changes; markers are asked for only when the outcome is
-//! committed; no transaction begins before all partitions of the one before have their marker.
+//! State transitions:
 //!
-//! Pure: it does not know sockets, logs, threads or clocks.
+//! - `Empty`, `CompleteCommit` or `CompleteAbort` to `Ongoing`: the first partition is added.
+//! - `Ongoing` to `PrepareCommit`: EndTxn commits.
+//! - `Ongoing` to `PrepareAbort`: EndTxn aborts, the transaction times out, or InitProducerId fences the producer.
+//! - `Empty`, `CompleteCommit` or `CompleteAbort` to `PrepareAbort`: a KIP-890 client aborts a transaction that has no
+//!   partitions.
+//! - `PrepareCommit` to `CompleteCommit`, and `PrepareAbort` to `CompleteAbort`: all markers are written.
+//! - `CompleteCommit` or `CompleteAbort` to `Empty`: InitProducerId.
+//!
+//! Invariants:
+//!
+//! - A producer's epoch only increases, unless its producer ID changes.
+//! - Markers are requested only after the outcome is committed to the log.
+//! - No transaction starts until all markers of the previous one are written.
+//!
+//! This crate does no I/O and uses no threads or clocks.
 
 mod end;
 mod entry;
@@ -30,7 +42,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, ProducerId};
 
-/// The name under which a producer's transactions are known, whichever process it runs in.
+/// A `transactional.id`, which identifies a producer across process restarts.
 pub type TransactionalId = Arc<str>;
 
 /// The settings of a coordinator.
@@ -51,39 +63,39 @@ impl Default for Settings {
     }
 }
 
-/// The answer to a request.
+/// A response from the transaction coordinator.
 #[derive(Clone, Debug)]
 pub enum Reply {
-    /// To InitProducerId and EndTxn: the producer as it goes on.
+    /// The InitProducerId or EndTxn response: the producer ID and epoch to use next.
     Producer(Transaction),
-    /// To the same: ask again, with a producer id that was never given out.
+    /// The caller must retry the InitProducerId or EndTxn with an unused producer ID.
     NeedsProducerId,
-    /// To AddPartitionsToTxn: the outcome for each partition, in the order in which they were asked for.
+    /// The AddPartitionsToTxn response: an error code per partition, in request order.
     Partitions(Vec<ErrorCode>),
-    /// To DescribeTransactions.
+    /// The DescribeTransactions response.
     Described(Option<Box<Entry>>),
-    /// To ListTransactions.
+    /// The ListTransactions response.
     Listed(Vec<(TransactionalId, ProducerId, State)>),
 }
 
-/// The purpose of a deadline.
+/// Identifies a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Something of this transactional id.
+    /// A deadline of this transactional ID.
     Id(TransactionalId),
-    /// Ids that nobody uses any more.
+    /// The periodic check for expired transactional IDs.
     Expiry,
 }
 
-/// Partitions that have to be told how a transaction has ended. The outcome for each of them has to be
-/// reported to [`Transactions::on_markers_written`].
+/// Transaction markers to write. The result for each partition must be reported to
+/// [`Transactions::on_markers_written`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
     /// The transactional id.
     pub id: TransactionalId,
     /// Producer id and epoch that the markers carry.
     pub transaction: Transaction,
-    /// How it has ended.
+    /// Whether the transaction commits or aborts.
     pub outcome: Outcome,
     /// The transaction.version of the transaction.
     pub version: i16,
@@ -91,14 +103,14 @@ pub struct Markers {
     pub partitions: Partitions,
 }
 
-/// How often something has happened since it was asked last.
+/// Event counters since they were last taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Activity {
     /// Transactions committed.
     pub commits: u64,
-    /// Transactions aborted, by whomever.
+    /// Transactions aborted for any reason.
     pub aborts: u64,
-    /// Of those, the ones that were open for too long.
+    /// Transactions aborted because they timed out.
     pub timeouts: u64,
 }
 
@@ -122,28 +134,28 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// No transactional id yet, in a cluster with this level of transaction.version.
+    /// Creates an empty coordinator state for a cluster at the given `transaction.version`.
     #[must_use]
     pub fn new(settings: Settings, version: i16) -> Self {
         Self { settings, version, entries: BTreeMap::new(), activity: Activity::default() }
     }
 
-    /// The cluster's level of transaction.version has changed.
+    /// Updates the cluster's `transaction.version`.
     pub fn set_version(&mut self, version: i16) {
         self.version = version;
     }
 
-    /// All transactional ids, in order.
+    /// Returns all transactional IDs and their metadata, in order.
     pub fn entries(&self) -> impl Iterator<Item = (&TransactionalId, &Entry)> {
         self.entries.iter()
     }
 
-    /// How often things have happened since this was called last.
+    /// Returns and resets the activity counters.
     pub fn take_activity(&mut self) -> Activity {
         std::mem::take(&mut self.activity)
     }
 
-    /// Changes what is known of an id, and writes it down. Returns the producer as it goes on.
+    /// Updates a transactional ID's entry and appends its record. Returns the entry's producer ID and epoch.
     fn put(&mut self, id: &TransactionalId, entry: Entry, effects: &mut Effects<Transactions>) -> Transaction {
         let producer = entry.producer;
         // A transaction that uses the KIP-890 protocol keeps version 1 after a downgrade. Version 0 would lose the next
@@ -155,10 +167,10 @@ impl Transactions {
         producer
     }
 
-    /// Looks at an id again when its transaction has been open for long enough.
+    /// Schedules the timeout of an open transaction.
     fn watch(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        // A start in the future comes from a clock that was put back, or from a coordinator whose clock is ahead.
+        // The start time is in the future if the clock was set back or the previous coordinator's clock was ahead.
         entry.started = entry.started.min(now.wall);
         if let Some(at) = entry.times_out_at() {
             let left = at.millis_since(now.wall).max(0);
@@ -178,7 +190,7 @@ impl Transactions {
             entry.tells_at = None;
             entry.markers(id).into_iter().for_each(|markers| effects.once_committed(markers));
         }
-        // Of several wishes only the earliest was kept.
+        // Only the earliest deadline had a timer, so schedule the next one.
         let again = entry.waiting.iter().map(|waiting| waiting.until).chain(entry.tells_at).min();
         again.into_iter().for_each(|at| effects.wake(Timer::Id(TransactionalId::clone(id)), at));
         self.watch(now, id, effects);
@@ -193,7 +205,7 @@ impl Machine for Transactions {
 
     fn apply(&mut self, record: &Record, _: Origin) {
         match &record.value {
-            // A state that this version does not know is one that it cannot serve: the id is as if it were new.
+            // An entry with a state unknown to this version cannot be served, so the ID is treated as new.
             Some(value) => match Entry::of_record(value) {
                 Some(entry) => drop(self.entries.insert(TransactionalId::clone(&record.id), entry)),
                 None => drop(self.entries.remove(&record.id)),
@@ -202,7 +214,7 @@ impl Machine for Transactions {
         }
     }
 
-    /// No record of this log is written within a transaction.
+    /// Does nothing. Records in this log are never transactional.
     fn end_transaction(&mut self, _: ProducerId, _: Outcome) {}
 
     fn on_loaded(&mut self, now: Now, effects: &mut Effects<Self>) {

@@ -1,18 +1,18 @@
-//! DescribeTransactions, ListTransactions (KIP-664), and transactional ids that nobody uses any more.
+//! Handles DescribeTransactions, ListTransactions (KIP-664) and the expiration of unused transactional IDs.
 
 use crate::entry::{Entry, State};
 use crate::{Record, Reply, Timer, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Ticket};
 use types::ProducerId;
 
-/// Which transactional ids are listed; an empty list means all.
+/// The ListTransactions filter. An empty list matches all transactional IDs.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
-    /// States.
+    /// The states to match.
     pub states: Vec<State>,
-    /// Producer ids.
+    /// The producer IDs to match.
     pub producers: Vec<ProducerId>,
-    /// Only transactions that have been open for longer than this, ms.
+    /// Matches only transactions that have been open for longer than this many ms.
     pub open_for_ms: Option<i64>,
 }
 
@@ -29,7 +29,7 @@ impl Filter {
 }
 
 impl Transactions {
-    /// Tells of a transactional id; `None` when it is not known.
+    /// Responds with a transactional ID's metadata, or `None` if it is unknown.
     pub fn describe(&self, ticket: Ticket, id: &str, effects: &mut Effects<Transactions>) {
         let entry = self.entries.get(id).cloned();
         effects.reply(ticket, Ok(Reply::Described(entry.map(Box::new))));
@@ -42,7 +42,7 @@ impl Transactions {
         effects.reply(ticket, Ok(Reply::Listed(listed.collect())));
     }
 
-    /// Forgets transactional ids of which nothing was heard for a long time.
+    /// Deletes transactional IDs that have been idle for `transactional.id.expiration.ms`.
     pub(crate) fn expire(&mut self, now: Now, effects: &mut Effects<Transactions>) {
         let is_idle = |entry: &Entry| {
             !matches!(entry.state, State::Ongoing | State::PrepareCommit | State::PrepareAbort)

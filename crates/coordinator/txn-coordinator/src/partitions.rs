@@ -1,4 +1,4 @@
-//! AddPartitionsToTxn and AddOffsetsToTxn: the partitions that a transaction writes to.
+//! Handles AddPartitionsToTxn and AddOffsetsToTxn, which add partitions to a transaction.
 
 use crate::entry::{Entry, State};
 use crate::waiting::{Add, Request};
@@ -7,18 +7,19 @@ use coordinator_core::{Effects, Now, Ticket, Transaction};
 use types::{ErrorCode, Refusal};
 
 impl Add {
-    /// Whether the leader of a partition asks, for a batch that it has been sent.
+    /// Returns whether the request comes from a partition leader, on behalf of a produced batch.
     fn is_of_leader(&self) -> bool {
         self.verifies || self.client_version >= 2
     }
 }
 
 impl Transactions {
-    /// Adds partitions to the producer's transaction, which begins with the first of them, or says of each whether it
-    /// belongs to it.
+    /// Adds partitions to the producer's transaction, starting it if necessary. In verify-only mode, reports whether
+    /// each partition is already part of it.
     ///
     /// # Errors
-    /// Through the reply: INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED, CONCURRENT_TRANSACTIONS.
+    ///
+    /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
     pub fn add(&mut self, now: Now, ticket: Ticket, add: Add, effects: &mut Effects<Transactions>) {
         if self.entries.get(&add.id).is_some_and(|entry| entry.is_early(add.producer)) {
             let id = TransactionalId::clone(&add.id);
@@ -50,25 +51,26 @@ impl Transactions {
         effects.reply(ticket, Ok(Reply::Partitions(codes)));
     }
 
-    /// Whether only a later coordinator can have given out this epoch: this one has been deposed, and has not heard of
-    /// it. A leader that asks it would fence the producer for nothing, as in Kafka.
+    /// Returns whether only a newer coordinator can have issued this epoch, which means that this one has been replaced
+    /// without knowing it yet. Kafka would needlessly fence the producer when a partition leader asks in this case.
     fn is_behind(&self, id: &str, (producer_id, epoch): Transaction) -> bool {
         let known = self.entries.get(id).map(Entry::next_producer);
         known.is_some_and(|(known_id, newest)| known_id == producer_id && epoch > newest)
     }
 
-    /// The entry of a transactional id whose producer asks.
+    /// Returns the entry of a transactional ID after validating the requesting producer.
     ///
     /// # Errors
-    /// INVALID_PRODUCER_ID_MAPPING when the id is not known, or has another producer; PRODUCER_FENCED when that one has
-    /// another epoch.
+    ///
+    /// Returns INVALID_PRODUCER_ID_MAPPING if the transactional ID is unknown or has another producer ID, or
+    /// PRODUCER_FENCED if the epoch does not match.
     fn of_producer(&self, id: &str, (producer_id, epoch): Transaction) -> Result<&Entry, Refusal> {
         let entry = self.entries.get(id).filter(|entry| entry.producer.0 == producer_id);
         let Some(entry) = entry else {
             let why = format!("producer {producer_id} is not assigned to this transactional ID");
             return Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, why));
         };
-        // The last epoch of an id is there to fence the one before: nobody writes with it.
+        // A producer ID's maximum epoch exists only to fence the previous one. No producer writes with it.
         if entry.producer.1 != epoch || entry.state.is_prepared() {
             let why = format!("the current epoch of producer {producer_id} is {}, not {epoch}", entry.producer.1);
             return Err(Refusal::new(ErrorCode::ProducerFenced, why));

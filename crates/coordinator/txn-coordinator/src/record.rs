@@ -1,6 +1,6 @@
-//! The records of `__transaction_state`, in Kafka's own format.
+//! The records of `__transaction_state`, in Kafka's format.
 //!
-//! A key begins with its version as an int16, and so does a value; a missing value is a tombstone.
+//! Keys and values start with an int16 version. A null value is a tombstone.
 
 use crate::TransactionalId;
 use protocol::messages::transaction_log_key::TransactionLogKey;
@@ -8,25 +8,26 @@ use protocol::messages::transaction_log_value::TransactionLogValue;
 use protocol::wire::{Decode, DecodeError, Encode, Reader, Writer};
 use std::borrow::Cow;
 
-/// The one version of keys.
+/// The only key version.
 const KEY_VERSION: i16 = 0;
 
-/// The state of a transactional id, as the log holds it.
+/// The persisted state of a transactional ID.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
-    /// The id.
+    /// The transactional ID.
     pub id: TransactionalId,
-    /// Its producer and transaction; `None` when it is forgotten.
+    /// The producer and transaction metadata, or `None` for a tombstone.
     pub value: Option<TransactionLogValue<'static>>,
-    /// The version that the value is written in: 0, or 1 since transaction.version 1.
+    /// The version of the value: 0, or 1 since `transaction.version` 1.
     pub version: i16,
 }
 
 impl Record {
-    /// Key and value as the log holds them.
+    /// Encodes the key and value in the log format.
     ///
     /// # Panics
-    /// Never: what this coordinator makes fits the versions that it writes.
+    ///
+    /// Never in practice: this coordinator's records always fit the versions that it writes.
     #[must_use]
     pub fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         let key = TransactionLogKey { transactional_id: Cow::Borrowed(&self.id) };
@@ -34,10 +35,11 @@ impl Record {
         (prefixed(&key, KEY_VERSION), value)
     }
 
-    /// Reads a key and its value; `None` for a kind of record that a later Kafka has added.
+    /// Decodes a key and its value. Returns `None` for a record type added by a later Kafka version.
     ///
     /// # Errors
-    /// When the bytes are not what their version says.
+    ///
+    /// Fails if the bytes are invalid for their version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, DecodeError> {
         let mut reader = Reader::new(key);
         if reader.i16()? != KEY_VERSION {
@@ -51,7 +53,7 @@ impl Record {
         Ok(Some(Record { id, value: Some(value), version }))
     }
 
-    /// Bytes that the record takes in a batch, about.
+    /// Returns the record's approximate size in a batch, in bytes.
     pub(crate) fn size(&self) -> usize {
         let value = self.value.as_ref().map_or(0, |value| value.encoded_len(self.version).unwrap_or(0));
         self.id.len() + value + 8

@@ -1,4 +1,4 @@
-//! The answers to a producer, the markers for its partitions, and the records in the log.
+//! Tests of the coordinator's responses, transaction markers and log records.
 
 mod kafka;
 mod machine;
@@ -8,12 +8,13 @@ use coordinator_core::{Effects, Now, Origin, Outcome, Shard, Ticket, Transaction
 use std::collections::BTreeMap;
 use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 
-/// A producer and its epoch in few words.
+/// Builds a producer ID and epoch pair.
 pub(super) fn producer(id: i64, epoch: i16) -> Transaction {
     (ProducerId(id), ProducerEpoch(epoch))
 }
 
-/// A shard with a log in memory that commits at once, and partitions that are told when a test says so.
+/// Test fixture: a shard with an in-memory log that commits immediately. Markers are written only when the test says
+/// so.
 pub(super) struct World {
     pub(super) shard: Shard<Transactions>,
     pub(super) now: Now,
@@ -79,7 +80,7 @@ impl World {
         }
     }
 
-    /// Asks as a broker does: with a new producer id where one is needed.
+    /// Sends InitProducerId as the broker does, retrying with a new producer ID if one is needed.
     pub(super) fn start_init(&mut self, id: &str, known: Option<Transaction>) -> u64 {
         let mut init = Init { id: id.into(), timeout_ms: 60_000, known, spare: None };
         let again = init.clone();
@@ -136,7 +137,7 @@ impl World {
         self.producer_of(ticket)
     }
 
-    /// All partitions confirm what they were told.
+    /// Acknowledges all pending markers.
     pub(super) fn tell_all(&mut self) {
         for markers in std::mem::take(&mut self.markers) {
             self.on_markers_written(&markers, &markers.partitions, &Partitions::new());
@@ -162,7 +163,7 @@ impl World {
         self.shard.machine().entries().find(|(id, _)| ***id == *"tx").expect("known").1.state
     }
 
-    /// The coordinator moves: another one folds the log in.
+    /// Simulates a coordinator move by loading a new shard from the log.
     pub(super) fn reload(&mut self) {
         let mut shard = Shard::new(Transactions::new(Settings::default(), self.version));
         for (at, record) in self.log.iter().enumerate() {
@@ -188,7 +189,7 @@ fn partitions(all: &[(&str, i32)]) -> Partitions {
 }
 
 #[test]
-fn each_end_raises_the_epoch_and_is_told_when_it_is_decided() {
+fn each_end_bumps_the_epoch_and_writes_markers() {
     let mut world = World::new(2);
     assert_eq!(world.init("tx", None), Ok(producer(1, 0)));
     for (epoch, outcome) in [(0, Outcome::Commit), (1, Outcome::Abort)] {
@@ -204,9 +205,9 @@ fn each_end_raises_the_epoch_and_is_told_when_it_is_decided() {
     assert_eq!(world.state(), State::CompleteAbort);
 }
 
-/// R34: a delayed EndTxn of one transaction must not end the next.
+/// A delayed EndTxn for one transaction must not end the next one.
 #[test]
-fn r34_an_end_counts_for_its_own_transaction_only() {
+fn delayed_end_txn_does_not_end_next_transaction() {
     let mut world = World::new(2);
     let first = world.init("tx", None).unwrap();
     world.add(first, &[("t", 0)]).unwrap();
@@ -223,7 +224,7 @@ fn r34_an_end_counts_for_its_own_transaction_only() {
 }
 
 #[test]
-fn a_client_that_keeps_its_epoch_is_served_as_before() {
+fn old_client_keeps_its_epoch_across_transactions() {
     let mut world = World::new(2);
     let it = world.init("tx", None).unwrap();
     for outcome in [Outcome::Commit, Outcome::Abort] {
@@ -237,9 +238,9 @@ fn a_client_that_keeps_its_epoch_is_served_as_before() {
     assert_eq!(world.end(it, Outcome::Commit, 0), Err(ErrorCode::InvalidTxnState));
 }
 
-/// Kafka refuses such requests, and clients ask again after up to 100 ms.
+/// Kafka rejects such requests, and clients retry after up to 100 ms.
 #[test]
-fn who_comes_while_partitions_are_told_waits_for_them() {
+fn requests_wait_for_pending_markers() {
     let mut world = World::new(2);
     let first = world.init("tx", None).unwrap();
     world.add(first, &[("t", 0)]).unwrap();
@@ -254,9 +255,9 @@ fn who_comes_while_partitions_are_told_waits_for_them() {
     assert_eq!(world.codes_of(early), Err(ErrorCode::ConcurrentTransactions), "not for ever");
 }
 
-/// A client that rolls back before it has sent anything ends a transaction that the coordinator has not heard of.
+/// A client that aborts before sending anything ends a transaction that the coordinator does not know about.
 #[test]
-fn an_abort_right_after_a_commit_waits_for_the_commit_and_fences_nobody() {
+fn abort_right_after_commit_waits_and_does_not_fence() {
     for used_up in [false, true] {
         let mut world = World::new(2);
         let mut it = world.init("tx", None).unwrap();
@@ -278,7 +279,7 @@ fn an_abort_right_after_a_commit_waits_for_the_commit_and_fences_nobody() {
 }
 
 #[test]
-fn another_producer_aborts_what_the_first_has_left_open() {
+fn new_producer_aborts_open_transaction() {
     let mut world = World::new(2);
     let old = world.init("tx", None).unwrap();
     world.add(old, &[("t", 0)]).unwrap();
@@ -292,9 +293,10 @@ fn another_producer_aborts_what_the_first_has_left_open() {
     assert_eq!(world.init("tx", Some(old)), Err(ErrorCode::ProducerFenced));
 }
 
-/// Kafka 4.4.0 answers the commit with INVALID_TXN_STATE, which is fatal; later it does as here (KAFKA-20785).
+/// Kafka 4.4.0 responds to the commit with the fatal INVALID_TXN_STATE. Later versions behave as tested here
+/// (KAFKA-20785).
 #[test]
-fn a_transaction_that_is_open_for_too_long_is_aborted_and_its_producer_goes_on() {
+fn timed_out_transaction_is_aborted_and_producer_recovers() {
     for reloads in [false, true] {
         let mut world = World::new(2);
         let it = world.init("tx", None).unwrap();
@@ -317,9 +319,10 @@ fn a_transaction_that_is_open_for_too_long_is_aborted_and_its_producer_goes_on()
     }
 }
 
-/// It stayed open, and held up all readers of committed records, for as long as the clock was put back.
+/// Regression test: the transaction stayed open and blocked all `read_committed` consumers for as long as the clock had
+/// been set back.
 #[test]
-fn a_transaction_times_out_although_the_clock_was_put_back() {
+fn transaction_times_out_after_clock_is_set_back() {
     for reloads in [false, true] {
         let mut world = World::new(2);
         let it = world.init("tx", None).unwrap();
@@ -337,7 +340,7 @@ fn a_transaction_times_out_although_the_clock_was_put_back() {
 }
 
 #[test]
-fn a_coordinator_that_takes_over_goes_on_telling() {
+fn new_coordinator_resumes_writing_markers() {
     let mut world = World::new(2);
     let it = world.init("tx", None).unwrap();
     world.add(it, &[("t", 0), ("t", 1), ("u", 5)]).unwrap();
@@ -356,7 +359,7 @@ fn a_coordinator_that_takes_over_goes_on_telling() {
 }
 
 #[test]
-fn a_producer_whose_epochs_are_used_up_gets_another_id() {
+fn epoch_exhaustion_assigns_new_producer_id() {
     let mut world = World::new(2);
     let mut it = world.init("tx", None).unwrap();
     while it.1.0 < i16::MAX - 1 {
@@ -372,10 +375,9 @@ fn a_producer_whose_epochs_are_used_up_gets_another_id() {
     world.add(producer(2, 0), &[("t", 0)]).unwrap();
 }
 
-/// The epoch that fences the last one has no next.
-/// A coordinator that was deposed and has not heard of it fences nobody (R19).
+/// A coordinator that has been replaced without knowing it must not fence producers.
 #[test]
-fn a_producer_that_only_a_later_coordinator_can_know_is_sent_there() {
+fn epoch_from_newer_coordinator_returns_not_coordinator() {
     let mut world = World::new(2);
     assert_eq!(world.init("tx", None), Ok(producer(1, 0)));
     assert_eq!(world.add(producer(1, 1), &[("t", 0)]), Err(ErrorCode::NotCoordinator));
@@ -385,7 +387,7 @@ fn a_producer_that_only_a_later_coordinator_can_know_is_sent_there() {
 }
 
 #[test]
-fn a_producer_that_is_fenced_with_its_last_epoch_goes_on_with_another_id() {
+fn producer_fenced_at_last_epoch_gets_new_id() {
     let mut world = World::new(2);
     let mut it = world.init("tx", None).unwrap();
     while it.1.0 < i16::MAX - 1 {
@@ -399,7 +401,7 @@ fn a_producer_that_is_fenced_with_its_last_epoch_goes_on_with_another_id() {
 }
 
 #[test]
-fn partitions_that_a_client_has_not_added_are_told_apart() {
+fn verification_reports_partitions_not_in_transaction() {
     let mut world = World::new(2);
     let it = world.init("tx", None).unwrap();
     world.add(it, &[("t", 0)]).unwrap();
@@ -410,7 +412,7 @@ fn partitions_that_a_client_has_not_added_are_told_apart() {
 }
 
 #[test]
-fn an_id_that_nobody_uses_is_forgotten_but_no_open_transaction() {
+fn idle_transactional_id_expires_but_active_one_does_not() {
     let mut world = World::new(2);
     let it = world.init("tx", None).unwrap();
     world.init("idle", None).unwrap();
@@ -424,7 +426,7 @@ fn an_id_that_nobody_uses_is_forgotten_but_no_open_transaction() {
 }
 
 #[test]
-fn a_timeout_that_the_broker_does_not_allow_is_refused() {
+fn invalid_transaction_timeout_is_rejected() {
     let mut world = World::new(2);
     for timeout_ms in [0, -1, 900_001] {
         let init = Init { id: "tx".into(), timeout_ms, known: None, spare: None };

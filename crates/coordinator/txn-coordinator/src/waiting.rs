@@ -1,13 +1,13 @@
-//! Requests that come while the partitions of the last transaction are being told. Kafka refuses them, and clients ask
-//! again after 20 to 100 ms; here they wait for the few ms that it takes.
+//! Requests that arrive while the previous transaction's markers are being written. Kafka rejects them and clients
+//! retry after 20 to 100 ms. Here they wait for the few ms that the markers take.
 
 use crate::{Reply, Timer, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
 use types::{ErrorCode, Monotonic, ProducerId, Refusal};
 
-/// How long a request waits at most: a partition may have no leader for a while.
+/// Maximum wait time in ms. A partition may have no leader for a while.
 const WAIT_MS_MAX: i64 = 1_000;
-/// Requests that wait for one transactional id; more are refused at once.
+/// Maximum number of waiting requests per transactional ID. Further requests are rejected immediately.
 const WAITING_MAX: usize = 32;
 
 /// A request that waits.
@@ -27,7 +27,7 @@ pub(crate) enum Request {
 }
 
 impl Transactions {
-    /// Keeps a request until the transaction of `id` is over.
+    /// Parks a request until the transaction of `id` completes.
     pub(crate) fn wait(
         &mut self,
         now: Now,
@@ -46,7 +46,7 @@ impl Transactions {
         }
     }
 
-    /// The transaction is over: the requests that have waited for that are served, in the order in which they came.
+    /// Processes the requests that waited for the transaction to complete, in arrival order.
     pub(crate) fn serve_waiting(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let waiting = self.entries.get_mut(id).map(|entry| std::mem::take(&mut entry.waiting)).unwrap_or_default();
         for Waiting { ticket, request, .. } in waiting {
@@ -58,7 +58,7 @@ impl Transactions {
         }
     }
 
-    /// Refuses those that have waited for long enough.
+    /// Rejects waiting requests whose deadline has passed.
     pub(crate) fn refuse_late(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         for late in entry.waiting.extract_if(.., |waiting| waiting.until <= now.mono) {
@@ -74,45 +74,45 @@ fn concurrent() -> Result<Reply, Refusal> {
     ))
 }
 
-/// Partitions that a producer writes to, or wants to.
+/// A request to add partitions to a transaction, or to verify them.
 #[derive(Clone, Debug)]
 pub struct Add {
-    /// Its transactional id.
+    /// The transactional ID.
     pub id: TransactionalId,
-    /// The producer.
+    /// The producer ID and epoch.
     pub producer: Transaction,
     /// Topics and partitions.
     pub partitions: Vec<(Box<str>, i32)>,
-    /// Only asks whether they belong to its transaction, which the client has to have seen to.
+    /// Whether to only verify that the client has already added the partitions to its transaction.
     pub verifies: bool,
-    /// The transaction.version that the client speaks.
+    /// The `transaction.version` that the client uses.
     pub client_version: i16,
 }
 
-/// A producer that wants to write under a transactional id.
+/// An InitProducerId request for a transactional ID.
 #[derive(Clone, Debug)]
 pub struct Init {
-    /// The id.
+    /// The transactional ID.
     pub id: TransactionalId,
-    /// How long its transactions may be open, ms.
+    /// The transaction timeout in ms.
     pub timeout_ms: i32,
-    /// Itself, when it goes on after an error.
+    /// The client's current producer ID and epoch, if it is recovering from an error.
     pub known: Option<Transaction>,
-    /// A producer id that was never given out, for when one is needed: [`Reply::NeedsProducerId`].
+    /// An unused producer ID, supplied after [`Reply::NeedsProducerId`].
     pub spare: Option<ProducerId>,
 }
 
-/// A producer that ends its transaction.
+/// An EndTxn request.
 #[derive(Clone, Debug)]
 pub struct End {
-    /// Its transactional id.
+    /// The transactional ID.
     pub id: TransactionalId,
-    /// The producer.
+    /// The producer ID and epoch.
     pub producer: Transaction,
-    /// How it ends.
+    /// Whether to commit or abort.
     pub outcome: Outcome,
-    /// The transaction.version that the client speaks.
+    /// The `transaction.version` that the client uses.
     pub client_version: i16,
-    /// A producer id that was never given out, for when one is needed: [`Reply::NeedsProducerId`].
+    /// An unused producer ID, supplied after [`Reply::NeedsProducerId`].
     pub spare: Option<ProducerId>,
 }

@@ -1,4 +1,5 @@
-//! The memory of a transactional id with an open transaction. In a process of its own, for it counts the whole heap.
+//! Measures the memory used by a transactional ID with an open transaction. Runs in its own process because it counts
+//! the entire heap.
 
 use coordinator_core::{Effects, Now, Shard, Ticket};
 use thalweg_txn_coordinator::{Add, Init, Reply, Settings, TransactionalId, Transactions};
@@ -11,7 +12,7 @@ const IDS: i64 = 100_000;
 const BYTES_MAX: i64 = 1_024;
 const NOW: Now = Now { mono: Monotonic(1), wall: Timestamp(1_000_000) };
 
-/// A log that commits at once and keeps nothing.
+/// A shard whose log commits immediately and discards its records.
 struct Committed {
     shard: Shard<Transactions>,
     end: i64,
@@ -33,7 +34,7 @@ impl Committed {
 }
 
 #[test]
-fn an_open_transaction_takes_at_most_a_kilobyte() {
+fn open_transaction_uses_at_most_one_kilobyte() {
     let mut log = Committed { shard: Shard::new(Transactions::new(Settings::default(), 2)), end: 0, asked: 0 };
     log.shard.open(NOW, Offset::ZERO, Offset::ZERO);
     let before = counting_allocator::live_bytes();

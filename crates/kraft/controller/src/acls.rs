@@ -1,4 +1,4 @@
-//! Adding and removing ACLs (KIP-11, KIP-290).
+//! Creates and deletes ACLs (KIP-11, KIP-290).
 
 use crate::{Controller, Decision, VersionedRecord};
 use authorizer::{Acl, Filter, Operation, Pattern, Permission, ResourceType};
@@ -12,11 +12,11 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, Refusal, Uuid};
 
-/// ACLs that one request may add or remove: all of them are one batch of the metadata log.
+/// Maximum number of ACLs that one request may create or delete. All of them go into one batch of the metadata log.
 const CHANGES_MAX: usize = 10_000;
 
 impl Controller {
-    /// CreateAcls. An ACL that is there already is not added again, and is no error.
+    /// Handles CreateAcls. Creating an existing ACL succeeds and adds nothing.
     #[must_use]
     pub fn create_acls(&mut self, request: &CreateAclsRequest<'_>) -> Decision<CreateAclsResponse<'static>> {
         let mut known: BTreeSet<Acl> = self.acls().into_values().collect();
@@ -44,7 +44,7 @@ impl Controller {
         Decision { records, reply: CreateAclsResponse { results, ..CreateAclsResponse::default() } }
     }
 
-    /// DeleteAcls. Filters select among the ACLs that are there before the request, each for itself.
+    /// Handles DeleteAcls. Each filter is matched independently against the ACLs that existed before the request.
     #[must_use]
     pub fn delete_acls(&self, request: &DeleteAclsRequest<'_>) -> Decision<DeleteAclsResponse<'static>> {
         let known = self.acls();
@@ -95,7 +95,7 @@ impl Controller {
     }
 }
 
-/// Names the first word that a filter may have and an ACL may not.
+/// Returns the error for the first field whose value is not valid in an ACL, such as the filter-only ANY or MATCH.
 fn unsuitable([kind, pattern, operation, permission]: [i8; 4]) -> Refusal {
     let words = [
         (ResourceType::from_code(kind).is_none(), "resourceType", kind),
@@ -165,9 +165,9 @@ mod tests {
     use std::collections::BTreeMap;
     use types::{ErrorCode, SeededRng};
 
-    /// Seen in Kafka 4.4.0: hosts may be ranges from metadata.version 4.4-IV1 on, and anything else is taken.
+    /// Observed in Kafka 4.4.0: host ranges require `metadata.version` 4.4-IV1, and any other host string is accepted.
     #[test]
-    fn kafka_4_4_0_ranges_of_hosts_need_their_metadata_version() {
+    fn kafka_4_4_0_host_ranges_require_metadata_version() {
         let settings = Settings {
             node_id: types::NodeId(1),
             cluster_id: "c".to_owned(),

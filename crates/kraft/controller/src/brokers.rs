@@ -1,4 +1,13 @@
-//! Registration, sessions and fencing of brokers, and what that does to the partitions that they have.
+//! Broker registration, sessions and fencing, and the resulting partition changes.
+//!
+//! Broker state transitions:
+//!
+//! - Unregistered to fenced: BrokerRegistration. A new incarnation also replaces and fences the previous one.
+//! - Fenced to unfenced: a heartbeat shows that the broker has replayed its own registration record.
+//! - Unfenced to fenced: the session expires, the process exits, or a heartbeat requests fencing.
+//! - Unfenced to controlled shutdown: a heartbeat requests shutdown. The broker's partitions get new leaders.
+//! - Controlled shutdown to fenced: all other unfenced brokers have replayed the leader changes.
+//! - Any state to unregistered: UnregisterBroker.
 
 use crate::partition_change::Wish;
 use crate::{Controller, Decision, VersionedRecord};
@@ -17,10 +26,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{BrokerEpoch, ErrorCode, Monotonic, NodeId, Offset, Refusal, Uuid};
 
-/// A broker may miss so many heartbeats, however seldom it sends them: those of Apache Kafka do so every 2 s, and our
-/// sessions are shorter than theirs.
+/// Number of heartbeats that a broker may miss, whatever its interval. Apache Kafka brokers send one every 2 s, and
+/// Thalweg's session timeout is shorter than Kafka's.
 const HEARTBEATS_MISSED_MAX: i64 = 4;
-/// The default of Kafka's brokers. A longer pause is no rhythm.
+/// Upper bound on the estimated heartbeat interval, equal to Kafka's default. A longer gap is not treated as a regular
+/// interval.
 const HEARTBEAT_INTERVAL_MAX_MS: i64 = 2_000;
 
 /// Returns the response to a heartbeat that changes no metadata: that of an unfenced broker that has nothing to report.
@@ -39,10 +49,13 @@ pub fn routine_heartbeat(image: &MetadataImage, request: &BrokerHeartbeatRequest
 }
 
 impl Controller {
-    /// Registers a broker. Its epoch is the offset that the registration record gets, so the shell gives the log's end.
+    /// Registers a broker. The broker epoch is the offset of the registration record, so the caller passes the log end
+    /// offset.
     ///
     /// # Errors
-    /// Another cluster's id, another incarnation's live session, or features that do not cover the finalized ones.
+    ///
+    /// Fails if the cluster ID differs, another incarnation has a live session, or the broker does not support the
+    /// finalized feature levels.
     pub fn register_broker(
         &self,
         now: Monotonic,
@@ -62,11 +75,11 @@ impl Controller {
                 if known.record.incarnation_id == request.incarnation_id
                     && known.record.log_dirs == request.log_dirs =>
             {
-                // The answer to an earlier request was lost.
+                // The response to an earlier request was lost.
                 let broker_epoch = known.epoch().0;
                 return Ok(Decision::only(BrokerRegistrationResponse { broker_epoch, ..Default::default() }));
             }
-            // Once it is fenced its session says nothing: it has stopped, or was seen to have gone.
+            // A fenced broker's session is ignored: the broker has shut down or is known to be gone.
             Some(known) if !known.is_fenced() && self.sessions.get(&node).is_some_and(|until| *until > now) => {
                 let why = format!("broker {node} is already registered, and its session has not expired");
                 return Err(Refusal::new(ErrorCode::DuplicateBrokerRegistration, why));
@@ -111,20 +124,21 @@ impl Controller {
         Ok(Decision { records, reply: BrokerRegistrationResponse { broker_epoch, ..Default::default() } })
     }
 
-    /// Whether no other broker is registered.
+    /// Returns whether no other broker is registered.
     fn is_alone(&self, node: NodeId) -> bool {
         self.image.brokers().all(|broker| broker.node() == node)
     }
 
-    /// The earlier incarnation of a broker leads nothing any more. One that did not stop cleanly may have lost the end
-    /// of its logs, so it leads no partition for having had everything either (KIP-966). Alone it goes on where it was:
-    /// nobody could take over.
+    /// Returns the records that remove leadership from a broker's previous incarnation. After an unclean shutdown the
+    /// broker may have lost the tail of its logs, so it is also removed from the eligible leader replicas (KIP-966).
+    /// The only broker in a cluster keeps its state, because no other can take over.
     fn end_earlier(&self, request: &BrokerRegistrationRequest<'_>) -> Vec<VersionedRecord> {
         let node = NodeId(request.broker_id);
         if self.is_alone(node) {
             return Vec::new();
         }
-        // An id that was unregistered may still be named as eligible, and nothing is known of its new disk.
+        // An unregistered ID may still be listed as an eligible leader replica, but the contents of its new disk are
+        // unknown.
         let Some(known) = self.image.broker(node) else { return self.without(&[node], &[node]) };
         let lossy = if known.epoch().0 == request.previous_broker_epoch { vec![] } else { vec![node] };
         if known.is_fenced() && lossy.is_empty() {
@@ -138,7 +152,8 @@ impl Controller {
         records
     }
 
-    /// Refuses a broker that is older than the cluster's features, with everything that stands in its way.
+    /// Rejects a broker that does not support the cluster's finalized feature levels. The error lists all unsupported
+    /// features.
     fn check_features(&self, request: &BrokerRegistrationRequest<'_>) -> Result<(), Refusal> {
         let (mut beyond, mut lowered) = (Vec::new(), String::new());
         for (name, level) in self.image.finalized_features() {
@@ -172,14 +187,17 @@ impl Controller {
         }
     }
 
-    /// Notes that a broker lives, and unfences it once it has read its own registration in the metadata: before, it has
-    /// none of its partitions. One that wants to be fenced leads nothing any more. Nor do the replicas in the log dirs
-    /// that it says are offline (KIP-858), until the broker registers with these dirs again.
+    /// Handles BrokerHeartbeat. Renews the session, and unfences the broker once it has replayed its own registration;
+    /// before that, it hosts none of its partitions. A broker that requests fencing loses its leaderships. So do
+    /// replicas in log directories that it reports as offline (KIP-858), until it registers with those directories
+    /// again.
     ///
-    /// A broker that wants to stop hands its partitions over first, and serves until all others know their new leaders.
+    /// A broker that requests shutdown first hands over its partitions, and keeps serving until all other brokers know
+    /// the new leaders.
     ///
     /// # Errors
-    /// When the broker's epoch is not its current one.
+    ///
+    /// Fails if the broker is not registered or its epoch is stale.
     pub fn heartbeat(
         &mut self,
         now: Monotonic,
@@ -222,7 +240,8 @@ impl Controller {
         }
     }
 
-    /// A broker's interval is the shorter of its last two pauses: a single late heartbeat does not lengthen a session.
+    /// Renews a broker's session. The heartbeat interval is estimated as the shorter of the last two gaps, so that one
+    /// late heartbeat does not lengthen the session.
     fn renew_session(&mut self, node: NodeId, now: Monotonic) {
         let [earlier, last] = self.heard.get(&node).copied().unwrap_or([now; 2]);
         self.heard.insert(node, [last, now]);
@@ -232,22 +251,23 @@ impl Controller {
         self.sessions.insert(node, now.plus_millis(session_ms));
     }
 
-    /// Whether a broker that stops has nothing left that others wait for. All brokers that serve then know that its
-    /// partitions have other leaders, or there is nobody else.
+    /// Returns whether a broker's controlled shutdown is complete: all other unfenced brokers know the new leaders of
+    /// its partitions, or there are no others.
     fn has_handed_over(&self, node: NodeId) -> bool {
         let mut others = self.image.brokers().filter(|other| other.node() != node && !other.is_fenced()).peekable();
         if others.peek().is_none() {
             return true;
         }
         let is_leaving = self.image.broker(node).is_some_and(BrokerRegistration::is_shutting_down);
-        // A controller that took over since knows of no end of the records, and lets it go.
+        // A controller that took over in the meantime does not know the handover offset and lets the broker shut down.
         let told = self.leaving.get(&node).copied().unwrap_or(Offset::ZERO);
         let has_read =
             |other: &BrokerRegistration| self.read_up_to.get(&other.node()).is_some_and(|offset| *offset >= told.0);
         is_leaving && others.all(has_read)
     }
 
-    /// The records that give a broker's partitions to others, once.
+    /// Returns the records that start a controlled shutdown and move the broker's leaderships, or none if it has
+    /// already started.
     fn hand_over(&mut self, node: NodeId, epoch: BrokerEpoch, log_end: Offset) -> Vec<VersionedRecord> {
         if self.image.broker(node).is_none_or(BrokerRegistration::is_shutting_down) {
             return Vec::new();
@@ -264,7 +284,8 @@ impl Controller {
         records
     }
 
-    /// The records that let a broker serve, and lead all that it may with some of its log dirs `offline`.
+    /// Returns the records that unfence a broker, update its offline and cordoned log directories, and elect it where
+    /// it can lead.
     fn keep_serving(
         &self,
         node: NodeId,
@@ -288,7 +309,7 @@ impl Controller {
             };
             records.push((record.into(), self.version().registration_change_version()));
         }
-        // KIP-1066: no new replica goes into a cordoned log dir.
+        // KIP-1066: no new replica is placed in a cordoned log directory.
         let known = broker.record.cordoned_log_dirs.as_deref().unwrap_or_default();
         if let Some(cordoned) = request.cordoned_log_dirs.as_ref().filter(|cordoned| cordoned[..] != *known)
             && self.version().has_cordons()
@@ -301,7 +322,8 @@ impl Controller {
             };
             records.push((record.into(), self.version().registration_change_version()));
         }
-        // Also without a new one: a replica may have been assigned to a dir that was offline already.
+        // Run this even without a newly failed directory: a replica may have been assigned to one that was already
+        // offline.
         if was_fenced || !offline.is_empty() {
             records.extend(self.reconsider(node, |partition| {
                 let directory = partition.directory_of(node);
@@ -311,7 +333,8 @@ impl Controller {
         records
     }
 
-    /// Fences a broker that has stopped, has gone or was not heard of: its partitions get other leaders.
+    /// Returns the records that fence a broker that has stopped, exited or timed out, and elect new leaders for its
+    /// partitions.
     #[must_use]
     pub fn fence(&self, node: NodeId) -> Vec<VersionedRecord> {
         let Some(broker) = self.image.broker(node).filter(|broker| !broker.is_fenced()) else { return Vec::new() };
@@ -320,11 +343,13 @@ impl Controller {
         records
     }
 
-    /// This controller is the active one now. It has heard of no broker yet, so each gets a whole session, but for its
-    /// `own`: they live in one process, and an earlier one has ended.
+    /// Starts broker sessions when this controller becomes active. It has received no heartbeats yet, so each broker
+    /// gets a full session. The exception is `own`, the broker in this process, whose previous incarnation must have
+    /// ended.
     ///
-    /// `predecessor` is the node of the last active controller, with the time when the quorum last heard from it. The
-    /// session of its broker began then: else the time of the election would be added to that of a silent host.
+    /// `predecessor` is the previous active controller's node and the time when the quorum last heard from it. The
+    /// session of that node's broker starts at that time. Otherwise the election time would be added to the time needed
+    /// to detect an unresponsive host.
     pub fn begin_sessions(&mut self, now: Monotonic, own: NodeId, predecessor: Option<(NodeId, Monotonic)>) {
         let begun = |node| predecessor.filter(|(last, _)| *last == node).map_or(now, |(_, heard_at)| heard_at);
         let until = |node| begun(node).plus_millis(self.settings.session_timeout_ms);
@@ -354,14 +379,15 @@ impl Controller {
         }
         let nodes: Vec<NodeId> = gone.iter().map(|broker| broker.node()).collect();
         let fencing = gone.into_iter().map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1));
-        // All at once: else each of them would find the others in sync.
+        // Remove them together. Otherwise each would still see the others in the ISR.
         fencing.chain(self.without(&nodes, &[])).collect()
     }
 
-    /// UnregisterBroker: forgets a broker that does not come back.
+    /// Handles UnregisterBroker, which permanently removes a broker.
     ///
     /// # Errors
-    /// BROKER_ID_NOT_REGISTERED.
+    ///
+    /// Returns BROKER_ID_NOT_REGISTERED if the broker is unknown.
     pub fn unregister_broker(
         &self,
         request: &UnregisterBrokerRequest,
@@ -391,8 +417,8 @@ impl Controller {
         (record.into(), self.version().registration_change_version())
     }
 
-    /// The changes in the partitions of a broker that comes, or some of whose log dirs do. `is_here` says whether its
-    /// replica can be reached from now on.
+    /// Returns the partition changes for a broker that is unfenced or whose log directories changed. `is_here` returns
+    /// whether its replica of a partition is now online.
     fn reconsider(&self, node: NodeId, is_here: impl Fn(&PartitionRegistration) -> bool) -> Vec<VersionedRecord> {
         self.changed(|topic, partition| {
             if !partition.replicas.contains(&node) {
@@ -405,8 +431,8 @@ impl Controller {
         })
     }
 
-    /// The changes in the partitions of brokers that go: other leaders, and fewer replicas in sync. Those that are
-    /// `lossy` may not have everything any more.
+    /// Returns the partition changes for brokers that go offline: new leaders and smaller ISRs. Brokers in `lossy` may
+    /// have lost committed records.
     fn without(&self, gone: &[NodeId], lossy: &[NodeId]) -> Vec<VersionedRecord> {
         self.changed(|topic, partition| {
             if !partition.replicas.iter().any(|replica| gone.contains(replica)) {
@@ -418,7 +444,7 @@ impl Controller {
         })
     }
 
-    /// The records of all partitions that something changes in.
+    /// Applies `change` to every partition and returns the resulting records.
     fn changed(
         &self,
         change: impl Fn(&TopicImage, &PartitionRegistration) -> Option<(PartitionRegistration, PartitionChangeRecord)>,
@@ -436,7 +462,8 @@ impl Controller {
         records
     }
 
-    /// Whether a replica can lead its partition, if it is in sync: its broker serves, and has its log dir.
+    /// Returns whether a replica could lead its partition if it is in sync: its broker is active and its log directory
+    /// is online.
     pub(crate) fn can_lead(&self, partition: &PartitionRegistration, node: NodeId) -> bool {
         self.image.broker(node).is_some_and(|broker| {
             let is_serving = !broker.is_fenced() && !broker.is_shutting_down();

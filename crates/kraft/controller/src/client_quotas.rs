@@ -1,4 +1,4 @@
-//! Changing the quotas of clients (KIP-546), with the checks of Kafka's controller.
+//! Alters client quotas (KIP-546), with the same validation as Kafka's controller.
 
 use crate::{Controller, Decision};
 use metadata::QuotaEntity;
@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use types::{ErrorCode, Refusal};
 
-/// How far a whole number may be off in the message, which has only numbers with fractions.
+/// Tolerance for integer quota values, which the request carries as floating-point numbers.
 const EPSILON: f64 = 1e-6;
 
 impl Controller {
-    /// AlterClientQuotas.
+    /// Handles AlterClientQuotas.
     #[must_use]
     pub fn alter_client_quotas(
         &self,
@@ -68,7 +68,7 @@ impl Controller {
     }
 }
 
-/// The parts of an entity in the order in which Kafka tells them.
+/// Sorts an entity's components in the order that Kafka returns them.
 fn in_order(mut entity: Vec<told::EntityData<'static>>) -> Vec<told::EntityData<'static>> {
     entity.sort_by_key(|part| ["client-id", "user", "ip"].iter().position(|kind| *kind == part.entity_type));
     entity
@@ -110,7 +110,7 @@ fn entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, Refusal> {
         Some(_) if entity.len() > 1 => {
             invalid("Invalid quota entity combination, IP entity should not be combined with User or ClientId")
         }
-        // Kafka looks names up, and then compares them with addresses: such a quota holds for nobody.
+        // Kafka accepts resolvable host names but later compares them with addresses, so such a quota never applies.
         Some(Some(ip)) if ip.parse::<IpAddr>().is_err() => invalid(format!("{ip} is not a valid IP address.")),
         _ => Ok(entity),
     }

@@ -1,4 +1,4 @@
-//! Changing configs of topics, brokers and groups (KIP-339).
+//! Alters the configs of topics, brokers and groups (KIP-339).
 
 use crate::dead_letters::{self, DeadLetterAuthor};
 use crate::internal_topics::InternalTopic;
@@ -36,12 +36,13 @@ type Values = BTreeMap<String, String>;
 
 const MIN_ISR: &str = "min.insync.replicas";
 
-/// Configs that Kafka changes on a running broker, and only a restart changes here: to take one would be to promise it.
+/// Configs that Kafka can change dynamically but Thalweg reads only at startup. They are rejected, because accepting
+/// one would imply that it took effect.
 const AT_START: [&str; 4] =
     ["config.providers", "listeners", "listener.security.protocol.map", "principal.builder.class"];
 
 impl Controller {
-    /// IncrementalAlterConfigs. `author` is the client that sent the request.
+    /// Handles IncrementalAlterConfigs. `author` is the client that sent the request.
     #[must_use]
     pub fn incremental_alter_configs(
         &self,
@@ -72,7 +73,7 @@ impl Controller {
         Decision { records, reply }
     }
 
-    /// AlterConfigs, which replaces all configs of a resource.
+    /// Handles AlterConfigs, which replaces all configs of a resource.
     #[must_use]
     pub fn alter_configs(
         &self,
@@ -219,7 +220,7 @@ impl Controller {
         }
     }
 
-    /// Checks a topic's configs for tiered storage, and the change from those that it has.
+    /// Validates a topic's tiered storage configs and the change from its current ones.
     pub(crate) fn check_tiering(&self, before: &Values, topic: &Values) -> Result<(), ConfigError> {
         let of_all =
             |name: &str| self.image.configs(kind::BROKER, "").find(|(key, _)| *key == name).map(|(_, value)| value);
@@ -227,7 +228,8 @@ impl Controller {
         config::validate_tiering(before, topic, &|name| node(name).map(str::to_owned))
     }
 
-    /// A group's session and heartbeat stay between the bounds that the brokers set for them (KIP-848).
+    /// Checks that a group config, such as the session timeout or heartbeat interval, is within the broker's bounds
+    /// (KIP-848).
     pub(crate) fn check_group_bounds(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         let Some((kind, rest)) = key.split_once('.') else { return Ok(()) };
         let Ok(number) = value.trim().parse::<i64>() else { return Ok(()) };
@@ -246,13 +248,14 @@ impl Controller {
         }
     }
 
-    /// The value in the node's file, or else the default.
+    /// Returns a static config from the node's configuration file, or its default.
     fn node_config(&self, name: &str) -> Option<&str> {
         let set = self.settings.node_configs.get(name).map(String::as_str);
         set.or_else(|| node_row(name).and_then(|row| row.default))
     }
 
-    /// A session is longer than the time between two heartbeats, be they the group's own or the brokers'.
+    /// Checks that the effective session timeout exceeds the effective heartbeat interval, whether set on the group or
+    /// the broker.
     fn check_group_sessions(&self, values: &Values) -> Result<(), ConfigError> {
         for kind in ["consumer", "share", "streams"] {
             let (session, heartbeat) = (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
@@ -270,7 +273,7 @@ impl Controller {
         Ok(())
     }
 
-    /// The brokers' word on a group's config, where it has bounds of another shape.
+    /// Checks group configs whose broker-level constraints are not a min/max pair.
     fn check_group_choice(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         let node = |name: &str| self.node_config(name).unwrap_or_default();
         match key {
@@ -326,7 +329,7 @@ impl Controller {
         values.iter().try_for_each(check).map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why))
     }
 
-    /// The names of a broker's listeners, and of those that controllers have.
+    /// Returns the names of a broker's listeners and of the controller listeners.
     fn listeners_of(&self, broker: &str) -> Vec<String> {
         let registered = broker.parse().ok().and_then(|id| self.image.broker(NodeId(id)));
         let own = registered.into_iter().flat_map(|broker| &broker.record.end_points);
@@ -334,8 +337,9 @@ impl Controller {
         own.map(|endpoint| endpoint.name.to_string()).chain(controllers.map(str::to_owned)).collect()
     }
 
-    /// Replicas are eligible for having left the ISR when it was too small to confirm anything. With another least size
-    /// that says nothing any more (KIP-966).
+    /// Returns the record that clears eligible leader replicas when `min.insync.replicas` changes. Replicas are
+    /// eligible because they left the ISR while it was too small to commit anything, which no longer holds under a
+    /// different minimum (KIP-966).
     fn without_eligible(&self, kind: i8, name: &str, key: &str) -> Option<VersionedRecord> {
         let is_bound = key == MIN_ISR && matches!(kind, kind::TOPIC | kind::BROKER);
         let topic_name = Cow::Owned(if kind == kind::TOPIC { name.to_owned() } else { String::new() });
@@ -343,7 +347,8 @@ impl Controller {
             .then(|| (ClearElrRecord { topic_name, ..ClearElrRecord::default() }.into(), 0))
     }
 
-    /// The records with which [`ELIGIBLE_REPLICAS`] is raised: one `min.insync.replicas` for all brokers.
+    /// Returns the records needed to enable [`ELIGIBLE_REPLICAS`]: they replace per-broker `min.insync.replicas` with
+    /// one cluster-wide value.
     pub(crate) fn one_min_isr(&self) -> Vec<VersionedRecord> {
         let record = |name: String, value: Option<String>| {
             let (resource_name, value) = (Cow::Owned(name), value.map(Cow::Owned));
@@ -361,7 +366,7 @@ impl Controller {
         records
     }
 
-    /// Adds the records that turn the current values into `changed`, or returns why there is no change.
+    /// Appends the records that change the current values to `changed`, or returns the error that prevents the change.
     fn keep(
         &self,
         kind: i8,
@@ -396,7 +401,7 @@ impl Controller {
     }
 }
 
-/// A subscription to clients' metrics (KIP-714).
+/// Validates a client metrics subscription (KIP-714).
 fn check_client_metrics(name: &str, values: &Values) -> Result<(), Refusal> {
     let invalid = |why: String| Refusal::new(ErrorCode::InvalidRequest, why);
     if name.is_empty() {
@@ -405,7 +410,7 @@ fn check_client_metrics(name: &str, values: &Values) -> Result<(), Refusal> {
     for (key, value) in values {
         let row = client_metrics_row(key);
         let row = row.ok_or_else(|| invalid(format!("Unknown client metrics configuration: {key}")))?;
-        // Kafka has another error for a value that is not of the config's type.
+        // Kafka returns a different error code for a value of the wrong type.
         let is_of_type = row.kind != Kind::Int || value.trim().parse::<i32>().is_ok();
         let code = if is_of_type { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
         row.check(value).map_err(|why| Refusal::new(code, why))?;
@@ -413,14 +418,14 @@ fn check_client_metrics(name: &str, values: &Values) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The resources that a request names exactly once; what it names more often is refused wherever it stands.
+/// Returns the resources that appear exactly once in a request. Every occurrence of a duplicate is rejected.
 fn named_once<'a>(named: impl Iterator<Item = (i8, &'a str)>) -> BTreeSet<(i8, &'a str)> {
     let mut counts: BTreeMap<(i8, &str), usize> = BTreeMap::new();
     named.for_each(|resource| *counts.entry(resource).or_default() += 1);
     counts.into_iter().filter(|(_, count)| *count == 1).map(|(resource, _)| resource).collect()
 }
 
-/// Some configs are read at the start only, and some are each broker's own (KIP-226).
+/// Checks each config's update mode: some are read-only and some can only be set per broker (KIP-226).
 fn check_update_modes(name: &str, values: &Values) -> Result<(), Refusal> {
     let refuse = |why: &str, is_wrong: &dyn Fn(&str) -> bool| {
         let wrong: Vec<&str> = values.keys().map(String::as_str).filter(|key| is_wrong(key)).collect();
@@ -446,7 +451,7 @@ fn twice() -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, "Each resource must appear at most once.")
 }
 
-/// The values that a resource gets in place of all that it has.
+/// Collects the values that replace all configs of a resource, rejecting nulls and duplicates.
 fn replaced<'a>(given: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Result<Values, Refusal> {
     let refuse = |why: String| Err(Refusal::new(ErrorCode::InvalidRequest, why));
     let mut values = Values::new();

@@ -1,5 +1,5 @@
-//! The registrations of controllers (KIP-919): how each is reached, and which feature levels it runs. From
-//! metadata.version 3.7-IV0 on they stand in the log.
+//! Controller registrations (KIP-919): each controller's endpoints and supported feature levels. They are stored in the
+//! log from `metadata.version` 3.7-IV0 on.
 
 use crate::{Controller, Decision, VersionedRecord};
 use metadata::MetadataVersion;
@@ -13,8 +13,8 @@ use std::borrow::Cow;
 use types::{ErrorCode, NodeId, Refusal};
 
 impl Controller {
-    /// Takes down what a controller says of itself, and writes the record that the log lacks of it, if the cluster's
-    /// metadata.version has any.
+    /// Handles ControllerRegistration. Remembers the registration and writes any registration records missing from the
+    /// log, if the `metadata.version` supports them.
     pub fn register_controller(
         &mut self,
         request: &ControllerRegistrationRequest<'_>,
@@ -24,10 +24,11 @@ impl Controller {
         Decision { records, reply: ControllerRegistrationResponse::default() }
     }
 
-    /// Forgets a controller that does not come back.
+    /// Handles UnregisterController, which permanently removes a controller.
     ///
     /// # Errors
-    /// CONTROLLER_ID_NOT_REGISTERED, and UNSUPPORTED_VERSION before metadata.version 4.4-IV2.
+    ///
+    /// Returns CONTROLLER_ID_NOT_REGISTERED, or UNSUPPORTED_VERSION before `metadata.version` 4.4-IV2.
     pub fn unregister_controller(
         &mut self,
         request: &UnregisterControllerRequest,
@@ -46,7 +47,7 @@ impl Controller {
         Ok(Decision { records: vec![(record.into(), 0)], reply: UnregisterControllerResponse::default() })
     }
 
-    /// The records that the log lacks of controllers once the cluster has the metadata.version `version`.
+    /// Returns the controller registration records that the log would be missing at `metadata.version` `version`.
     pub(crate) fn missing_controllers(&self, version: MetadataVersion) -> Vec<VersionedRecord> {
         let told = self.controllers.iter().filter(|_| version.has_controller_registration());
         let missing = told.filter(|(node, record)| self.image.controller(**node) != Some(record));

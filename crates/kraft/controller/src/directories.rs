@@ -1,4 +1,4 @@
-//! Which log dir each replica is in (KIP-858).
+//! Tracks the log directory of each replica (KIP-858).
 
 use crate::{Controller, Decision, VersionedRecord};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
@@ -7,13 +7,14 @@ use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
 use types::{BrokerEpoch, ErrorCode, NodeId, Refusal, Uuid};
 
-/// Puts the replicas of `node` that `records` make, and that are in no log dir yet, where `choose` says. In KIP-858 the
-/// broker says so when it has made them. One that shares its process with the controller can say it at once, and then
-/// no start has to guess where a replica may be that the broker had not come to speak of.
+/// Assigns a log directory from `choose` to each new, unassigned replica of `node` in `records`.
+///
+/// In KIP-858 the broker reports the directory after creating the replica. A broker in the controller's process can
+/// choose it immediately, so a restart never has to guess the location of an unreported replica.
 pub fn place_replicas(records: &mut [VersionedRecord], node: NodeId, mut choose: impl FnMut() -> Option<Uuid>) {
     for (record, _) in records {
         let MetadataRecord::Partition(partition) = record else { continue };
-        // Of a metadata.version below 3.7-IV2 there are none.
+        // Before `metadata.version` 3.7-IV2 the directory list is empty.
         for (replica, directory) in partition.replicas.iter().zip(&mut partition.directories) {
             if *replica == node.0 && directory.is_open_dir() {
                 *directory = choose().unwrap_or(*directory);
@@ -23,11 +24,12 @@ pub fn place_replicas(records: &mut [VersionedRecord], node: NodeId, mut choose:
 }
 
 impl Controller {
-    /// AssignReplicasToDirs: notes in which log dirs a broker has its replicas. A replica that is noted there already
-    /// needs no record, and a metadata.version without log dirs has none.
+    /// Handles AssignReplicasToDirs, which records the log directories of a broker's replicas. No record is written if
+    /// the assignment is unchanged or the `metadata.version` does not support directories.
     ///
     /// # Errors
-    /// When the broker's epoch is not its current one.
+    ///
+    /// Fails if the broker is not registered or its epoch is stale.
     pub fn assign_directories(
         &self,
         request: &AssignReplicasToDirsRequest,
@@ -57,7 +59,7 @@ impl Controller {
         Ok(Decision { records, reply: AssignReplicasToDirsResponse { directories, ..Default::default() } })
     }
 
-    /// The record that puts a replica of `node` into `directory`, if one is needed.
+    /// Returns the record that assigns a replica of `node` to `directory`, if one is needed.
     fn assigned(
         &self,
         node: NodeId,

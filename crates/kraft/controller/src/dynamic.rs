@@ -1,11 +1,11 @@
-//! Kafka's rules for a broker's config that changes while the broker runs, beyond those at start.
+//! Kafka's validation rules for dynamic broker config changes, in addition to those applied at startup.
 
 use crate::Controller;
 use config::{node_row, words};
 use types::ConfigError;
 
 impl Controller {
-    /// Checks a value, without blanks around it, that a broker, or all with an empty `name`, is to follow at once.
+    /// Validates a trimmed dynamic config value for broker `name`, or for all brokers if `name` is empty.
     pub(crate) fn check_dynamic(&self, name: &str, key: &str, value: &str) -> Result<(), ConfigError> {
         let Ok(number) = value.parse::<i64>() else { return check_words(key, value) };
         let at_least = |least: i64| {
@@ -31,7 +31,7 @@ impl Controller {
         }
     }
 
-    /// A pool grows at most to twice its size and shrinks at most to half of it at a time.
+    /// Checks that a thread pool at most doubles or halves in one change.
     fn check_threads(&self, name: &str, key: &str, number: i64) -> Result<(), ConfigError> {
         let dynamic = |of: &str| self.image.configs(4, of).find(|(known, _)| *known == key).map(|(_, value)| value);
         let file = self.settings.node_configs.get(key).map(String::as_str);

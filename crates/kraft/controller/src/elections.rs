@@ -1,4 +1,4 @@
-//! ElectLeaders (KIP-460, KIP-183), and the balance that elections keep.
+//! Leader elections: ElectLeaders (KIP-460, KIP-183) and automatic leader rebalancing.
 
 use crate::partition_change::{Elect, Wish, change};
 use crate::{Controller, Decision, VersionedRecord};
@@ -9,16 +9,16 @@ use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
 use types::{ErrorCode, NodeId, Refusal};
 
-/// Types of resources that have configs.
+/// Config resource types.
 const TOPIC_CONFIGS: i8 = 2;
 const BROKER_CONFIGS: i8 = 4;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// Leaders that the controller elects at a time of its own accord.
+/// Maximum number of automatic leader elections per pass.
 const ELECTED_AT_ONCE: usize = 1_000;
 
 impl Controller {
-    /// Elects the preferred leaders of partitions, or any replica where none that is in sync can lead.
+    /// Handles ElectLeaders: elects preferred leaders, or runs unclean elections where no in-sync replica can lead.
     #[must_use]
     pub fn elect_leaders(&self, request: &ElectLeadersRequest<'_>) -> Decision<ElectLeadersResponse<'static>> {
         let elect = match request.election_type {
@@ -54,7 +54,7 @@ impl Controller {
                 for topic in self.image.topics().iter() {
                     let all = topic.partitions_from(0);
                     let elected = all.map(|(at, _)| (at, self.elected(Some(topic), at, elect, &mut records)));
-                    // Of all partitions only those are told of that had to change.
+                    // A request for all partitions only reports those that needed an election.
                     let is_told = |(_, result): &(i32, Result<(), Refusal>)| !matches!(result, Err(refusal) if refusal.code == ErrorCode::ElectionNotNeeded);
                     let told: Vec<_> = elected.filter(is_told).collect();
                     if !told.is_empty() {
@@ -101,8 +101,8 @@ impl Controller {
         }
     }
 
-    /// The election that a topic wants when a leader is needed: `unclean.leader.election.enable` lets a replica lead
-    /// that is out of sync where no other can.
+    /// Returns the election type for a topic that needs a leader. `unclean.leader.election.enable` allows an
+    /// out-of-sync replica to lead if no other can.
     pub(crate) fn election(&self, topic: &TopicImage) -> Elect {
         let is_enabled = self.topic_setting(topic, "unclean.leader.election.enable");
         if is_enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
@@ -112,7 +112,7 @@ impl Controller {
         }
     }
 
-    /// A topic's config: its own, or that of all brokers, or that of the node's file.
+    /// Returns a topic's effective config: its own value, else the cluster-wide default, else the node's static config.
     fn topic_setting(&self, topic: &TopicImage, key: &str) -> Option<&str> {
         let set =
             |kind: i8, of: &str| self.image.configs(kind, of).find(|(name, _)| *name == key).map(|(_, value)| value);
@@ -120,7 +120,7 @@ impl Controller {
         set(TOPIC_CONFIGS, topic.name()).or_else(|| set(BROKER_CONFIGS, "")).or_else(file)
     }
 
-    /// A [`change`] by the rules of the topic.
+    /// Calls [`change`] with the topic's `min.insync.replicas`, if eligible leader replicas are enabled.
     pub(crate) fn repartition(
         &self,
         topic: &TopicImage,
@@ -136,7 +136,8 @@ impl Controller {
         change(partition, Wish { min_isr, ..wish }, can_lead)
     }
 
-    /// Gives partitions back to their preferred leaders (`auto.leader.rebalance.enable`), a part of them at a time.
+    /// Moves leadership back to preferred leaders (`auto.leader.rebalance.enable`), for a limited number of partitions
+    /// per call.
     #[must_use]
     pub fn balance(&self) -> Vec<VersionedRecord> {
         self.elect_each(|_, partition| {
@@ -146,7 +147,7 @@ impl Controller {
         })
     }
 
-    /// Gives a leader to partitions that have none, where their topic allows an unclean election by now.
+    /// Runs unclean elections for leaderless partitions whose topic now allows them.
     #[must_use]
     pub fn elect_unclean(&self) -> Vec<VersionedRecord> {
         self.elect_each(|topic, partition| {
@@ -154,7 +155,7 @@ impl Controller {
         })
     }
 
-    /// The elections that are `wanted` and possible, [`ELECTED_AT_ONCE`] at most.
+    /// Runs the elections that `wanted` selects and that are possible, at most [`ELECTED_AT_ONCE`].
     fn elect_each(
         &self,
         wanted: impl Fn(&TopicImage, &PartitionRegistration) -> Option<Elect>,
@@ -166,7 +167,7 @@ impl Controller {
                     return records;
                 }
                 if let Some(elect) = wanted(topic, partition) {
-                    // A replica that cannot lead now gets its turn later.
+                    // An election that fails now is retried in a later pass.
                     drop(self.elected(Some(topic), index, elect, &mut records));
                 }
             }
@@ -175,7 +176,7 @@ impl Controller {
     }
 }
 
-/// Each partition that is named is refused, and the request as a whole.
+/// Builds the response for an unknown election type, which rejects the request and every listed partition.
 fn unknown_type(request: &ElectLeadersRequest<'_>) -> ElectLeadersResponse<'static> {
     let error_code = ErrorCode::InvalidRequest.code();
     let why = format!("{} is no type of election: 0 is preferred, 1 is unclean", request.election_type);

@@ -1,4 +1,4 @@
-//! Changing finalized feature levels (KIP-584, KIP-778).
+//! Updates finalized feature levels (KIP-584, KIP-778).
 
 use crate::{Controller, Decision, VersionedRecord};
 use metadata::{ELIGIBLE_REPLICAS, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, supported_feature};
@@ -8,10 +8,10 @@ use protocol::messages::update_features_response::{UpdatableFeatureResult, Updat
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-/// Kafka's words before the reason of a refusal.
+/// Kafka's prefix for the error message.
 const ALL_FAILED: &str = "The update failed for all features since the following feature had an error: ";
 
-/// How a level may go down.
+/// The kind of downgrade that a request allows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Downgrade {
     No,
@@ -20,8 +20,8 @@ enum Downgrade {
 }
 
 impl Controller {
-    /// UpdateFeatures: the first error is the answer; before version 2, every feature has a result where there is none.
-    /// The quorum's own level, `kraft_version`, is not in the image.
+    /// Handles UpdateFeatures. The first error fails the entire request. On success, versions before 2 include a result
+    /// for each feature. `kraft_version` is passed in because the metadata image does not contain it.
     #[must_use]
     pub fn update_features(
         &self,
@@ -38,7 +38,7 @@ impl Controller {
         for update in &request.feature_updates {
             let checked = self.check_update(update, version, kraft_version);
             match checked.and_then(|()| self.check_cluster_supports(update, next_version)) {
-                // A level that is set already needs no record, and kraft.version must not have one (KIP-853).
+                // An unchanged level needs no record, and `kraft.version` must not have one (KIP-853).
                 Ok(()) if self.image.feature(&update.feature) == update.max_version_level => {}
                 Ok(()) if update.feature == KRAFT_VERSION => {}
                 Ok(()) => records.push((level_record(update), 0)),
@@ -50,7 +50,7 @@ impl Controller {
                 ..UpdatableFeatureResult::default()
             });
         }
-        // All or nothing: a cluster half way between two sets of levels helps nobody.
+        // Apply all updates or none, so that the cluster is never left between two sets of levels.
         if first_error.is_some() || request.validate_only {
             records.clear();
         } else {
@@ -122,7 +122,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Refuses a level that the metadata log cannot hold at `next_version`, or that a registered node does not have.
+    /// Rejects a level that the metadata log cannot represent at `next_version`, or that a registered node does not
+    /// support.
     fn check_cluster_supports(
         &self,
         update: &FeatureUpdateKey<'_>,

@@ -1,4 +1,8 @@
-//! AlterPartition: leaders ask for another set of replicas in sync (KIP-497, KIP-841, KIP-903).
+//! Handles AlterPartition, with which leaders request ISR changes (KIP-497, KIP-841, KIP-903).
+//!
+//! The leader proposes a complete new ISR, to expand or shrink it. The controller accepts it if the leader and
+//! partition epochs are current, the ISR contains the leader and only assigned replicas, and every member is eligible.
+//! The controller also changes the ISR itself when a broker goes offline or a reassignment completes.
 
 use crate::partition_change::Wish;
 use crate::{Controller, Decision, VersionedRecord};
@@ -9,16 +13,18 @@ use protocol::messages::partition_change_record::PartitionChangeRecord;
 use types::{BrokerEpoch, ErrorCode, NodeId, Refusal};
 
 impl Controller {
-    /// Decides for each partition by itself. The answer says what holds now, which may be less than was asked for.
+    /// Handles AlterPartition, each partition independently. The response holds the resulting state, whose ISR may be
+    /// smaller than requested.
     ///
     /// # Errors
-    /// When the broker's epoch is not its current one.
+    ///
+    /// Returns STALE_BROKER_EPOCH if the broker is not registered or its epoch is stale.
     pub fn alter_partition(
         &self,
         request: &AlterPartitionRequest,
     ) -> Result<Decision<AlterPartitionResponse>, Refusal> {
         let leader = NodeId(request.broker_id);
-        // As in Kafka, also for a broker that is not registered.
+        // As in Kafka, an unregistered broker also gets STALE_BROKER_EPOCH.
         self.check_broker(leader, BrokerEpoch(request.broker_epoch))
             .map_err(|refusal| Refusal::new(ErrorCode::StaleBrokerEpoch, refusal.message))?;
         let mut records = Vec::new();
@@ -57,7 +63,7 @@ impl Controller {
         let topic = topic.ok_or(ErrorCode::UnknownTopicId)?;
         let partition = topic.partition(asked.partition_index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         check_epochs(partition, asked)?;
-        // Since version 3 each comes with the epoch of its registration.
+        // Since version 3, each ISR member comes with its broker epoch.
         let followers: Vec<(NodeId, BrokerEpoch)> = match asked.new_isr_with_epochs.is_empty() {
             true => asked.new_isr.iter().map(|id| (NodeId(*id), BrokerEpoch::NONE)).collect(),
             false => {
@@ -70,7 +76,8 @@ impl Controller {
         if partition.leader != leader || !has_leader || !followers.iter().all(is_replica) {
             return Err(ErrorCode::InvalidRequest);
         }
-        // A replica that was made anew joins once the metadata have its log dir, which a start of its node goes by.
+        // A re-created replica may join only once the metadata has its log directory, which its broker relies on at
+        // startup.
         let is_placed = |node: NodeId| partition.isr.contains(&node) || self.can_lead(partition, node);
         if !followers.iter().all(|(node, epoch)| self.image.may_be_in_sync(*node, *epoch) && is_placed(*node)) {
             return Err(ErrorCode::IneligibleReplica);
@@ -87,8 +94,8 @@ impl Controller {
     }
 }
 
-/// A leader that knows less than the controller learns it from the metadata. One that knows more has to look for the
-/// controller that has told it.
+/// Validates the leader and partition epochs. A leader with older epochs will catch up from the metadata. A leader with
+/// newer epochs must find the newer controller that issued them.
 fn check_epochs(partition: &PartitionRegistration, asked: &PartitionData) -> Result<(), ErrorCode> {
     use std::cmp::Ordering::{Equal, Greater, Less};
     match (asked.leader_epoch.cmp(&partition.leader_epoch.0), asked.partition_epoch.cmp(&partition.partition_epoch)) {

@@ -1,8 +1,9 @@
-//! The quorum controller: reads the latest metadata, decided or committed, and answers each request with records and a
-//! reply.
+//! The quorum controller. It reads the latest metadata, including uncommitted changes, and handles each request by
+//! producing records and a response.
 //!
-//! Pure: decide reads, apply is the only mutation. The shell appends a decision's records, applies them at once, and
-//! releases the reply when the quorum has committed them. It knows metadata, not logs, sockets or clocks.
+//! Request handlers read the metadata; only applying records changes it. The runtime appends a decision's records,
+//! applies them immediately, and sends the response once the quorum has committed them. This crate does no I/O and uses
+//! no clocks.
 
 mod acls;
 mod brokers;
@@ -49,23 +50,23 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{BrokerEpoch, Monotonic, NodeId, Offset, Refusal, SeededRng, Uuid};
 
-/// Producer ids that a broker gets at a time.
+/// Number of producer IDs allocated to a broker at a time.
 pub const PRODUCER_ID_BLOCK: i32 = 1_000;
 
 /// A record with the version to write it in.
 pub type VersionedRecord = (MetadataRecord<'static>, i16);
 
-/// A decision of the controller: records to append, all or none, and the reply to give when they are committed.
+/// The result of handling a request: records to append atomically, and the response to send once they are committed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision<R> {
     /// The records.
     pub records: Vec<VersionedRecord>,
-    /// The reply.
+    /// The response.
     pub reply: R,
 }
 
 impl<R> Decision<R> {
-    /// A reply that changes nothing.
+    /// Creates a decision with a response and no records.
     #[must_use]
     pub fn only(reply: R) -> Self {
         Self { records: Vec::new(), reply }
@@ -89,30 +90,30 @@ pub struct Settings {
     pub session_timeout_ms: i64,
     /// The node's static configs, which topics fall back to.
     pub node_configs: BTreeMap<String, String>,
-    /// For delegation tokens, where there are any.
+    /// Delegation token settings, if tokens are enabled.
     pub tokens: Option<TokenRules>,
 }
 
-/// The quorum controller's state: a fold over the metadata log, and when each broker was last heard of.
+/// The quorum controller's state: the replayed metadata log and the brokers' heartbeat sessions.
 #[derive(Debug)]
 pub struct Controller {
     settings: Settings,
     image: MetadataImage,
-    /// The registrations of the quorum's controllers, which go to the active one.
+    /// The registrations that the quorum's controllers have sent to the active controller.
     controllers: BTreeMap<NodeId, RegisterControllerRecord<'static>>,
-    /// When each broker's session ends.
+    /// When each broker's session expires.
     sessions: BTreeMap<NodeId, Monotonic>,
-    /// When each broker's last two heartbeats came.
+    /// The arrival times of each broker's last two heartbeats.
     heard: BTreeMap<NodeId, [Monotonic; 2]>,
-    /// Up to where each broker has read the metadata, as its last heartbeat says.
+    /// The metadata offset that each broker reported in its last heartbeat.
     read_up_to: BTreeMap<NodeId, i64>,
-    /// Of brokers that are about to stop: the record that gives the last of their partitions to others.
+    /// For each broker in controlled shutdown, the offset of the last record that hands over its partitions.
     leaving: BTreeMap<NodeId, Offset>,
     rng: SeededRng,
 }
 
 impl Controller {
-    /// A controller that has seen no record.
+    /// Creates a controller with empty metadata.
     #[must_use]
     pub fn new(settings: Settings, rng: SeededRng) -> Self {
         let (sessions, heard, read_up_to, leaving) = Default::default();
@@ -128,7 +129,7 @@ impl Controller {
         }
     }
 
-    /// The latest image, records that are not committed yet included.
+    /// Returns the latest image, including uncommitted records.
     #[must_use]
     pub fn image(&self) -> &MetadataImage {
         &self.image
@@ -139,8 +140,8 @@ impl Controller {
         self.image.apply(record, &mut Changes::default());
     }
 
-    /// Takes a snapshot's image for the state. Registrations of controllers from an earlier time as the leader are
-    /// forgotten, or they would be written over newer ones.
+    /// Replaces the state with a snapshot's image. Controller registrations from an earlier term as leader are
+    /// discarded, so that they cannot overwrite newer ones.
     pub fn load(&mut self, image: MetadataImage) {
         self.controllers.clear();
         self.image = image;
@@ -150,8 +151,8 @@ impl Controller {
         self.image.metadata_version().unwrap_or(MetadataVersion::LATEST)
     }
 
-    /// The records that a new leader begins with: the bootstrap records on an empty log, and the end of a transaction
-    /// that its predecessor left open.
+    /// Returns the records that a newly active controller writes first: an abort for a metadata transaction that its
+    /// predecessor left open, and the bootstrap records if the log is empty.
     #[must_use]
     pub fn activation(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
         let mut records: Vec<VersionedRecord> = Vec::new();
@@ -186,16 +187,17 @@ impl Controller {
         records
     }
 
-    /// Says that the controller lives.
+    /// Returns a no-op record, which shows that the controller is alive.
     #[must_use]
     pub fn no_op(&self) -> VersionedRecord {
         (NoOpRecord::default().into(), 0)
     }
 
-    /// AllocateProducerIds: gives a broker its next block of producer ids (KIP-730).
+    /// Handles AllocateProducerIds, which gives a broker its next block of producer IDs (KIP-730).
     ///
     /// # Errors
-    /// When the broker's epoch is not its current one.
+    ///
+    /// Fails if the broker is not registered, its epoch is stale, or producer IDs are exhausted.
     pub fn allocate_producer_ids(
         &self,
         request: &AllocateProducerIdsRequest,

@@ -1,31 +1,38 @@
-//! A change of a partition: one function decides about leader, ISR and reassignment for brokers, clients and the
-//! controller itself, so that the rules hold for all.
+//! Computes partition changes. One function decides the leader, ISR and reassignment state for requests from brokers,
+//! clients and the controller itself, so the same rules apply to all.
 //!
-//! A leader is in sync and can be reached. The last replica in sync stays so when it goes: only it has everything that
-//! was confirmed. The leader's epoch grows with each new leader, and when a reassignment ends or drops a replica,
-//! since the leader then has other followers.
+//! A leader is in sync and online. The last ISR member stays in the ISR when it goes offline, because only it has all
+//! committed records. The leader epoch is bumped for each new leader, and when a reassignment completes or drops a
+//! replica, because the set of followers changes.
 //!
-//! Where a cluster keeps eligible leader replicas (KIP-966) all may leave the ISR. With fewer than
-//! `min.insync.replicas` in sync nothing more is confirmed, so replicas that leave from then on have everything too,
-//! and may lead again.
+//! With eligible leader replicas (KIP-966), the ISR can become empty. Nothing is committed while the ISR is below
+//! `min.insync.replicas`, so replicas that leave from then on still have all committed records and may lead again.
+//!
+//! A replica's transitions:
+//!
+//! - Into the ISR: the leader adds it with AlterPartition, or it is elected from outside the ISR.
+//! - Out of the ISR: the leader removes it, it goes offline, or a reassignment removes it.
+//! - Into the eligible leader replicas: it leaves an ISR that is then below the minimum.
+//! - Out of the eligible leader replicas: it rejoins the ISR, the ISR reaches the minimum, its broker had an unclean
+//!   shutdown, or a reassignment removes it.
 
 use metadata::PartitionRegistration;
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use types::{LeaderEpoch, NodeId, Uuid};
 
-/// Which leader is wanted.
+/// The type of leader election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Elect {
-    /// The one that there is, or the first replica that can lead.
+    /// Keep the current leader, or elect the first replica that can lead.
     #[default]
     Needed,
-    /// The first replica, if it can lead.
+    /// Elect the first replica, if it can lead.
     Preferred,
-    /// A replica that is out of sync, when no other can lead. It may lack records that were confirmed.
+    /// Elect an out-of-sync replica if no other can lead. It may lack committed records.
     Unclean,
 }
 
-/// The replicas of a partition that is reassigned, each with its log dir (KIP-455).
+/// The replicas of a partition under reassignment, each with its log directory (KIP-455).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Replicas {
     pub(crate) all: Vec<(NodeId, Uuid)>,
@@ -33,22 +40,22 @@ pub(crate) struct Replicas {
     pub(crate) removing: Vec<NodeId>,
 }
 
-/// A change that is asked for; `None` leaves a thing as it is.
+/// A requested partition change. `None` fields are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wish {
     pub(crate) isr: Option<Vec<NodeId>>,
-    /// Replicas that cannot be reached any more: they leave the ISR.
+    /// Replicas that went offline and leave the ISR.
     pub(crate) gone: Vec<NodeId>,
-    /// Replicas that may have lost confirmed records: they are not eligible any more.
+    /// Replicas that may have lost committed records and are no longer eligible to lead.
     pub(crate) lossy: Vec<NodeId>,
-    /// The topic's `min.insync.replicas`, where eligible leader replicas are kept.
+    /// The topic's `min.insync.replicas`, if eligible leader replicas are enabled.
     pub(crate) min_isr: Option<usize>,
     pub(crate) replicas: Option<Replicas>,
     pub(crate) elect: Elect,
 }
 
-/// The partition as the wish makes it, and the record that says so, without the partition's name; `None` when nothing
-/// changes. `can_lead` says whether a replica can be reached and its log dir is there.
+/// Applies a requested change. Returns the new partition state and the change record (without topic ID and partition
+/// index), or `None` if nothing changes. `can_lead` returns whether a replica's broker and log directory are online.
 pub(crate) fn change(
     partition: &PartitionRegistration,
     wish: Wish,
@@ -57,7 +64,7 @@ pub(crate) fn change(
     let mut next = partition.clone();
     if let Some(isr) = &wish.isr {
         next.isr.clone_from(isr);
-        // A leader that asks for other replicas in sync has recovered from its unclean election (KIP-704).
+        // A leader that requests an ISR change has recovered from its unclean election (KIP-704).
         next.leader_recovery_state = 0;
     }
     let reached: Vec<NodeId> = next.isr.iter().copied().filter(|node| !wish.gone.contains(node)).collect();
@@ -65,7 +72,7 @@ pub(crate) fn change(
         next.isr = reached;
     }
     if let Some(replicas) = wish.replicas {
-        // Below metadata.version 3.7-IV2 nothing is said of log dirs.
+        // Before `metadata.version` 3.7-IV2, log directories are not recorded.
         let has_directories = !partition.directories.is_empty();
         next.directories = replicas.all.iter().filter(|_| has_directories).map(|(_, directory)| *directory).collect();
         next.replicas = replicas.all.into_iter().map(|(node, _)| node).collect();
@@ -89,11 +96,11 @@ pub(crate) fn change(
     Some((next, record))
 }
 
-/// In a record: no new leader, and no new epoch of the one that there is.
+/// Value of a change record's leader field that keeps both the leader and the leader epoch.
 const LEADER_STAYS: i32 = -2;
 
-/// Ends a reassignment once all replicas that it adds are in sync: those that it removes go. True when that was now.
-/// With fewer replicas than before, all that stay have to be in sync, as in Kafka.
+/// Completes a reassignment once all adding replicas are in sync, and drops the removing replicas. Returns whether it
+/// completed now. As in Kafka, if the replication factor decreases, all remaining replicas must be in sync.
 fn end_reassignment(next: &mut PartitionRegistration) -> bool {
     let stays = |node: &NodeId, removing: &[NodeId]| !removing.contains(node);
     let awaited = if next.adding.len() < next.removing.len() { &next.replicas } else { &next.adding };
@@ -111,8 +118,8 @@ fn end_reassignment(next: &mut PartitionRegistration) -> bool {
     true
 }
 
-/// Replicas that have everything though they are not in sync: all that have left the ISR since it fell below
-/// `min.insync.replicas`.
+/// Updates the eligible leader replicas: those that have left the ISR since it fell below `min.insync.replicas`, and so
+/// have all committed records.
 fn keep_eligible(
     before: &PartitionRegistration,
     next: &mut PartitionRegistration,
@@ -120,14 +127,14 @@ fn keep_eligible(
     lossy: &[NodeId],
 ) {
     let Some(min_isr) = min_isr else {
-        // Left over from when they were kept: without any in sync they are needed once more.
+        // The feature is disabled. Entries left from when it was enabled are still needed while the ISR is empty.
         if !next.isr.is_empty() {
             next.elr.clear();
             next.last_known_elr.clear();
         }
         return;
     };
-    // No more are asked for than there are.
+    // The minimum is capped at the number of replicas.
     if next.isr.len() >= min_isr.min(next.replicas.len()) {
         next.elr.clear();
         return;
@@ -156,7 +163,7 @@ fn elect(next: &mut PartitionRegistration, wanted: Elect, can_lead: impl Fn(Node
         next.last_known_elr.clear();
         return;
     }
-    // All that was confirmed may be gone. The last leader is likely to have the most of it.
+    // Committed records may have been lost. The last known leader probably has the most of them.
     let has_none = next.isr.is_empty() && next.elr.is_empty();
     let last = next.last_known_elr.first().copied().filter(|node| has_none && can_lead(*node));
     let any = || next.replicas.iter().copied().find(|node| wanted == Elect::Unclean && can_lead(*node));
@@ -219,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_smaller_isr_keeps_the_epoch_and_a_new_leader_gets_one() {
+    fn isr_shrink_keeps_leader_epoch_and_new_leader_bumps_it() {
         let before = partition(&[3, 1, 2], &[1, 2, 3], 1);
         let wish = |node| Wish { gone: nodes(&[node]), ..Wish::default() };
         let (next, record) = change(&before, wish(2), |node| node != NodeId(2)).unwrap();
@@ -232,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn r11_the_last_in_sync_stays_so_and_nobody_leads_without_it() {
+    fn last_isr_member_stays_and_partition_goes_offline() {
         let before = partition(&[1, 2], &[1], 1);
         let wish = || Wish { gone: nodes(&[1]), ..Wish::default() };
         let (next, record) = change(&before, wish(), |node| node == NodeId(2)).unwrap();
@@ -242,9 +249,9 @@ mod tests {
         assert_eq!((next.leader, next.isr, record.leader_recovery_state), (NodeId(2), nodes(&[2]), 1));
     }
 
-    /// As seen of Kafka 4.4.0 with three replicas of which two have to be in sync.
+    /// As observed in Kafka 4.4.0 with three replicas and `min.insync.replicas=2`.
     #[test]
-    fn r11_replicas_that_have_everything_stay_eligible() {
+    fn replicas_with_all_committed_records_stay_eligible() {
         let gone = |node| Wish { gone: nodes(&[node]), min_isr: Some(2), ..Wish::default() };
         let (two, record) = change(&partition(&[1, 2, 3], &[1, 2, 3], 1), gone(3), |node| node.0 < 3).unwrap();
         assert_eq!((record.isr, record.eligible_leader_replicas), (Some(vec![1, 2]), None));
@@ -260,7 +267,7 @@ mod tests {
         assert_eq!((led.leader, led.isr, led.elr, led.last_known_elr), (NodeId(2), nodes(&[2]), nodes(&[1]), vec![]));
         assert_eq!(record.leader_recovery_state, -1, "nothing is lost");
 
-        // Their disks may lack records: only the last leader may lead, and readers learn that it is unclean.
+        // After unclean shutdowns, only the last known leader may lead, and the election is marked as unclean.
         let lossy = |node| Wish { lossy: nodes(&[node]), ..back() };
         let (none, _) = change(&none, lossy(2), |node| node == NodeId(2)).unwrap();
         let (none, _) = change(&none, lossy(1), |_| false).unwrap();
@@ -272,16 +279,17 @@ mod tests {
     }
 
     #[test]
-    fn the_preferred_leader_leads_when_it_can() {
+    fn preferred_leader_is_elected_when_available() {
         let before = partition(&[3, 1], &[1, 3], 1);
         let wish = || Wish { elect: Elect::Preferred, ..Wish::default() };
         assert_eq!(change(&before, wish(), |_| true).unwrap().1.leader, 3);
         assert_eq!(change(&before, wish(), |node| node != NodeId(3)), None);
     }
 
-    /// As seen of Kafka: the move ends with the ISR that has all, and the epoch rises though the leader stays.
+    /// As observed in Kafka: the reassignment completes with the ISR change that includes all replicas, and the leader
+    /// epoch is bumped although the leader stays.
     #[test]
-    fn a_reassignment_ends_when_what_it_adds_is_in_sync() {
+    fn reassignment_completes_when_adding_replicas_are_in_sync() {
         let before = partition(&[1, 3, 2], &[1, 2, 3], 1);
         let all = [4, 1, 3, 2].map(|id| (NodeId(id), Uuid(id as u128))).to_vec();
         let replicas = Some(Replicas { all, adding: nodes(&[4]), removing: nodes(&[2]) });

@@ -1,20 +1,22 @@
-//! Which brokers get the replicas of a new partition: spread over racks, then brokers, beginning at a random one.
+//! Replica placement for new partitions: spreads replicas over racks and then brokers, starting at a random broker.
 
 use std::collections::BTreeMap;
 use types::{NodeId, SeededRng};
 
-/// A broker that can take replicas.
+/// A broker that can host replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Usable {
     pub(crate) node: NodeId,
     pub(crate) rack: Option<String>,
-    /// It is fenced or about to stop. It gets a replica only when no other broker, or no other rack, is left.
+    /// Whether the broker is fenced or shutting down. Such a broker gets a replica only if no other broker or rack is
+    /// left.
     pub(crate) is_away: bool,
 }
 
-/// Replicas for `partitions` partitions of `factor` replicas each. The preferred leader is first, and is never away.
+/// Assigns `factor` replicas to each of `partitions` partitions. The preferred leader is first, and is never fenced or
+/// shutting down.
 ///
-/// `factor` must not be more than there are brokers, and at least one of them must not be away.
+/// `factor` must not exceed the number of brokers, and at least one broker must be active.
 pub(crate) fn place(usable: &[Usable], partitions: usize, factor: usize, rng: &mut SeededRng) -> Vec<Vec<NodeId>> {
     let ring = ring(usable);
     let leaders: Vec<usize> = (0..ring.len()).filter(|at| !ring[*at].1.is_away).collect();
@@ -23,7 +25,7 @@ pub(crate) fn place(usable: &[Usable], partitions: usize, factor: usize, rng: &m
     layouts.iter().cycle().skip(start).take(partitions).cloned().collect()
 }
 
-/// The brokers with the numbers of their racks: one rack after the other, a broker of each at a time.
+/// Returns the brokers with their rack indexes, interleaved by rack.
 fn ring(usable: &[Usable]) -> Vec<(usize, &Usable)> {
     let mut racks: BTreeMap<Option<&str>, Vec<&Usable>> = BTreeMap::new();
     for broker in usable {
@@ -33,8 +35,8 @@ fn ring(usable: &[Usable]) -> Vec<(usize, &Usable)> {
     (0..usable.len()).flat_map(layer).collect()
 }
 
-/// The broker at `leader` and its followers. Each follower is the next broker in the ring whose rack has the fewest
-/// replicas so far.
+/// Returns the broker at `leader` and its followers. Each follower is the next broker in the ring whose rack has the
+/// fewest replicas so far.
 fn replicas(ring: &[(usize, &Usable)], leader: usize, factor: usize) -> Vec<NodeId> {
     let mut left = [&ring[leader..], &ring[..leader]].concat();
     let mut in_rack = vec![0; ring.len()];
@@ -53,7 +55,7 @@ mod tests {
     use std::collections::BTreeSet;
     use types::{NodeId, SeededRng};
 
-    /// Brokers 0, 1, .. in the racks that the letters name; a capital one is away.
+    /// Builds brokers 0, 1, ... with one letter per broker for its rack. An uppercase letter marks an inactive broker.
     fn brokers(racks: &str) -> Vec<Usable> {
         let broker = |(rack, id): (char, i32)| Usable {
             node: NodeId(id),
@@ -63,7 +65,7 @@ mod tests {
         racks.chars().zip(0..).map(broker).collect()
     }
 
-    /// Each different list of three replicas.
+    /// Returns the distinct three-replica assignments that placement produces.
     fn layouts(racks: &str) -> Vec<Vec<i32>> {
         let placed = place(&brokers(racks), 30, 3, &mut SeededRng::new(1));
         let ids = placed.iter().map(|replicas| replicas.iter().map(|node| node.0).collect());
@@ -71,12 +73,12 @@ mod tests {
     }
 
     #[test]
-    fn racks_of_different_sizes_have_a_replica_each() {
+    fn each_rack_gets_a_replica_despite_uneven_sizes() {
         assert_eq!(layouts("aaabc"), [[0, 3, 4], [1, 3, 4], [2, 3, 4], [3, 4, 1], [4, 1, 3]]);
     }
 
     #[test]
-    fn a_broker_that_is_away_follows_only_when_no_other_broker_or_rack_is_left() {
+    fn inactive_broker_is_used_only_if_no_broker_or_rack_is_left() {
         assert_eq!(layouts("aAa"), [[0, 2, 1], [2, 0, 1]]);
         assert_eq!(layouts("aAaa"), [[0, 2, 3], [2, 3, 0], [3, 0, 2]]);
         assert!(layouts("aabbC").iter().all(|replicas| replicas[2] == 4));

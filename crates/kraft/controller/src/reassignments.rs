@@ -1,4 +1,4 @@
-//! Moving partitions to other brokers (KIP-455): AlterPartitionReassignments and ListPartitionReassignments.
+//! Partition reassignment (KIP-455): AlterPartitionReassignments and ListPartitionReassignments.
 
 use crate::partition_change::{Replicas, Wish};
 use crate::{Controller, Decision, VersionedRecord};
@@ -18,7 +18,7 @@ use std::borrow::Cow;
 use types::{ErrorCode, NodeId, Refusal, Uuid};
 
 impl Controller {
-    /// AlterPartitionReassignments: each partition by itself.
+    /// Handles AlterPartitionReassignments, each partition independently.
     #[must_use]
     pub fn alter_reassignments(
         &self,
@@ -44,7 +44,7 @@ impl Controller {
             }
         });
         let responses: Vec<_> = responses.collect();
-        // As Kafka: an empty text when no topic is named, and none otherwise.
+        // As in Kafka, the message is empty if the request has no topics, and null otherwise.
         let error_message = responses.is_empty().then_some(Cow::Borrowed(""));
         Decision {
             records,
@@ -74,8 +74,9 @@ impl Controller {
         Ok(())
     }
 
-    /// The wish for other replicas: those that are added come first, those that go stay until the others have all.
-    /// That includes a replica which an unfinished move has added, once it may be elected.
+    /// Builds the change that starts a reassignment. The target replicas come first, and the removing replicas stay
+    /// until the others have caught up. A replica added by an unfinished reassignment also stays if it is already
+    /// electable.
     fn moving(
         &self,
         partition: &PartitionRegistration,
@@ -103,7 +104,7 @@ impl Controller {
         Ok(Wish { replicas: Some(Replicas { all, adding, removing }), ..Wish::default() })
     }
 
-    /// ListPartitionReassignments: all that are under way, or those of the partitions that are named.
+    /// Handles ListPartitionReassignments: lists all ongoing reassignments, or those of the requested partitions.
     #[must_use]
     pub fn list_reassignments(
         &self,
@@ -143,12 +144,12 @@ impl Controller {
     }
 }
 
-/// The replicas before the reassignment that is under way.
+/// Returns the replicas from before the ongoing reassignment.
 fn settled(partition: &PartitionRegistration) -> Vec<NodeId> {
     partition.replicas.iter().copied().filter(|node| !partition.adding.contains(node)).collect()
 }
 
-/// Back to the replicas from before.
+/// Builds the change that cancels a reassignment and restores the previous replicas.
 fn cancelled(partition: &PartitionRegistration) -> Result<Wish, Refusal> {
     if partition.adding.is_empty() && partition.removing.is_empty() {
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "No partition reassignment is in progress."));

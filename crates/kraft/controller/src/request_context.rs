@@ -3,26 +3,27 @@
 use std::net::IpAddr;
 use types::{Monotonic, Offset, Refusal, Timestamp};
 
-/// The facts that a decision rests on, beside the request and the metadata.
+/// The inputs to a decision other than the request and the metadata.
 #[derive(Clone, Copy)]
 pub struct Asked<'a> {
-    /// The version that the request came in.
+    /// The request's API version.
     pub version: i16,
-    /// When it is decided.
+    /// The current monotonic time.
     pub now: Monotonic,
-    /// The same as a date.
+    /// The current wall-clock time.
     pub wall: Timestamp,
-    /// The offset that the first record of the decision gets.
+    /// The offset that the decision's first record will get.
     pub log_end: Offset,
-    /// The level of kraft.version, which stands in no record of the metadata.
+    /// The `kraft.version` level, which is not stored in any metadata record.
     pub kraft_version: i16,
-    /// The principal that asks, such as `User:alice`; empty when a node does.
+    /// The requesting principal, such as `User:alice`. Empty for a request from a node.
     pub by: &'a str,
     /// The address of the client; `None` for a request from a node.
     pub host: Option<IpAddr>,
-    /// For changes that have a quota.
+    /// Charges the controller mutation quota.
     pub spend: Spend<'a>,
 }
 
-/// Pays for so many partitions that are made or deleted, or says why the asker may not have them now (KIP-599).
+/// Charges the mutation quota for a number of created or deleted partitions, or returns an error if the caller is
+/// throttled (KIP-599).
 pub type Spend<'a> = &'a dyn Fn(usize) -> Result<(), Refusal>;

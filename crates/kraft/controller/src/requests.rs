@@ -1,5 +1,5 @@
-//! The requests that the controller decides: those of Kafka's own protocol, from a node's broker, from clients and from
-//! other nodes alike.
+//! The Kafka protocol requests that the controller handles, whether they come from the local broker, clients or other
+//! nodes.
 
 use crate::request_context::{Asked, Spend};
 use crate::{Controller, DeadLetterAuthor, Decision};
@@ -30,15 +30,16 @@ use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::wire::Request;
 use types::Refusal;
 
-/// A node has no quota.
+/// The unlimited quota used for requests from nodes.
 pub const FREE: Spend<'static> = &|_| Ok(());
 
-/// A request that the active controller decides.
+/// A request that the active controller handles.
 pub trait ControllerRequest: Request {
-    /// Decides it.
+    /// Handles the request and returns its records and response.
     ///
     /// # Errors
-    /// When the request is refused as a whole.
+    ///
+    /// Fails if the entire request is rejected.
     fn decide(
         &self,
         controller: &mut Controller,
@@ -46,7 +47,7 @@ pub trait ControllerRequest: Request {
     ) -> Result<Decision<Self::Response<'static>>, Refusal>;
 }
 
-/// Requests with their decisions.
+/// Implements `ControllerRequest` for each request type with the given handler.
 macro_rules! decided {
     ($($request:ty: |$this:ident, $controller:ident, $asked:ident| $decide:expr;)+) => {$(
         impl ControllerRequest for $request {

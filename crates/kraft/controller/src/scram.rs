@@ -1,7 +1,7 @@
-//! AlterUserScramCredentials: the credentials of users that log in by SCRAM (KIP-554).
+//! Handles AlterUserScramCredentials, which manages SCRAM users (KIP-554).
 //!
-//! A client sends a password salted, and the log keeps less than that: the keys to check a login with. The rules and
-//! words are Kafka's.
+//! The client sends a salted password, but the log stores only the derived keys needed to verify a login. Validation
+//! rules and error messages match Kafka's.
 
 use crate::{Controller, Decision, VersionedRecord};
 use auth::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Refusal};
 
-/// The record of a credential.
+/// Returns the metadata record for a credential.
 #[must_use]
 pub fn scram_record(user: &str, hash: ScramHash, credential: ScramCredential) -> VersionedRecord {
     let record = UserScramCredentialRecord {
@@ -33,7 +33,8 @@ pub fn scram_record(user: &str, hash: ScramHash, credential: ScramCredential) ->
 }
 
 impl Controller {
-    /// Changes the credentials of each user, or says why not. A user may stand in a request once.
+    /// Updates or deletes each user's credential and returns a result per user. A user may appear only once in a
+    /// request.
     #[must_use]
     pub fn alter_scram_credentials(
         &self,
@@ -105,7 +106,8 @@ fn check(user: &str, mechanism: i8) -> Result<ScramHash, Refusal> {
     if user.is_empty() {
         return Err(Refusal::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
-    // S37: as such a user somebody would be taken for everybody. Kafka lets them be made.
+    // S37: a user with one of these names would be mistaken for the wildcard or anonymous principal. Kafka allows
+    // creating them.
     if ["*", "ANONYMOUS"].contains(&user) {
         let why = format!("{user} is a reserved name and cannot be used to log in: choose another name");
         return Err(Refusal::new(ErrorCode::UnacceptableCredential, why));
@@ -150,7 +152,7 @@ mod tests {
         ScramCredentialDeletion { name: Cow::Borrowed(name), mechanism, ..ScramCredentialDeletion::default() }
     }
 
-    /// Asks, applies what is decided, and returns each user with the error's number.
+    /// Sends a request and applies its records. Returns each user's error code.
     fn ask(
         controller: &mut Controller,
         deletions: Vec<ScramCredentialDeletion<'_>>,
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_is_made_and_deleted() {
+    fn credential_is_created_and_deleted() {
         let mut controller = controller();
         let alice = |code| vec![("alice".to_owned(), code)];
         assert_eq!(ask(&mut controller, vec![], vec![upsertion("alice", 1, 4096)]), alice(ErrorCode::None));
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn each_user_gets_an_answer() {
+    fn each_user_gets_its_own_error() {
         let mut controller = controller();
         let upsertions = vec![
             upsertion("", 1, 4096),
@@ -199,9 +201,9 @@ mod tests {
         assert_eq!(controller.image().scram_credentials().count(), 0);
     }
 
-    /// S37: a user of such a name would be taken for everybody.
+    /// S37: a user with one of these names would be mistaken for the wildcard or anonymous principal.
     #[test]
-    fn s37_names_that_stand_for_others_cannot_be_made() {
+    fn s37_reserved_user_names_are_rejected() {
         for name in ["*", "ANONYMOUS"] {
             let answer = ask(&mut controller(), vec![], vec![upsertion(name, 1, 4096)]);
             assert_eq!(answer, [(name.to_owned(), ErrorCode::UnacceptableCredential)]);

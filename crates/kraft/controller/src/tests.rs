@@ -24,7 +24,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Uuid};
 
-/// A controller whose decisions are applied as soon as they are made.
+/// Test fixture: a controller whose decisions are applied immediately.
 struct Rig {
     controller: Controller,
     log: Vec<crate::VersionedRecord>,
@@ -35,7 +35,7 @@ impl Rig {
         Self::with_file(brokers, &[])
     }
 
-    /// With configs of the node's file.
+    /// Creates the fixture with the given static node configs.
     fn with_file(brokers: i32, file: &[(&str, &str)]) -> Rig {
         let settings = Settings {
             node_id: types::NodeId(1),
@@ -93,7 +93,7 @@ impl Rig {
 }
 
 #[test]
-fn a_new_controller_aborts_the_transaction_that_its_predecessor_left_open() {
+fn new_controller_aborts_open_metadata_transaction() {
     let mut rig = Rig::new(1);
     rig.commit(Decision { records: vec![(BeginTransactionRecord::default().into(), 0)], reply: () });
     let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
@@ -106,7 +106,7 @@ fn a_new_controller_aborts_the_transaction_that_its_predecessor_left_open() {
 }
 
 #[test]
-fn a_controller_that_leads_again_writes_no_registration_of_its_earlier_time() {
+fn reelected_controller_discards_old_registrations() {
     let request = |controller_id| ControllerRegistrationRequest { controller_id, ..Default::default() };
     let mut rig = Rig::new(1);
     let without_it = rig.controller.image().clone();
@@ -138,7 +138,7 @@ fn registration(id: i32) -> BrokerRegistrationRequest<'static> {
     }
 }
 
-/// Of a broker that has read all of the metadata.
+/// Builds the heartbeat of a broker that has replayed all metadata.
 fn heartbeat(id: i32, epoch: i64, offline: &[Uuid]) -> BrokerHeartbeatRequest {
     BrokerHeartbeatRequest {
         broker_id: id,
@@ -159,7 +159,7 @@ fn topic(name: &str, partitions: i32, factor: i16) -> CreatableTopic<'_> {
 }
 
 #[test]
-fn topics_are_made_with_defaults_and_directories() {
+fn topics_are_created_with_defaults_and_directories() {
     let mut rig = Rig::new(1);
     assert_eq!(rig.create(topic("t", -1, -1)).0, ErrorCode::None);
     let made = rig.controller.image().topics().by_name("t").unwrap();
@@ -170,7 +170,7 @@ fn topics_are_made_with_defaults_and_directories() {
 }
 
 #[test]
-fn bad_topics_are_refused_with_kafkas_codes() {
+fn invalid_topics_are_rejected_with_kafka_error_codes() {
     let mut rig = Rig::new(1);
     assert_eq!(rig.create(topic("a.b", 1, 1)).0, ErrorCode::None);
     for (bad, code, word) in [
@@ -245,7 +245,7 @@ fn partitions_only_grow() {
 }
 
 #[test]
-fn r30_a_topic_made_again_has_another_id() {
+fn recreated_topic_gets_a_new_id() {
     let mut rig = Rig::new(1);
     rig.create(topic("t", 1, 1));
     let id = rig.controller.image().topics().by_name("t").unwrap().id();
@@ -261,7 +261,7 @@ fn r30_a_topic_made_again_has_another_id() {
 }
 
 #[test]
-fn configs_change_one_by_one() {
+fn configs_are_altered_incrementally() {
     let mut rig = Rig::new(1);
     rig.create(topic("t", 1, 1));
     let mut alter = |kind: i8, name: &'static str, key: &'static str, op: i8, value: Option<&'static str>| {
@@ -297,7 +297,7 @@ fn configs_change_one_by_one() {
 }
 
 #[test]
-fn a_fenced_broker_loses_leadership_and_gets_it_back() {
+fn fenced_broker_loses_and_regains_leadership() {
     let mut rig = Rig::new(1);
     rig.create(topic("t", 1, 1));
     let leader = |rig: &Rig| rig.controller.image().topics().by_name("t").unwrap().partition(0).unwrap().clone();
@@ -315,7 +315,7 @@ fn a_fenced_broker_loses_leadership_and_gets_it_back() {
 }
 
 #[test]
-fn a_broker_serves_once_it_has_read_its_registration_and_until_it_wants_to_stop() {
+fn broker_is_unfenced_from_catch_up_until_shutdown() {
     let mut rig = Rig::new(1);
     let decision = rig.controller.register_broker(Monotonic(0), &registration(2), Offset(70)).unwrap();
     rig.commit(decision);
@@ -335,7 +335,7 @@ fn a_broker_serves_once_it_has_read_its_registration_and_until_it_wants_to_stop(
 }
 
 #[test]
-fn stale_epochs_and_foreign_clusters_are_refused() {
+fn invalid_heartbeats_and_registrations_are_rejected() {
     let mut rig = Rig::new(1);
     for (id, epoch, code) in [(1, 99, ErrorCode::StaleBrokerEpoch), (7, 1, ErrorCode::BrokerIdNotRegistered)] {
         let refused = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, &[]), Offset(0));
@@ -371,7 +371,7 @@ fn producer_ids_never_repeat() {
 }
 
 #[test]
-fn feature_levels_are_checked() {
+fn feature_level_updates_are_validated() {
     let mut rig = Rig::new(1);
     let mut update = |name: &'static str, level: i16, upgrade_type: i8| {
         let key = FeatureUpdateKey {
@@ -400,7 +400,7 @@ fn feature_levels_are_checked() {
 }
 
 #[test]
-fn a_controller_stands_in_the_log_from_3_7_iv0_on() {
+fn controller_registration_is_logged_from_3_7_iv0() {
     let own = |incarnation: u128| RegisterControllerRecord {
         controller_id: 1,
         incarnation_id: Uuid(incarnation),
@@ -451,7 +451,7 @@ fn replaying_the_log_gives_the_same_state() {
 }
 
 #[test]
-fn the_log_dirs_of_replicas_are_noted_as_kafka_notes_them() {
+fn replica_log_dirs_are_recorded_as_in_kafka() {
     let mut rig = Rig::new(1);
     let mut request = registration(2);
     request.log_dirs = vec![Uuid(6_001), Uuid(6_002)];
@@ -462,7 +462,7 @@ fn the_log_dirs_of_replicas_are_noted_as_kafka_notes_them() {
     assert_eq!(rig.create(topic("t", 1, 2)).0, ErrorCode::None);
     let made = rig.controller.image().topics().by_name("t").unwrap();
     let (id, partition) = (made.id(), made.partition(0).unwrap());
-    // As a controller of Apache Kafka 4.4.0 wrote it.
+    // The value that an Apache Kafka 4.4.0 controller wrote.
     let open = partition.directory_of(NodeId(2)).to_string();
     assert_eq!(open, "AAAAAAAAAAAAAAAAAAAAAQ", "with several the broker chooses");
     let (leader, leader_epoch) = (partition.leader, partition.leader_epoch);
@@ -495,7 +495,7 @@ fn the_log_dirs_of_replicas_are_noted_as_kafka_notes_them() {
     assert_eq!((partition.leader, partition.leader_epoch), (leader, leader_epoch));
     assert!(rig.controller.image().offline_replicas(&partition).is_empty());
     assert!(assign(&rig, 2, 50).0.records.is_empty(), "it is so already");
-    // The broker comes back without the log dir.
+    // The broker restarts without the log directory.
     request.log_dirs = vec![Uuid(6_001)];
     request.incarnation_id = Uuid(2);
     let decision = rig.controller.register_broker(Monotonic(i64::MAX as u64), &request, Offset(60)).unwrap();

@@ -1,5 +1,4 @@
-//! Delegation tokens: made, renewed, ended, and removed when their time is over (KIP-48, KIP-373). The answers are
-//! Kafka's.
+//! Creates, renews and expires delegation tokens, and removes expired ones (KIP-48, KIP-373). Responses match Kafka's.
 
 use crate::{Asked, Controller, Decision, VersionedRecord};
 use auth::TokenKey;
@@ -15,14 +14,14 @@ use protocol::messages::renew_delegation_token_response::RenewDelegationTokenRes
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal, Timestamp};
 
-/// Tokens that one user may have made: they are in every node's memory, and any user may make some (S47).
+/// Maximum number of tokens per requester. Every node keeps all tokens in memory, and any user can create them (S47).
 const TOKENS_MAX: usize = 10_000;
 /// The limit on the bytes of the owner's and renewers' names in one token.
 const PRINCIPAL_BYTES_MAX: usize = 2_048;
 
-/// The only kind of principal that logs in.
+/// The only principal type that can authenticate.
 const USER: &str = "User";
-/// The version since which an answer tells who has asked for a token.
+/// First version in which the response includes the token's requester.
 const REQUESTER_SINCE: i16 = 3;
 
 /// The configs of delegation tokens.
@@ -32,12 +31,12 @@ pub struct TokenRules {
     pub key: TokenKey,
     /// delegation.token.max.lifetime.ms.
     pub lifetime_ms_max: i64,
-    /// delegation.token.expiry.time.ms: how long a token is good until it is renewed.
+    /// `delegation.token.expiry.time.ms`: how long a token is valid without renewal.
     pub renewal_ms: i64,
 }
 
 impl Controller {
-    /// CreateDelegationToken: for the asker, or for the owner that it names.
+    /// Handles CreateDelegationToken. The token's owner is the requester, unless the request specifies another.
     #[must_use]
     pub fn create_token(
         &mut self,
@@ -81,8 +80,8 @@ impl Controller {
         if !self.version().has_delegation_tokens() {
             return Err(ErrorCode::UnsupportedVersion);
         }
-        // Kafka makes tokens for other kinds, too, and who logs in with one of `Group:admin` is `User:admin` then. S37:
-        // as one of these users somebody would be taken for everybody.
+        // Kafka also creates tokens for other principal types, so a token for `Group:admin` authenticates as
+        // `User:admin`. S37: a user with one of these names would be mistaken for the wildcard or anonymous principal.
         let stands_for_others = ["", "*", "ANONYMOUS"].contains(&owner.name);
         if owner.kind != USER || stands_for_others || request.renewers.iter().any(|one| one.principal_type != USER) {
             return Err(ErrorCode::InvalidPrincipalType);
@@ -115,10 +114,11 @@ impl Controller {
         Ok((record, secret))
     }
 
-    /// RenewDelegationToken: until the end of the token's life at most.
+    /// Handles RenewDelegationToken. A token cannot be renewed beyond its maximum lifetime.
     ///
     /// # Errors
-    /// When there is no such token, it is over, or is not the asker's.
+    ///
+    /// Fails if the token does not exist or has expired, or if the requester is neither its owner nor a renewer.
     pub fn renew_token(
         &self,
         request: &RenewDelegationTokenRequest<'_>,
@@ -136,10 +136,12 @@ impl Controller {
         Ok(Decision { records: vec![(record.into(), 0)], reply })
     }
 
-    /// ExpireDelegationToken: in a while, or at once when the time is negative.
+    /// Handles ExpireDelegationToken. The token expires after the given period, or immediately if the period is
+    /// negative.
     ///
     /// # Errors
-    /// As [`Controller::renew_token`]; one that is over may still be removed.
+    ///
+    /// Fails like [`Controller::renew_token`], except that an expired token can still be removed.
     pub fn expire_token(
         &self,
         request: &ExpireDelegationTokenRequest<'_>,
@@ -160,13 +162,13 @@ impl Controller {
         Ok(Decision { records: vec![record], reply })
     }
 
-    /// Removes the tokens whose time is over.
+    /// Returns the records that remove expired tokens.
     #[must_use]
     pub fn remove_old_tokens(&self, now: Timestamp) -> Vec<VersionedRecord> {
         self.image.delegation_tokens().filter(|token| is_over(token, now)).map(removed).collect()
     }
 
-    /// The token of a secret. Every token is compared, so that the time tells nothing.
+    /// Finds the token with the given HMAC. Every token is compared, to avoid a timing side channel.
     fn token_of(&self, secret: &[u8]) -> Result<(&TokenRules, &DelegationTokenRecord<'static>), Refusal> {
         let disabled =
             || refusal(ErrorCode::DelegationTokenAuthDisabled, "delegation tokens are not enabled on this cluster");
@@ -177,13 +179,13 @@ impl Controller {
     }
 }
 
-/// The owner that a request names; a client may leave it out.
+/// Returns the owner specified in the request, if any.
 fn owner<'a>(request: &'a CreateDelegationTokenRequest<'_>) -> Option<Principal<'a>> {
     let name = request.owner_principal_name.as_deref().filter(|name| !name.is_empty())?;
     Some(Principal { kind: request.owner_principal_type.as_deref().unwrap_or_default(), name })
 }
 
-/// The time that is asked for, or the longest when that is none or too long.
+/// Returns the requested duration, or `longest_ms` if the request is not positive or exceeds it.
 fn within(asked_ms: i64, longest_ms: i64) -> i64 {
     if asked_ms > 0 { asked_ms.min(longest_ms) } else { longest_ms }
 }
@@ -199,7 +201,7 @@ fn check_not_over(token: &DelegationTokenRecord<'_>, now: Timestamp) -> Result<(
     }
 }
 
-/// The owner may, and those who were named for it. No right gives this to anybody else.
+/// Checks that the principal is the token's owner or a renewer. No ACL grants this to anyone else.
 fn check_may_change(token: &DelegationTokenRecord<'_>, who: &str) -> Result<(), Refusal> {
     if token.owner == who || token.renewers.iter().any(|renewer| renewer == who) {
         return Ok(());

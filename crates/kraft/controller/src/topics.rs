@@ -20,20 +20,20 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
 
-/// The most partitions that one request may make, so that its records fit into a batch of the metadata log.
+/// Maximum number of partitions that one request may create, so that its records fit in one batch of the metadata log.
 const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 const TOPIC: i8 = 2;
 /// The topic of the metadata log itself.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// A topic that is to be made.
+/// A validated topic that is ready to be created.
 struct Plan {
     assignments: Vec<Vec<NodeId>>,
     configs: BTreeMap<String, String>,
 }
 
 impl Controller {
-    /// CreateTopics. Each topic is paid for by itself, also one that is only tried.
+    /// Handles CreateTopics. Each topic is charged to the mutation quota separately, even in validate-only mode.
     pub fn create_topics(
         &mut self,
         request: &CreateTopicsRequest<'_>,
@@ -201,7 +201,7 @@ impl Controller {
         validate_only: bool,
         records: &mut Vec<VersionedRecord>,
     ) -> CreatableTopicResult<'static> {
-        // As in Kafka, an id is told even of a topic that is only tried.
+        // As in Kafka, a topic ID is returned even in validate-only mode.
         let topic_id = self.random_uuid();
         if !validate_only {
             let name: Cow<'static, str> = Cow::Owned(topic.name.to_string());
@@ -216,7 +216,7 @@ impl Controller {
                 };
                 (record.into(), 0)
             }));
-            // The records of a topic that is brought back have the epochs of its first life.
+            // A restored topic's records carry the leader epochs of the original topic.
             let origin = plan.configs.get(Origin::CONFIG).and_then(|text| text.parse::<Origin>().ok());
             let epoch = origin.map_or(LeaderEpoch(0), |origin| origin.leader_epoch);
             let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(topic_id, index, replicas, epoch);
@@ -241,7 +241,7 @@ impl Controller {
         leader_epoch: LeaderEpoch,
     ) -> VersionedRecord {
         let version = self.version();
-        // A broker that is about to stop leads nothing new, and no other waits for it.
+        // A broker that is shutting down does not lead new partitions and is left out of their ISR.
         let serves = |node: &NodeId| self.image.broker(*node).is_some_and(|b| !b.is_fenced() && !b.is_shutting_down());
         let isr: Vec<NodeId> = replicas.iter().copied().filter(serves).collect();
         let partition = PartitionRegistration {
@@ -260,7 +260,7 @@ impl Controller {
         (partition_record(topic_id, index, &partition, version).into(), version.partition_version())
     }
 
-    /// The log dir of a broker that has only one; with several the broker chooses (KIP-858).
+    /// Returns a broker's log directory if it has only one. With several, the broker chooses later (KIP-858).
     pub(crate) fn default_directory(&self, node: NodeId) -> Uuid {
         match self.image.broker(node).map(|broker| broker.record.log_dirs.as_slice()) {
             Some([only]) => *only,
@@ -291,7 +291,7 @@ impl Controller {
             .collect()
     }
 
-    /// DeleteTopics, by name before version 6 and by name or id since.
+    /// Handles DeleteTopics. Topics are identified by name before version 6, and by name or ID from then on.
     #[must_use]
     pub fn delete_topics(
         &self,
@@ -302,7 +302,7 @@ impl Controller {
         let named = request.topic_names.iter().map(|name| (Some(name.to_string()), Uuid::ZERO));
         let states = request.topics.iter().map(|t| (t.name.as_deref().map(str::to_owned), t.topic_id));
         let asked: Vec<_> = if version < 6 { named.collect() } else { states.collect() };
-        // The same words twice, or a topic by its name and by its id: refused, and answered once.
+        // A duplicate entry, or a topic listed by both name and ID, is rejected with a single result.
         let (mut words, mut topics) = (BTreeMap::<_, usize>::new(), BTreeMap::<Uuid, usize>::new());
         for (name, id) in &asked {
             *words.entry((name, id)).or_default() += 1;
@@ -371,7 +371,7 @@ impl Controller {
         Ok((topic.name().to_string(), topic.id()))
     }
 
-    /// CreatePartitions.
+    /// Handles CreatePartitions.
     pub fn create_partitions(
         &mut self,
         request: &CreatePartitionsRequest<'_>,

@@ -1,16 +1,15 @@
-//! Feature levels (KIP-584, KIP-778): what this version supports, and which record versions each metadata.version
-//! writes.
+//! Feature levels (KIP-584, KIP-778): the levels that this version supports, and the record versions that each
+//! `metadata.version` writes.
 
 /// The feature that gates record and request versions.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The feature of the quorum itself: 1 for a dynamic one (KIP-853). It lives in control records, not in feature
-/// records.
+/// The quorum's feature: 1 for a dynamic quorum (KIP-853). It is stored in control records, not in feature records.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
-/// A feature with the levels that this version runs.
+/// A feature and the range of levels that this version supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// Its name.
+    /// The feature name.
     pub name: &'static str,
     /// Lowest level.
     pub min: i16,
@@ -18,19 +17,21 @@ pub struct Feature {
     pub max: i16,
 }
 
-/// The feature of groups: 1 for the consumer protocol (KIP-848).
+/// The group feature. Level 1 enables the consumer protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
-/// The feature of share groups (KIP-932); 2 has dead letters (KIP-1191).
+/// The share group feature (KIP-932). Level 2 adds dead-letter topics (KIP-1191).
 pub const SHARE_VERSION: &str = "share.version";
-/// The feature of streams groups (KIP-1071).
+/// The streams group feature (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
-/// The protocol of transactions: 1 has a record format that can grow, 2 raises a producer's epoch with each (KIP-890).
+/// The transaction feature. Level 1 uses a flexible record format, and level 2 bumps the producer epoch with each
+/// transaction (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// Whether replicas that have everything may lead though they are not in sync (KIP-966).
+/// The eligible leader replicas feature: replicas outside the ISR may lead if they have all committed records
+/// (KIP-966).
 pub const ELIGIBLE_REPLICAS: &str = "eligible.leader.replicas.version";
 
-/// The features of this version. A feature is here only when all of its levels work.
+/// The features that this version supports. A feature is listed only if all of its levels are implemented.
 pub const SUPPORTED_FEATURES: &[Feature] = &[
     Feature { name: ELIGIBLE_REPLICAS, min: 0, max: 1 },
     Feature { name: GROUP_VERSION, min: 0, max: 1 },
@@ -41,7 +42,7 @@ pub const SUPPORTED_FEATURES: &[Feature] = &[
     Feature { name: TRANSACTION_VERSION, min: 0, max: 2 },
 ];
 
-/// The levels of a feature; `None` when only its level 0 is supported.
+/// Returns a feature's supported levels, or `None` if only level 0 is supported.
 #[must_use]
 pub fn supported_feature(name: &str) -> Option<Feature> {
     SUPPORTED_FEATURES.iter().copied().find(|feature| feature.name == name)
@@ -78,7 +79,7 @@ const LEVELS: &[(i16, &str)] = &[
     (33, "4.4-IV2"),
 ];
 
-/// The levels that brought records, or fields of records, which the level before cannot write.
+/// The levels that added records or record fields that the previous level cannot write.
 const CHANGED_RECORDS: &[i16] = &[7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 
 /// A level of metadata.version.
@@ -91,13 +92,13 @@ impl MetadataVersion {
     /// The level of a new cluster, 4.4-IV2.
     pub const LATEST: MetadataVersion = MetadataVersion(33);
 
-    /// The level of this number.
+    /// Returns the version with this numeric level, if it is supported.
     #[must_use]
     pub fn from_level(level: i16) -> Option<MetadataVersion> {
         (Self::MINIMUM.0..=Self::LATEST.0).contains(&level).then_some(MetadataVersion(level))
     }
 
-    /// The level of a name: a level's own (`4.1-IV1`), or a release's (`4.1`), which means its last level.
+    /// Parses a level name (`4.1-IV1`) or a release (`4.1`), which stands for the release's last level.
     #[must_use]
     pub fn from_name(name: &str) -> Option<MetadataVersion> {
         let release = |full: &str| full.split('-').next().unwrap_or(full).to_owned();
@@ -108,31 +109,31 @@ impl MetadataVersion {
         found.map(|(level, _)| MetadataVersion(*level))
     }
 
-    /// Its number.
+    /// Returns the numeric level.
     #[must_use]
     pub const fn level(self) -> i16 {
         self.0
     }
 
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the level.
     #[must_use]
     pub fn name(self) -> &'static str {
         LEVELS.iter().find(|(level, _)| *level == self.0).map_or("?", |(_, name)| name)
     }
 
-    /// Whether the hosts of ACLs may be ranges of addresses.
+    /// Returns whether ACL hosts may be address ranges.
     #[must_use]
     pub const fn has_host_ranges(self) -> bool {
         self.0 >= 32
     }
 
-    /// Whether going down to `older` could lose what a record says.
+    /// Returns whether a downgrade to `older` could lose metadata.
     #[must_use]
     pub fn loses_records_at(self, older: MetadataVersion) -> bool {
         CHANGED_RECORDS.iter().any(|level| (older.0 + 1..=self.0).contains(level))
     }
 
-    /// The other features that a new cluster of this level begins with, and their levels.
+    /// Returns the other features and levels that a new cluster at this version starts with.
     pub fn first_features(self) -> impl Iterator<Item = (&'static str, i16)> {
         let since = [
             (26, ELIGIBLE_REPLICAS, 1),
@@ -144,49 +145,49 @@ impl MetadataVersion {
         since.into_iter().filter(move |(level, _, _)| self.0 >= *level).map(|(_, name, first)| (name, first))
     }
 
-    /// Whether controllers register (KIP-919).
+    /// Returns whether controllers register (KIP-919).
     #[must_use]
     pub const fn has_controller_registration(self) -> bool {
         self.0 >= 15
     }
 
-    /// Whether the log may hold delegation tokens (KIP-900).
+    /// Returns whether the log may contain delegation tokens (KIP-900).
     #[must_use]
     pub const fn has_delegation_tokens(self) -> bool {
         self.0 >= 14
     }
 
-    /// Whether records may stand in metadata transactions (KIP-868).
+    /// Returns whether metadata transactions are supported (KIP-868).
     #[must_use]
     pub const fn has_transactions(self) -> bool {
         self.0 >= 13
     }
 
-    /// Whether replicas are assigned to log dirs (KIP-858).
+    /// Returns whether replicas are assigned to log directories (KIP-858).
     #[must_use]
     pub const fn has_directories(self) -> bool {
         self.0 >= 17
     }
 
-    /// Whether partitions keep eligible leader replicas (KIP-966).
+    /// Returns whether partitions track eligible leader replicas (KIP-966).
     #[must_use]
     pub const fn has_elr(self) -> bool {
         self.0 >= 23
     }
 
-    /// Whether log dirs can be cordoned (KIP-1066).
+    /// Returns whether log directories can be cordoned (KIP-1066).
     #[must_use]
     pub const fn has_cordons(self) -> bool {
         self.0 >= 30
     }
 
-    /// Whether a controller that is gone for good can be forgotten (KIP-1312).
+    /// Returns whether controllers can be unregistered (KIP-1312).
     #[must_use]
     pub const fn has_controller_unregistration(self) -> bool {
         self.0 >= 33
     }
 
-    /// The version of a broker's registration record.
+    /// Returns the version of `RegisterBrokerRecord` to write.
     #[must_use]
     pub const fn register_broker_version(self) -> i16 {
         match self.0 {
@@ -197,7 +198,7 @@ impl MetadataVersion {
         }
     }
 
-    /// The version of a change to a broker's registration.
+    /// Returns the version of `BrokerRegistrationChangeRecord` to write.
     #[must_use]
     pub const fn registration_change_version(self) -> i16 {
         match self.0 {
@@ -207,7 +208,7 @@ impl MetadataVersion {
         }
     }
 
-    /// The version of partition records and changes to them.
+    /// Returns the version of `PartitionRecord` and `PartitionChangeRecord` to write.
     #[must_use]
     pub const fn partition_version(self) -> i16 {
         match self.0 {
@@ -223,7 +224,7 @@ mod tests {
     use super::{LEVELS, MetadataVersion};
 
     #[test]
-    fn levels_and_releases_have_names() {
+    fn level_and_release_names_parse() {
         for (level, name) in LEVELS {
             assert_eq!(MetadataVersion::from_level(*level).unwrap().name(), *name);
             assert_eq!(MetadataVersion::from_name(name).unwrap().level(), *level);

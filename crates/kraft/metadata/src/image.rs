@@ -1,4 +1,4 @@
-//! The image, and what each record does to it.
+//! The metadata image, and how each record changes it.
 
 pub(crate) mod changes;
 
@@ -22,15 +22,15 @@ use types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 /// The last record that an image contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Provenance {
-    /// Its offset, -1 when there is none.
+    /// The record's offset, or -1 if there is none.
     pub offset: Offset,
-    /// Its epoch.
+    /// The record's leader epoch.
     pub epoch: LeaderEpoch,
-    /// When its batch was appended.
+    /// When the record's batch was appended.
     pub timestamp: Timestamp,
 }
 
-/// A broker as it registered.
+/// A broker's registration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BrokerRegistration {
     /// The registration record, with later changes applied.
@@ -38,43 +38,43 @@ pub struct BrokerRegistration {
 }
 
 impl BrokerRegistration {
-    /// Its node.
+    /// Returns the broker's node ID.
     #[must_use]
     pub fn node(&self) -> NodeId {
         NodeId(self.record.broker_id)
     }
 
-    /// The epoch of this registration.
+    /// Returns the broker epoch of this registration.
     #[must_use]
     pub fn epoch(&self) -> BrokerEpoch {
         BrokerEpoch(self.record.broker_epoch)
     }
 
-    /// Whether it may lead and serve.
+    /// Returns whether the broker is fenced. A fenced broker may not lead partitions or serve clients.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         self.record.fenced
     }
 
-    /// Whether it is on its way down.
+    /// Returns whether the broker is in controlled shutdown.
     #[must_use]
     pub fn is_shutting_down(&self) -> bool {
         self.record.in_controlled_shutdown
     }
 
-    /// Whether a log dir gets no new replicas (KIP-1066).
+    /// Returns whether a log directory is cordoned, so that it gets no new replicas (KIP-1066).
     #[must_use]
     pub fn has_cordoned(&self, directory: Uuid) -> bool {
         self.record.cordoned_log_dirs.as_ref().is_some_and(|cordoned| cordoned.contains(&directory))
     }
 
-    /// Whether no log dir gets new replicas.
+    /// Returns whether all of the broker's log directories are cordoned.
     #[must_use]
     pub fn is_cordoned(&self) -> bool {
         !self.record.log_dirs.is_empty() && self.record.log_dirs.iter().all(|id| self.has_cordoned(*id))
     }
 
-    /// Host and port of the listener of this name.
+    /// Returns the host and port of the named listener.
     #[must_use]
     pub fn endpoint(&self, listener: &str) -> Option<(&str, u16)> {
         let found = self.record.end_points.iter().find(|endpoint| endpoint.name == listener)?;
@@ -82,29 +82,30 @@ impl BrokerRegistration {
     }
 }
 
-/// Type and name of what has configs; 2 is a topic, 4 a broker (an empty name means all brokers), 32 a group.
+/// A config resource's type and name. Type 2 is a topic, 4 a broker (an empty name means all brokers) and 32 a group.
 pub type ConfigResource = (i8, String);
 
-/// The client that a quota is for: pairs of entity type and name, `None` for the default entity.
+/// A quota entity: pairs of entity type and name, with `None` for the default entity.
 pub type QuotaEntity = Vec<(String, Option<String>)>;
 
-/// The cluster's metadata up to a record.
+/// The cluster's metadata as of a given record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MetadataImage {
     pub(crate) provenance: Provenance,
     pub(crate) features: OrdMap<String, i16>,
-    /// Few, and gone through for every Metadata request: an `OrdMap` allocates for that.
+    /// A `BTreeMap`, because brokers are few and every Metadata request iterates over them, which allocates in an
+    /// `OrdMap`.
     pub(crate) brokers: Arc<BTreeMap<NodeId, Arc<BrokerRegistration>>>,
     pub(crate) controllers: OrdMap<NodeId, Arc<RegisterControllerRecord<'static>>>,
     pub(crate) topics: Topics,
     pub(crate) configs: OrdMap<ConfigResource, OrdMap<String, String>>,
     pub(crate) quotas: OrdMap<QuotaEntity, OrdMap<String, u64>>,
-    /// The first producer id that no broker was given.
+    /// The first producer ID not yet allocated to a broker.
     pub(crate) producer_ids: Option<i64>,
     pub(crate) acls: OrdMap<Uuid, Arc<AccessControlEntryRecord<'static>>>,
     pub(crate) scram: OrdMap<(i8, String), Arc<UserScramCredentialRecord<'static>>>,
     pub(crate) tokens: OrdMap<String, Arc<DelegationTokenRecord<'static>>>,
-    /// Records of a metadata transaction that has not ended (KIP-868): not part of the image until then.
+    /// Records of an open metadata transaction (KIP-868). They are applied when it ends.
     transaction: Option<Vec<MetadataRecord<'static>>>,
 }
 
@@ -127,17 +128,17 @@ impl Default for MetadataImage {
     }
 }
 
-/// Whether a replica's log dir is one of the `online` ones of its broker (KIP-858). One that nobody has said the dir of
-/// is taken to be, and every one of a broker that registered below metadata.version 3.7-IV2, which has said nothing of
-/// its log dirs.
+/// Returns whether a replica's log directory is among its broker's `online` directories (KIP-858). A replica without an
+/// assigned directory counts as online. So does every replica of a broker that registered before `metadata.version`
+/// 3.7-IV2 and reported no directories.
 #[must_use]
 pub fn is_online_dir(directory: Uuid, online: &[Uuid]) -> bool {
     directory != Uuid::LOST_DIR && (directory.is_reserved_dir() || online.is_empty() || online.contains(&directory))
 }
 
 impl MetadataImage {
-    /// Whether a replica may be in sync: its broker serves (R09), in the registration that its leader means (R10).
-    /// [`BrokerEpoch::NONE`] means any.
+    /// Returns whether a replica is eligible for the ISR: its broker is neither fenced nor shutting down, and has the
+    /// broker epoch that the leader expects. [`BrokerEpoch::NONE`] matches any epoch.
     #[must_use]
     pub fn may_be_in_sync(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
         self.broker(node).is_some_and(|broker| {
@@ -146,69 +147,69 @@ impl MetadataImage {
         })
     }
 
-    /// The last record that it contains.
+    /// Returns the position of the last record in the image.
     #[must_use]
     pub fn provenance(&self) -> Provenance {
         self.provenance
     }
 
-    /// Notes the last record that was applied.
+    /// Sets the position of the last applied record.
     pub fn set_provenance(&mut self, provenance: Provenance) {
         self.provenance = provenance;
     }
 
-    /// The finalized features other than level 0, in order of name.
+    /// Returns the finalized features with a nonzero level, sorted by name.
     pub fn finalized_features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features.iter().map(|(name, level)| (name.as_str(), *level))
     }
 
-    /// A feature's finalized level, 0 when it has none.
+    /// Returns a feature's finalized level, or 0 if it has none.
     #[must_use]
     pub fn feature(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
     }
 
-    /// The metadata.version; `None` before the log's first records.
+    /// Returns the `metadata.version`, or `None` before the bootstrap records are applied.
     #[must_use]
     pub fn metadata_version(&self) -> Option<MetadataVersion> {
         MetadataVersion::from_level(self.feature(METADATA_VERSION))
     }
 
-    /// All brokers, in order of id.
+    /// Returns all brokers, sorted by ID.
     pub fn brokers(&self) -> impl Iterator<Item = &BrokerRegistration> {
         self.brokers.values().map(Arc::as_ref)
     }
 
-    /// One broker.
+    /// Returns a broker's registration.
     #[must_use]
     pub fn broker(&self, node: NodeId) -> Option<&BrokerRegistration> {
         self.brokers.get(&node).map(Arc::as_ref)
     }
 
-    /// How a controller registered (KIP-919).
+    /// Returns a controller's registration (KIP-919).
     #[must_use]
     pub fn controller(&self, node: NodeId) -> Option<&RegisterControllerRecord<'static>> {
         self.controllers.get(&node).map(Arc::as_ref)
     }
 
-    /// All controllers that have registered, in order of id.
+    /// Returns all registered controllers, sorted by ID.
     pub fn controllers(&self) -> impl Iterator<Item = &RegisterControllerRecord<'static>> {
         self.controllers.values().map(Arc::as_ref)
     }
 
-    /// Whether a broker is registered and not fenced.
+    /// Returns whether a broker is registered and not fenced.
     #[must_use]
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.broker(node).is_some_and(|broker| !broker.is_fenced())
     }
 
-    /// All topics.
+    /// Returns all topics.
     #[must_use]
     pub fn topics(&self) -> &Topics {
         &self.topics
     }
 
-    /// The replicas of a partition that are not alive, or whose log dir is none that their broker has.
+    /// Returns a partition's replicas whose broker is not alive or whose log directory is offline.
     #[must_use]
     pub fn offline_replicas(&self, partition: &PartitionRegistration) -> Vec<NodeId> {
         let has_dir = |node: NodeId| {
@@ -219,62 +220,62 @@ impl MetadataImage {
         replicas.filter(|node| !self.is_alive(*node) || !has_dir(*node)).collect()
     }
 
-    /// The configs that are set for a resource, in order of name.
+    /// Returns the configs set on a resource, sorted by name.
     pub fn configs(&self, kind: i8, name: &str) -> impl Iterator<Item = (&str, &str)> {
         let found = self.configs.get(&(kind, name.to_owned()));
         found.into_iter().flat_map(|map| map.iter().map(|(key, value)| (key.as_str(), value.as_str())))
     }
 
-    /// The names of resources of a type that have configs.
+    /// Returns the names of the resources of a type that have configs.
     pub fn config_resources(&self, kind: i8) -> impl Iterator<Item = &str> {
         self.configs.keys().filter(move |(other, _)| *other == kind).map(|(_, name)| name.as_str())
     }
 
-    /// All ACLs, in order of id.
+    /// Returns all ACLs, sorted by ID.
     pub fn acls(&self) -> impl Iterator<Item = &AccessControlEntryRecord<'static>> {
         self.acls.values().map(Arc::as_ref)
     }
 
-    /// The clients that have quotas.
+    /// Returns the entities that have quotas.
     pub fn quota_entities(&self) -> impl Iterator<Item = &QuotaEntity> {
         self.quotas.keys()
     }
 
-    /// The quotas of a client, in order of name.
+    /// Returns an entity's quotas, sorted by name.
     pub fn quotas_of(&self, entity: &QuotaEntity) -> impl Iterator<Item = (&str, f64)> {
         let found = self.quotas.get(entity).into_iter().flatten();
         found.map(|(name, value)| (name.as_str(), f64::from_bits(*value)))
     }
 
-    /// The first producer id that is not given out.
+    /// Returns the first unallocated producer ID.
     #[must_use]
     pub fn next_producer_id(&self) -> i64 {
         self.producer_ids.unwrap_or(0)
     }
 
-    /// A user's SCRAM credential; the mechanism is 1 for SCRAM-SHA-256 and 2 for SCRAM-SHA-512.
+    /// Returns a user's SCRAM credential. `mechanism` is 1 for SCRAM-SHA-256 and 2 for SCRAM-SHA-512.
     #[must_use]
     pub fn scram_credential(&self, mechanism: i8, user: &str) -> Option<&UserScramCredentialRecord<'static>> {
         self.scram.get(&(mechanism, user.to_owned())).map(Arc::as_ref)
     }
 
-    /// All SCRAM credentials.
+    /// Returns all SCRAM credentials.
     pub fn scram_credentials(&self) -> impl Iterator<Item = &UserScramCredentialRecord<'static>> {
         self.scram.values().map(Arc::as_ref)
     }
 
-    /// A delegation token.
+    /// Returns the delegation token with this ID.
     #[must_use]
     pub fn delegation_token(&self, id: &str) -> Option<&DelegationTokenRecord<'static>> {
         self.tokens.get(id).map(Arc::as_ref)
     }
 
-    /// All delegation tokens, in order of id.
+    /// Returns all delegation tokens, sorted by ID.
     pub fn delegation_tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord<'static>> {
         self.tokens.values().map(Arc::as_ref)
     }
 
-    /// Applies a record. Inside of a metadata transaction nothing is visible before its end.
+    /// Applies a record. Records inside a metadata transaction become visible only when it ends.
     pub fn apply(&mut self, record: &MetadataRecord<'_>, changes: &mut Changes) {
         match record {
             MetadataRecord::BeginTransaction(_) => self.transaction = Some(Vec::new()),
@@ -291,7 +292,7 @@ impl MetadataImage {
         }
     }
 
-    /// Whether a metadata transaction is open.
+    /// Returns whether a metadata transaction is open.
     #[must_use]
     pub fn in_transaction(&self) -> bool {
         self.transaction.is_some()
@@ -389,7 +390,7 @@ impl MetadataImage {
             MetadataRecord::RemoveDelegationToken(r) => {
                 self.tokens.remove(r.token_id.as_ref());
             }
-            // NoOp says that the controller lives; the ZooKeeper migration is history.
+            // NoOp only shows that the controller is alive, and ZooKeeper migration records are obsolete.
             _ => {}
         }
     }
@@ -424,7 +425,7 @@ impl MetadataImage {
         if let Some(directories) = &r.directories {
             partition.directories.clone_from(directories);
         }
-        // -2 says that the leader stays.
+        // -2 means that the leader is unchanged.
         if r.leader != -2 {
             partition.leader = NodeId(r.leader);
             partition.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
@@ -449,7 +450,7 @@ impl MetadataImage {
                 .map(|(i, p)| (i, p.clone()))
                 .collect();
             for (index, mut partition) in partitions {
-                // Kafka's nodes count this as a change of the partition, and all nodes have to count alike.
+                // Kafka bumps the partition epoch for this, and all nodes must agree on the epoch.
                 partition.partition_epoch = partition.partition_epoch.saturating_add(1);
                 partition.elr.clear();
                 partition.last_known_elr.clear();
@@ -477,7 +478,7 @@ impl MetadataImage {
         who.sort();
         let mut map = self.quotas.get(&who).cloned().unwrap_or_default();
         match value {
-            // Bits, so that images compare exactly.
+            // Stored as bits so that images compare exactly.
             Some(value) => map.insert(key.to_owned(), value.to_bits()),
             None => map.remove(key),
         };

@@ -1,8 +1,8 @@
-//! The cluster's metadata as one immutable image: a fold over the records of `__cluster_metadata`.
+//! Cluster metadata as an immutable image, built by replaying the records of `__cluster_metadata`.
 //!
-//! Pure. An image is cheap to clone; a record changes only what it names. Every record of Kafka 4.4 is kept and comes
-//! back in snapshots, also those whose APIs are not served yet, so that a data dir loses nothing. It knows what the
-//! metadata says, not who may change it.
+//! This crate does no I/O. An image is cheap to clone, and a record changes only the entries it names. Every Kafka 4.4
+//! record type is retained and written to snapshots, even if its API is not implemented yet, so a data directory loses
+//! nothing. Authorization of changes is not handled here.
 
 mod features;
 mod image;

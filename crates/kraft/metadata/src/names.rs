@@ -1,15 +1,15 @@
 //! Kafka's rules for topic names.
 
-/// The longest name: with the partition and a suffix it must still be a file name.
+/// Maximum topic name length. The name plus a partition number and a suffix must fit in a file name.
 const LENGTH_MAX: usize = 249;
 
 /// Topics that only brokers write to.
 const INTERNAL: &[&str] = &["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// Checks a topic's name.
+/// Validates a topic name.
 ///
 /// # Errors
-/// A sentence that says what is wrong.
+/// Returns a message that describes why the name is invalid.
 pub fn check_topic_name(name: &str) -> Result<(), String> {
     let shown: String = name.chars().take(LENGTH_MAX).collect::<String>().escape_debug().to_string();
     if name.is_empty() {
@@ -31,7 +31,7 @@ pub fn check_topic_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether two names become one in metric names, where `.` is written as `_`.
+/// Returns whether two topic names collide in metric names, where `.` is written as `_`.
 #[must_use]
 pub fn has_collision(a: &str, b: &str) -> bool {
     a.len() == b.len()
@@ -40,7 +40,7 @@ pub fn has_collision(a: &str, b: &str) -> bool {
             .all(|(x, y)| (if x == b'.' { b'_' } else { x }) == (if y == b'.' { b'_' } else { y }))
 }
 
-/// Whether only brokers write to the topic.
+/// Returns whether the topic is internal, meaning that only brokers write to it.
 #[must_use]
 pub fn is_internal_topic(name: &str) -> bool {
     INTERNAL.contains(&name)
@@ -51,7 +51,7 @@ mod tests {
     use super::{check_topic_name, has_collision};
 
     #[test]
-    fn s46_names_follow_kafkas_rules() {
+    fn s46_topic_names_follow_kafka_rules() {
         for good in ["a", "A-b_c.9", &"x".repeat(249), "...", "__consumer_offsets"] {
             assert!(check_topic_name(good).is_ok(), "{good}");
         }

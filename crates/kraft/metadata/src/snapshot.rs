@@ -1,4 +1,4 @@
-//! An image as the records of a snapshot, in Kafka's order and in the versions that its metadata.version writes.
+//! Converts an image to snapshot records, in Kafka's order and in the record versions of its metadata.version.
 
 use crate::features::{METADATA_VERSION, MetadataVersion};
 use crate::image::MetadataImage;
@@ -16,12 +16,12 @@ use types::NodeId;
 type Versioned = (MetadataRecord<'static>, i16);
 
 impl MetadataImage {
-    /// The records that make this image, each with the version to write it in.
+    /// Returns the records that rebuild this image, each with the version to encode it in.
     #[must_use]
     pub fn to_records(&self) -> Vec<Versioned> {
         let version = self.metadata_version().unwrap_or(MetadataVersion::MINIMUM);
         let mut out: Vec<Versioned> = Vec::new();
-        // The metadata.version comes first: it decides how the rest is read.
+        // metadata.version comes first because it determines how the other records are read.
         let mut features: Vec<_> = self.features.iter().collect();
         features.sort_by_key(|(name, _)| *name != METADATA_VERSION);
         for (name, level) in features {
@@ -30,7 +30,7 @@ impl MetadataImage {
         }
         for broker in self.brokers.values() {
             let mut record = broker.record.clone();
-            // Fields that this level cannot write are left out, as in Kafka's snapshots.
+            // Omit fields that this metadata.version cannot encode, as Kafka's snapshots do.
             if version.register_broker_version() < 2 {
                 record.is_migrating_zk_broker = false;
             }
@@ -86,7 +86,7 @@ impl MetadataImage {
             }));
         }
         if let Some(next_producer_id) = self.producer_ids {
-            // The broker that took the last block does not matter; Kafka's snapshots name none either.
+            // It does not matter which broker allocated the last block; Kafka's snapshots omit it too.
             let record =
                 ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..ProducerIdsRecord::default() };
             out.push((record.into(), 0));
@@ -106,7 +106,7 @@ fn push_topic(out: &mut Vec<Versioned>, topic: &TopicImage, version: MetadataVer
     }
 }
 
-/// A partition as a record of this metadata.version.
+/// Converts a partition to a `PartitionRecord` for the given metadata.version.
 #[must_use]
 pub fn partition_record(
     topic_id: types::Uuid,

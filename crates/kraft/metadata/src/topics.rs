@@ -4,14 +4,14 @@ use imbl::OrdMap;
 use std::sync::Arc;
 use types::{LeaderEpoch, NodeId, Uuid};
 
-/// A partition as the controller has decided it.
+/// The state of a partition as recorded by the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionRegistration {
-    /// Its replicas, the preferred leader first.
+    /// The assigned replicas, preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// The log dir of each replica, in the same order; empty below metadata.version 3.7-IV2.
+    /// The log directory of each replica, in the order of `replicas`. Empty below metadata.version 3.7-IV2.
     pub directories: Vec<Uuid>,
-    /// Replicas in sync.
+    /// The in-sync replicas.
     pub isr: Vec<NodeId>,
     /// Replicas that a reassignment removes.
     pub removing: Vec<NodeId>,
@@ -21,18 +21,19 @@ pub struct PartitionRegistration {
     pub elr: Vec<NodeId>,
     /// The last known eligible leader replicas.
     pub last_known_elr: Vec<NodeId>,
-    /// Its leader, [`NodeId::NONE`] when there is none.
+    /// The leader, or [`NodeId::NONE`] if there is none.
     pub leader: NodeId,
-    /// 1 while it recovers from an unclean election.
+    /// 1 while the leader is recovering from an unclean election.
     pub leader_recovery_state: i8,
-    /// Grows with every change of leader.
+    /// The leader epoch, incremented on every leader change.
     pub leader_epoch: LeaderEpoch,
-    /// Grows with every change.
+    /// The partition epoch, incremented on every change.
     pub partition_epoch: i32,
 }
 
 impl PartitionRegistration {
-    /// The log dir of the replica on `node`; [`Uuid::MIGRATING_DIR`] where there is none, or nobody has said.
+    /// Returns the log directory of the replica on `node`, or [`Uuid::MIGRATING_DIR`] if there is no such replica or
+    /// its directory is unknown.
     #[must_use]
     pub fn directory_of(&self, node: NodeId) -> Uuid {
         let at = self.replicas.iter().position(|replica| *replica == node);
@@ -49,31 +50,31 @@ pub struct TopicImage {
 }
 
 impl TopicImage {
-    /// Its name.
+    /// Returns the topic name.
     #[must_use]
     pub fn name(&self) -> &Arc<str> {
         &self.name
     }
 
-    /// Its id.
+    /// Returns the topic ID.
     #[must_use]
     pub fn id(&self) -> Uuid {
         self.id
     }
 
-    /// How many partitions it has.
+    /// Returns the number of partitions.
     #[must_use]
     pub fn partition_count(&self) -> usize {
         self.partitions.len()
     }
 
-    /// One partition.
+    /// Returns the partition with the given index.
     #[must_use]
     pub fn partition(&self, index: i32) -> Option<&PartitionRegistration> {
         self.partitions.get(&index).map(Arc::as_ref)
     }
 
-    /// The partitions from `first` on, in order.
+    /// Returns the partitions starting at `first`, in index order.
     pub fn partitions_from(&self, first: i32) -> impl Iterator<Item = (i32, &PartitionRegistration)> {
         self.partitions.range(first..).map(|(index, partition)| (*index, partition.as_ref()))
     }
@@ -87,35 +88,35 @@ pub struct Topics {
 }
 
 impl Topics {
-    /// The topic of this name.
+    /// Returns the topic with the given name.
     #[must_use]
     pub fn by_name(&self, name: &str) -> Option<&TopicImage> {
         self.by_id(*self.by_name.get(name)?)
     }
 
-    /// The topic of this id.
+    /// Returns the topic with the given ID.
     #[must_use]
     pub fn by_id(&self, id: Uuid) -> Option<&TopicImage> {
         self.by_id.get(&id).map(Arc::as_ref)
     }
 
-    /// All names, in order.
+    /// Returns all topic names in sorted order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.by_name.keys().map(AsRef::as_ref)
     }
 
-    /// All topics, in order of name.
+    /// Returns all topics, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &TopicImage> {
         self.by_name.values().filter_map(|id| self.by_id(*id))
     }
 
-    /// How many topics there are.
+    /// Returns the number of topics.
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no topics.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
@@ -123,7 +124,7 @@ impl Topics {
 
     pub(crate) fn add(&mut self, name: &str, id: Uuid) {
         let name: Arc<str> = name.into();
-        // Names and ids stay one to one, whatever a log says.
+        // Keep the mapping between names and IDs one-to-one, regardless of what the log contains.
         if let Some(renamed) = self.by_id.get(&id) {
             self.by_name.remove(&renamed.name);
         }
@@ -140,7 +141,7 @@ impl Topics {
         Some(Arc::clone(&topic.name))
     }
 
-    /// A partition, to be changed. It is copied only while another image shares it.
+    /// Returns a mutable partition. Clones it only if another image shares it.
     pub(crate) fn partition_mut(&mut self, id: Uuid, index: i32) -> Option<&mut PartitionRegistration> {
         Arc::make_mut(self.by_id.get_mut(&id)?).partitions.get_mut(&index).map(Arc::make_mut)
     }

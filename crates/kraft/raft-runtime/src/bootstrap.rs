@@ -1,4 +1,4 @@
-//! The snapshot that a formatted node begins with; [`load`](crate::load()) reads it.
+//! Writes the bootstrap snapshot of a newly formatted node; [`load`](crate::load()) reads it.
 
 use crate::METADATA_DIR;
 use controller::VersionedRecord;
@@ -10,24 +10,24 @@ use record::control::Voters;
 use std::path::Path;
 use types::Timestamp;
 
-/// The record that gives a feature its first level.
+/// Returns the record that sets a feature's initial level.
 #[must_use]
 pub fn feature_level(name: &str, feature_level: i16) -> VersionedRecord {
     let name = name.to_owned().into();
     (FeatureLevelRecord { name, feature_level, ..FeatureLevelRecord::default() }.into(), 0)
 }
 
-/// The records that give a new cluster of this release its feature levels.
+/// Returns the records that set the initial feature levels for a new cluster of this release.
 #[must_use]
 pub fn first_levels(release: MetadataVersion) -> Vec<VersionedRecord> {
     let own = std::iter::once((METADATA_VERSION, release.level()));
     own.chain(release.first_features()).map(|(name, level)| feature_level(name, level)).collect()
 }
 
-/// Writes the first records of a new cluster into a log dir, and the voters of a quorum that can change.
+/// Writes a new cluster's bootstrap records to a log directory, including the voters of a dynamic quorum.
 ///
 /// # Errors
-/// Errors of the disk, and a record that does not fit its version.
+/// Returns an error if a disk operation fails or a record cannot be encoded in its version.
 pub fn write_bootstrap(
     disk: &dyn Disk,
     log_dir: &Path,

@@ -1,4 +1,4 @@
-//! Checks at start that a node's configuration fits the quorum that its disk remembers.
+//! Startup check that a node's configuration is consistent with the quorum state on its disk.
 
 use crate::load::Loaded;
 use config::NodeConfig;
@@ -6,15 +6,17 @@ use protocol::metadata_record::MetadataRecord;
 use types::{ConfigError, NodeId};
 
 impl Loaded {
-    /// Checks that the node can take its place in the quorum with this configuration.
+    /// Checks that the node can join the quorum with this configuration.
     ///
     /// # Errors
-    /// The cause and the fix: a voter is no controller any more, or too many voters were added at once.
+    /// Returns the cause and the fix if a voter no longer has the controller role, or too many voters were added at
+    /// once.
     pub fn check_fit(&self, config: &NodeConfig) -> Result<(), ConfigError> {
         if config.roles.controller { self.check_newcomers(config) } else { self.check_no_voter() }
     }
 
-    /// A voter without a listener for controllers would win elections, and then nobody could fetch from it.
+    /// Rejects a voter without the controller role. It could win an election, but has no controller listener to fetch
+    /// from.
     fn check_no_voter(&self) -> Result<(), ConfigError> {
         let node = self.node;
         if !self.quorum.has_voter(node, self.nodes.directory_id) {
@@ -27,11 +29,11 @@ impl Loaded {
         .into())
     }
 
-    /// Refuses a `controller.quorum.voters` whose new voters are a majority by themselves. They would elect a leader
-    /// with an empty log, and this node would lose its metadata or go on as a second cluster.
+    /// Rejects a `controller.quorum.voters` whose new voters form a majority on their own. They could elect a leader
+    /// with an empty log, and this node would lose its metadata or continue as a second cluster.
     fn check_newcomers(&self, config: &NodeConfig) -> Result<(), ConfigError> {
         let is_static = self.quorum.voter_history().latest().kraft_version == 0;
-        // A quorum that has become dynamic ignores the line, which may still name controllers that have left.
+        // A dynamic quorum ignores this config, which may still list removed controllers.
         let is_known = |node: NodeId| match is_static {
             true => self.last_static_voters.contains(&node),
             false => node == self.node || !self.quorum.is_alone() || self.has_registered(node),

@@ -1,14 +1,14 @@
-//! The metadata quorum's shell: the log and files of `__cluster_metadata-0`, the raft core and the controller behind
-//! one lock, and the messages between the nodes of the quorum.
+//! I/O layer of the metadata quorum. Holds the `__cluster_metadata-0` log and files, the Raft core and the controller
+//! behind one lock, and handles messages between quorum nodes.
 //!
-//! decide -> append -> apply to the controller -> sync -> commit; then the publisher applies it to the published image
-//! and releases the reply. Nothing that grows with a change happens under the lock but its append. A disk error here
-//! ends the node: without its metadata log a controller may not go on.
+//! A change goes through these steps: decide, append, apply to the controller, sync, commit. The publisher then applies
+//! it to the published image and releases the response. The append is the only work under the lock that grows with the
+//! size of the change. A disk error is fatal: a controller must not run without its metadata log.
 //!
-//! Deciding does no disk I/O. The quorum's thread or the committer writes the records, whichever comes first.
+//! Deciding does no disk I/O. The quorum thread or the committer writes the records, whichever runs first.
 //!
-//! Every node has the log, and only the active controller's node lets its controller decide. The others apply what is
-//! committed; the one that takes over begins with that and with what its log has beyond.
+//! Every node has the log, but only the active controller makes decisions. The other nodes apply committed records. A
+//! newly elected controller starts from those plus the uncommitted tail of its log.
 
 mod bootstrap;
 mod fit;
@@ -58,9 +58,10 @@ pub use status::{ReplicaStatus, Status};
 
 /// The topic of the metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
-/// The folder of the metadata log.
+/// The directory name of the metadata log.
 pub const METADATA_DIR: &str = "__cluster_metadata-0";
-/// An empty file there: this disk has been a voter's, so `controller.quorum.auto.join.enable` does not add it again.
+/// Empty marker file in the metadata log directory. It records that this disk has been a voter, so
+/// `controller.quorum.auto.join.enable` does not add it again.
 const JOINED: &str = "auto-joined";
 /// The limit on one metadata record that a request causes, in bytes.
 const RECORD_BYTES_MAX: usize = 1 << 20;
@@ -71,65 +72,65 @@ const REQUEST_BYTES_MAX: usize = 8 << 20;
 struct Inner {
     quorum: Quorum,
     log: Log,
-    /// Knows the whole log while this node leads; else nothing that counts.
+    /// Reflects the entire log while this node is the leader. Not meaningful otherwise.
     controller: Controller,
-    /// Appended and not committed.
+    /// Records that are appended but not yet committed.
     pending: VecDeque<Entry>,
-    /// Outputs of the Raft core from [`MetadataQuorum::append`] that are not carried out yet.
+    /// Raft core outputs from [`MetadataQuorum::append`] that have not been executed yet.
     deferred: Vec<Output>,
-    /// In the committer's queue.
+    /// Whether the log is in the committer's queue.
     queued: bool,
-    /// Something was appended since the last ticket.
+    /// Whether records were appended since the last sync ticket was taken.
     unsynced: bool,
-    /// Bytes appended since the last snapshot, and when that was.
+    /// Bytes appended since the last snapshot.
     unsnapshotted_bytes: u64,
     last_snapshot: Timestamp,
-    /// Requests of other nodes that have no response yet.
+    /// Requests from other nodes that are awaiting a response.
     asked: BTreeMap<RequestId, Respond>,
     next_request: u64,
-    /// Where the others are, and how the quorum names itself to them.
+    /// Addresses of the other nodes, and the identifiers sent in quorum messages.
     nodes: Nodes,
-    /// The part of a snapshot that has come from the leader.
+    /// The snapshot bytes fetched from the leader so far.
     loading: Vec<u8>,
-    /// To be written first by the leader of a new cluster.
+    /// Bootstrap records, which the leader of a new cluster writes first.
     bootstrap: Vec<VersionedRecord>,
 }
 
-/// The things outside that a quorum works with.
+/// External dependencies of the quorum.
 pub struct Surroundings {
-    /// The committer of the metadata dir.
+    /// The committer of the metadata directory.
     pub committer: Arc<Committer>,
-    /// Of the metadata dir; the metadata log writes nothing into it, but its syncs count only while none has failed
-    /// there.
+    /// The write-ahead log of the metadata directory. The metadata log does not write to it, but its own syncs are
+    /// valid only while no sync has failed there.
     pub write_ahead: Arc<WriteAhead>,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
-    /// The way to the other nodes.
+    /// Connections to the other nodes.
     pub peers: Arc<dyn Peers>,
-    /// The same for changes of the voters, which a node may answer late: they must not hold up the records.
+    /// Separate connections for voter changes, whose responses can be slow and must not block replication.
     pub errands: Arc<dyn Peers>,
 }
 
-/// The quorum as the node sees it.
+/// This node's handle to the metadata quorum.
 pub struct MetadataQuorum {
-    /// For the committer and for those who answer later.
+    /// Self-reference for the committer and for deferred responses.
     me: Weak<MetadataQuorum>,
     inner: StateLock<Inner>,
     sessions: SessionEvents,
     inbox: Inbox,
     publisher: Publisher,
-    /// The state of the raft core after its last step.
+    /// The state of the Raft core after its last step.
     status: ArcSwap<Status>,
-    /// Told when `status` names another leader, or none.
+    /// Notified when the leader in `status` changes or becomes unknown.
     leader_changed: Notify,
     unanswered: Unanswered,
     failed: OnceLock<DiskError>,
     around: Surroundings,
     node: NodeId,
     cluster_id: String,
-    /// Of the metadata dir.
+    /// The ID of the metadata directory.
     directory_id: Uuid,
-    /// The name of the listener on which controllers are reached.
+    /// The name of the controller listener.
     listener: String,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -163,7 +164,7 @@ fn encode(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, Refusal> {
 }
 
 impl MetadataQuorum {
-    /// Takes over what was loaded. The node is told of changes through `subscriber`.
+    /// Creates the quorum from the loaded state. `subscriber` is notified of metadata changes.
     pub fn new(loaded: Loaded, around: Surroundings, subscriber: Subscriber) -> Arc<Self> {
         let entries = loaded.uncommitted.into_iter().map(|(provenance, record)| Entry { provenance, record });
         let status = Status::of(&loaded.quorum, loaded.node, &loaded.nodes);
@@ -205,10 +206,10 @@ impl MetadataQuorum {
         })
     }
 
-    /// Begins to take part in the quorum: with what is in the log, once that is on disk.
+    /// Syncs the existing log to disk, then starts participating in the quorum.
     ///
     /// # Errors
-    /// Errors of the disk.
+    /// Returns an error if a disk operation fails.
     pub fn begin(&self) -> Result<(), DiskError> {
         let mut inner = self.inner.lock();
         self.sync(&mut inner)?;
@@ -219,28 +220,28 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    /// As [`MetadataQuorum::begin`] of the only voter, which leads at once: everything is on disk and published when
-    /// this returns.
+    /// Like [`MetadataQuorum::begin`], for a sole voter, which becomes leader immediately. Everything is synced and
+    /// published when this returns.
     ///
     /// # Errors
-    /// Errors of the disk.
+    /// Returns an error if a disk operation fails.
     pub fn activate(&self) -> Result<(), DiskError> {
         self.begin()?;
         let mut inner = self.inner.lock();
-        // A snapshot's state was committed long ago; it is published with the first commit.
+        // The snapshot's state is already committed, but is only published with the first commit.
         self.sync(&mut inner)?;
         drop(inner);
         self.publisher.publish();
         Ok(())
     }
 
-    /// Why this node knows no leader, by the last answer of each controller; `None` while it knows one. The code is
-    /// INCONSISTENT_CLUSTER_ID or NOT_CONTROLLER.
+    /// Returns why this node knows no leader, based on each controller's last response, or `None` if it knows one. The
+    /// error code is INCONSISTENT_CLUSTER_ID or NOT_CONTROLLER.
     pub fn why_leaderless(&self) -> Option<Refusal> {
         (self.status.load().leader == NodeId::NONE).then(|| self.unanswered.summary())
     }
 
-    /// Whether this node is the only voter: then it leads as soon as it runs.
+    /// Returns whether this node is the only voter, and so becomes leader as soon as it starts.
     pub fn is_alone(&self) -> bool {
         self.inner.lock().quorum.is_alone()
     }
@@ -251,21 +252,22 @@ impl MetadataQuorum {
         self.inner.is_locked()
     }
 
-    /// Waits until the controller is free to decide.
+    /// Acquires the quorum lock for a controller decision. Fails if this node is not the active controller or the log
+    /// has failed.
     async fn lock_to_decide(&self) -> Result<StateGuard<'_, Inner>, Refusal> {
         self.check_decides(self.is_active())?;
         Ok(self.inner.lock_async().await)
     }
 
-    /// Lets the controller decide and appends what it decided. Returns the reply, and what must be committed before the
-    /// reply may be given.
+    /// Runs `decide` on the controller and appends the resulting records. Returns the response and the log position
+    /// that must be committed before it is sent.
     fn submit<R>(
         &self,
         mut inner: StateGuard<'_, Inner>,
         decide: impl FnOnce(&mut Controller, Offset) -> Result<Decision<R>, Refusal>,
     ) -> Result<(R, Awaited), Refusal> {
         let reply = self.decide(&mut inner, decide)?;
-        // Also a reply without records may rest on records that are not committed yet.
+        // Even a response without records can depend on uncommitted records.
         let awaited = Awaited { end: inner.quorum.log_end(), epoch: inner.quorum.epoch() };
         self.enqueue(inner);
         Ok((reply, awaited))
@@ -301,13 +303,13 @@ impl MetadataQuorum {
         }
     }
 
-    /// Whether the controller of this node is the active one.
+    /// Returns whether this node is the active controller.
     pub fn is_active(&self) -> bool {
         self.status.load().leader == self.node
     }
 
-    /// As [`MetadataQuorum::submit`], but everything is on disk and published when it returns. For start and stop of
-    /// the only voter.
+    /// Like [`MetadataQuorum::submit`], but syncs and publishes before returning. Used at startup and shutdown of a
+    /// sole voter.
     fn submit_and_sync<R>(
         &self,
         decide: impl FnOnce(&mut Controller, Offset) -> Result<Decision<R>, Refusal>,
@@ -333,7 +335,7 @@ impl MetadataQuorum {
         Ok(decision.reply)
     }
 
-    /// Refuses if the metadata log has failed, or this node does not lead.
+    /// Fails if the metadata log has failed or this node is not the leader.
     fn check_decides(&self, leads: bool) -> Result<(), Refusal> {
         if let Some(error) = self.failed.get() {
             return Err(storage_refusal(error));
@@ -345,7 +347,7 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    /// The metadata log takes nothing more, and every request that waits for it is told.
+    /// Marks the metadata log as failed and fails every request that is waiting for it.
     fn fail(&self, error: &DiskError) -> Refusal {
         let first = self.failed.get_or_init(|| error.clone());
         self.publisher.fail();
@@ -355,35 +357,36 @@ impl MetadataQuorum {
     /// Waits until `awaited` is committed and published.
     ///
     /// # Errors
-    /// When the log fails before, or another controller takes over.
+    /// Returns an error if the log fails first or another controller takes over.
     pub async fn committed(&self, awaited: Awaited) -> Result<(), Refusal> {
         self.publisher.reached(awaited).await
     }
 
-    /// The newest published metadata.
+    /// Returns the latest published metadata image.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.publisher.image()
     }
 
-    /// As [`MetadataQuorum::image`], for a short look: nothing is counted, and nothing may be waited for meanwhile.
+    /// Like [`MetadataQuorum::image`], but avoids reference counting. Hold the result only briefly, and do not block or
+    /// await while holding it.
     pub fn borrowed_image(&self) -> impl Deref<Target = Arc<MetadataImage>> {
         self.publisher.borrowed()
     }
 
-    /// All metadata that are known to be committed, also those that are still being published. It may take long.
+    /// Returns all metadata known to be committed, including changes that are still being published. May be slow.
     ///
-    /// Partitions and coordinators hear of a change before [`MetadataQuorum::image`] shows it. Their threads have to
-    /// look here before they take a topic for deleted.
+    /// Partitions and coordinators are notified of a change before [`MetadataQuorum::image`] reflects it. Their threads
+    /// must check this image before they treat a topic as deleted.
     pub fn committed_image(&self) -> MetadataImage {
         self.publisher.latest()
     }
 
-    /// Publishes what is committed by now; false when nothing was left to publish.
+    /// Publishes everything committed so far. Returns false if there was nothing to publish.
     pub fn publish(&self) -> bool {
         self.publisher.publish()
     }
 
-    /// Publishes until [`MetadataQuorum::close_publisher`]: the body of the publisher's thread.
+    /// Runs the publisher thread's loop until [`MetadataQuorum::close_publisher`] is called.
     pub fn run_publisher(&self) {
         self.publisher.run();
     }
@@ -409,16 +412,16 @@ impl MetadataQuorum {
         }
     }
 
-    /// Carries out the outputs that [`MetadataQuorum::append`] has deferred.
+    /// Executes the outputs that [`MetadataQuorum::append`] deferred.
     ///
-    /// Must be called before anything that can end the leadership: a former leader would take its own records for
-    /// fetched ones, and apply them twice.
+    /// Must be called before anything that can end leadership. Otherwise the former leader would treat its own records
+    /// as fetched records and apply them twice.
     fn write_deferred(&self, inner: &mut Inner) -> Result<(), DiskError> {
         let deferred = std::mem::take(&mut inner.deferred);
         if deferred.is_empty() { Ok(()) } else { self.carry_out(inner, deferred) }
     }
 
-    /// Makes everything appended durable, here and now.
+    /// Synchronously makes all appended records durable.
     fn sync(&self, inner: &mut Inner) -> Result<(), DiskError> {
         self.write_deferred(inner)?;
         if let Some(ticket) = inner.log.ticket()? {
@@ -437,11 +440,12 @@ impl MetadataQuorum {
         }
     }
 
-    /// Gives everything below `high_watermark` to the publisher.
+    /// Passes all records below `high_watermark` to the publisher.
     fn hand_over(&self, inner: &mut Inner, high_watermark: Offset) {
         let committed = inner.pending.partition_point(|entry| entry.provenance.offset < high_watermark);
         let is_all = committed == inner.pending.len();
-        // All of them are handed over with their memory: a start reads megabytes, which are neither copied nor kept.
+        // If all are committed, move the whole buffer: startup reads megabytes, which should be neither copied nor
+        // retained.
         let entries: Vec<Entry> =
             if is_all { std::mem::take(&mut inner.pending).into() } else { inner.pending.drain(..committed).collect() };
         let image = (is_all && inner.quorum.is_leader()).then(|| inner.controller.image().clone());
@@ -449,18 +453,18 @@ impl MetadataQuorum {
         self.publisher.hand_over(Committed { entries, up_to, image, is_snapshot: false });
     }
 
-    /// The state of the quorum, as DescribeQuorum tells it.
+    /// Returns the quorum state, as reported by DescribeQuorum.
     pub fn status(&self) -> Status {
         self.status.load().at(self.node, self.around.clock.wall())
     }
 
-    /// The level of kraft.version: 1 for a dynamic quorum.
+    /// Returns the kraft.version level, which is 1 for a dynamic quorum.
     pub fn kraft_version(&self) -> i16 {
         self.status.load().kraft_version
     }
 
-    /// Up to where the metadata log is on disk. Of a log that another node may have cut it is no more than what no cut
-    /// can touch: the checkpoint is written later, and may not say more than there is.
+    /// Returns the offset up to which the metadata log is on disk. If another leader could truncate the log, the result
+    /// is capped at what truncation cannot remove, because the checkpoint is written later and must not exceed the log.
     pub fn recovery_point(&self) -> Offset {
         let inner = self.inner.lock();
         match inner.quorum.is_alone() {
@@ -469,23 +473,23 @@ impl MetadataQuorum {
         }
     }
 
-    /// Why the metadata log takes nothing more, if so.
+    /// Returns the error that made the metadata log fail, if any.
     pub fn failed(&self) -> Option<DiskError> {
         self.failed.get().cloned()
     }
 
-    /// Moves the recovery point up to the log's end. The syncs are made outside the lock, which event loops and the
-    /// committer take too.
+    /// Advances the recovery point to the log end offset. Syncs outside the lock, which the event loops and the
+    /// committer also take.
     ///
     /// # Errors
-    /// The first disk error, which must not be retried (R25).
+    /// Returns the first disk error. A failed sync must never be retried.
     pub fn flush(&self) -> Result<(), DiskError> {
         let Some(ticket) = self.inner.lock().log.flush_ticket()? else { return Ok(()) };
         let (disk, tickets) = (self.disk.as_ref(), std::slice::from_ref(&ticket));
         partition_log::flush_files(disk, &self.dir, tickets)?;
         self.inner.lock().log.name_flushed(&ticket)?;
         partition_log::flush_names(disk, &self.dir, tickets)?;
-        // A round beside this may have met an error first, which these syncs were then not told of.
+        // A concurrent group commit may have consumed an I/O error, in which case these syncs did not see it.
         self.around.write_ahead.settle()?;
         self.inner.lock().log.on_flushed(&ticket)
     }

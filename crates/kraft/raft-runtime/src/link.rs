@@ -1,5 +1,5 @@
-//! How a node talks to its active controller: in Kafka's own messages, so that it makes no difference to a caller
-//! where the controller is.
+//! Sends requests to the active controller. Uses Kafka's protocol messages, so callers need not know whether the
+//! controller is local or remote.
 
 use crate::state_lock::StateGuard;
 use crate::{Inner, MetadataQuorum};
@@ -14,50 +14,50 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{Awaited, Clock, ErrorCode, NodeId, Refusal};
 
-/// Decides at once where new replicas of this node go. From another node's controller they come without a place, and
-/// the node says where it has put them (KIP-858).
+/// Assigns this node's new replicas to log directories when the local controller creates them. A remote controller
+/// leaves them unassigned, and the node reports its choice later (KIP-858).
 pub trait Placement: Send + Sync {
-    /// Puts this node's new replicas among `records` into its log dirs. `image` is the controller's: it has what is
-    /// decided, also before it is committed.
+    /// Assigns a log directory to each of this node's new replicas in `records`. `image` is the controller's image,
+    /// which includes uncommitted changes.
     fn place(&self, image: &MetadataImage, records: &mut [VersionedRecord]);
 }
 
-/// A client that asks the controller for something.
+/// The caller of a controller request.
 #[derive(Clone, Copy)]
 pub struct Asker<'a> {
-    /// Its principal, such as `User:alice`; empty for a node.
+    /// The caller's principal, such as `User:alice`; empty for a node.
     pub principal: &'a str,
     /// The client's address; `None` for a node.
     pub host: Option<IpAddr>,
-    /// Pays for what has a quota.
+    /// Charges the request against the caller's quota.
     pub spend: Spend<'a>,
 }
 
-/// A node asks for itself.
+/// The caller for a node's own requests.
 const NODE: Asker<'static> = Asker { principal: "", host: None, spend: FREE };
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Decided {
-    /// The records that must be committed before its reply may be given.
+    /// The log position that must be committed before the response is sent.
     pub awaited: Awaited,
-    /// How many records it takes.
+    /// The number of records that the request produced.
     pub records: usize,
 }
 
-/// The connections to an active controller on another node. Each answers its requests in their order, and a client's
-/// may take long.
+/// Connections to a remote active controller. They are separate because each responds in request order, and a client's
+/// request can be slow.
 #[derive(Clone, Debug)]
 pub struct Ways {
     /// For heartbeats, which must not wait for other requests.
     pub heartbeats: Arc<dyn Peers>,
-    /// For the node's other requests.
+    /// For the node's other internal requests.
     pub own: Arc<dyn Peers>,
-    /// For those that clients have sent to this node.
+    /// For requests forwarded from clients.
     pub forwarded: Arc<dyn Peers>,
 }
 
-/// The way to the active controller.
+/// A client of the active controller, whether local or remote.
 pub struct ControllerLink {
     quorum: Arc<MetadataQuorum>,
     clock: Arc<dyn Clock>,
@@ -66,22 +66,23 @@ pub struct ControllerLink {
 }
 
 impl ControllerLink {
-    /// Through the quorum of this node.
+    /// Creates a link that uses this node's quorum.
     pub fn new(quorum: Arc<MetadataQuorum>, clock: Arc<dyn Clock>, placement: Arc<dyn Placement>, ways: Ways) -> Self {
         Self { quorum, clock, placement, ways }
     }
 
-    /// Whether the active controller is in this process.
+    /// Returns whether the active controller is in this process.
     #[must_use]
     pub fn is_here(&self) -> bool {
         self.quorum.is_active()
     }
 
-    /// Asks the active controller, wherever it is, and returns its reply when that is committed. Should the controller
-    /// change meanwhile, whether the request was carried out is not known.
+    /// Sends a request to the active controller, local or remote, and returns the response once it is committed. If the
+    /// controller changes in the meantime, the outcome of the request is unknown.
     ///
     /// # Errors
-    /// When the controller refuses the request as a whole, none is known, or it does not answer within `timeout`.
+    /// Returns an error if the controller rejects the whole request, no controller is known, or it does not respond
+    /// within `timeout`.
     pub async fn ask_wherever<R>(
         &self,
         version: i16,
@@ -102,7 +103,7 @@ impl ControllerLink {
     /// Sends this broker's heartbeat to the active controller and returns the response.
     ///
     /// # Errors
-    /// As [`ControllerLink::ask_wherever`].
+    /// See [`ControllerLink::ask_wherever`].
     pub async fn heartbeat(
         &self,
         version: i16,
@@ -138,17 +139,17 @@ impl ControllerLink {
         let image = self.quorum.committed_image();
         image.broker(NodeId(request.broker_id)).filter(|broker| broker.epoch().0 == request.broker_epoch)?;
         let response = controller::routine_heartbeat(&image, request).filter(|_| self.is_here());
-        // In the remaining case the controller is about to see the request itself.
+        // Otherwise the controller is about to handle the request itself.
         if response.is_some() || !self.is_here() || self.quorum.is_busy() {
             self.quorum.sessions.record_heartbeat(self.clock.monotonic(), request);
         }
         response
     }
 
-    /// Sends a client's request to the active controller in another process.
+    /// Forwards a client's request to a remote active controller.
     ///
     /// # Errors
-    /// When none is known, or it does not answer within `timeout`.
+    /// Returns an error if no controller is known or it does not respond within `timeout`.
     pub async fn forward<R: Request + Encode>(
         &self,
         version: i16,
@@ -177,8 +178,8 @@ impl ControllerLink {
         }
     }
 
-    /// Waits until another controller is active. Requests to a silent one end then, because the successor's sessions
-    /// have begun to run.
+    /// Waits until a different controller is active. Requests to an unresponsive controller are aborted then, because
+    /// the new controller's session timers are already running.
     async fn successor_of(&self, asked: NodeId) -> NodeId {
         loop {
             let changed = self.quorum.leader_changed.notified();
@@ -190,7 +191,7 @@ impl ControllerLink {
         }
     }
 
-    /// The active controller and its address, in another process.
+    /// Returns the ID and address of the remote active controller.
     fn elsewhere(&self) -> Result<(NodeId, Address), Refusal> {
         let status = self.quorum.status();
         status.leader_address.map(|address| (status.leader, address)).ok_or_else(|| {
@@ -201,11 +202,12 @@ impl ControllerLink {
         })
     }
 
-    /// Lets the controller of this process decide on a request that came in `version`. Its reply may be given once
-    /// [`ControllerLink::committed`].
+    /// Submits a request of the given `version` to the local controller. The response must not be sent until
+    /// [`ControllerLink::committed`] returns.
     ///
     /// # Errors
-    /// When the controller refuses the request as a whole, is not the active one, or the metadata log has failed.
+    /// Returns an error if the controller rejects the whole request or is not active, or if the metadata log has
+    /// failed.
     pub async fn ask<R: ControllerRequest>(
         &self,
         version: i16,
@@ -215,11 +217,11 @@ impl ControllerLink {
         self.submit(inner, NODE, version, request, |_, _| ())
     }
 
-    /// As [`ControllerLink::ask`], for a client. `see` gets the records that are decided, and the metadata
-    /// without them.
+    /// Like [`ControllerLink::ask`], on behalf of a client. `see` receives the resulting records and the image before
+    /// they are applied.
     ///
     /// # Errors
-    /// As [`ControllerLink::ask`].
+    /// See [`ControllerLink::ask`].
     pub async fn ask_and_see<R: ControllerRequest>(
         &self,
         by: Asker<'_>,
@@ -250,11 +252,11 @@ impl ControllerLink {
         Ok((reply, Decided { awaited, records }))
     }
 
-    /// As [`ControllerLink::ask`], but everything is on disk and published when it returns: for start and stop of the
-    /// only voter, when nothing else runs.
+    /// Like [`ControllerLink::ask`], but syncs and publishes before returning. Used at startup and shutdown of a sole
+    /// voter, when nothing else is running.
     ///
     /// # Errors
-    /// As [`ControllerLink::ask`].
+    /// See [`ControllerLink::ask`].
     pub fn ask_and_sync<R: ControllerRequest>(
         &self,
         version: i16,
@@ -263,11 +265,11 @@ impl ControllerLink {
         self.quorum.submit_and_sync(|controller, log_end| self.decide(controller, log_end, version, NODE, request))
     }
 
-    /// As [`ControllerLink::ask_and_sync`], for a request that shares the sync of the next one. The answer counts only
-    /// once that has returned.
+    /// Like [`ControllerLink::ask_and_sync`], but shares the sync of the next request. The response is valid only after
+    /// that request has returned.
     ///
     /// # Errors
-    /// As [`ControllerLink::ask`].
+    /// See [`ControllerLink::ask`].
     pub fn ask_before_sync<R: ControllerRequest>(
         &self,
         version: i16,
@@ -299,10 +301,10 @@ impl ControllerLink {
         request.decide(controller, &asked)
     }
 
-    /// Waits until what was decided is committed and published.
+    /// Waits until the request's records are committed and published.
     ///
     /// # Errors
-    /// When the metadata log fails before, or another controller takes over.
+    /// Returns an error if the metadata log fails first or another controller takes over.
     pub async fn committed(&self, decided: Decided) -> Result<(), Refusal> {
         self.quorum.committed(decided.awaited).await
     }

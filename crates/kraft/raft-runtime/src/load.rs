@@ -1,4 +1,4 @@
-//! Reads the metadata log at start: bootstrap records, the newest snapshot, then the log.
+//! Loads the metadata log at startup: the bootstrap records, the latest snapshot, then the log.
 
 use super::{METADATA_DIR, METADATA_TOPIC};
 use crate::nodes::Nodes;
@@ -20,43 +20,43 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 
-/// A record of the metadata log may decompress to no more than this.
+/// Maximum decompressed size of a metadata log batch, in bytes.
 const DECOMPRESSED_MAX: usize = 64 << 20;
-/// Bytes of the log that are read at a time.
+/// Number of bytes to read from the log at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// The files that `format` left for a new cluster.
+/// The contents of the bootstrap files that `format` wrote for a new cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Bootstrap {
     /// The first records of the log.
     pub records: Vec<VersionedRecord>,
-    /// The voters, where the cluster was formatted with a controller quorum that can change.
+    /// The initial voters, if the cluster was formatted with a dynamic quorum.
     pub voters: Option<Voters>,
 }
 
-/// Everything that the metadata log says at start.
+/// The state loaded from the metadata log at startup.
 pub struct Loaded {
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// Where the metadata dir is.
+    /// The disk that holds the metadata directory.
     pub disk: Arc<dyn Disk>,
-    /// The folder of the metadata partition.
+    /// The directory of the metadata partition.
     pub dir: PathBuf,
-    /// Elections and commits.
+    /// The Raft state machine.
     pub quorum: Quorum,
     /// The metadata log.
     pub log: Log,
-    /// Decides on changes, once this node leads.
+    /// The controller, which becomes active when this node is the leader.
     pub controller: Controller,
-    /// Where the nodes of the quorum are.
+    /// Addresses of the quorum's nodes.
     pub nodes: Nodes,
     /// The snapshot's image.
     pub image: MetadataImage,
-    /// Records after the snapshot: committed once a record of the new epoch is.
+    /// Records after the snapshot. They are committed once a record of the new epoch is committed.
     pub uncommitted: Vec<(Provenance, MetadataRecord<'static>)>,
-    /// Of the log since its last snapshot.
+    /// Log bytes since the last snapshot.
     pub unsnapshotted_bytes: u64,
-    /// To be written first when this node leads a new cluster.
+    /// Bootstrap records, written first if this node becomes the leader of a new cluster.
     pub bootstrap: Vec<VersionedRecord>,
     /// The voters of a static quorum at the last election that this node has seen.
     pub(crate) last_static_voters: Vec<NodeId>,
@@ -80,8 +80,8 @@ fn frames(path: &Path, reader: &SnapshotReader) -> Result<Vec<VersionedRecord>, 
     reader.frames.iter().map(decode).collect()
 }
 
-/// The bootstrap records: since Kafka 4.4 in a snapshot of the metadata dir (KIP-1170), before in a file of the log
-/// dir.
+/// Reads the bootstrap records. Since Kafka 4.4 they are in a snapshot in the metadata directory (KIP-1170); earlier
+/// versions use a file in the log directory.
 fn bootstrap(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<Bootstrap, LogError> {
     let mut found = Bootstrap::default();
     for path in [dir.join(SnapshotId::BOOTSTRAP.file_name()), root.join("bootstrap.checkpoint")] {
@@ -96,21 +96,21 @@ fn bootstrap(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<Bootstrap, LogE
     Ok(found)
 }
 
-/// The newest snapshot that the log made.
+/// Returns the latest snapshot taken from the log.
 fn newest_snapshot(disk: &dyn Disk, dir: &Path) -> Result<Option<(SnapshotId, PathBuf)>, LogError> {
     Ok(super::snapshot::ids(disk, dir)?.last().map(|id| (*id, dir.join(id.file_name()))))
 }
 
-/// The metadata dir, as it was found.
+/// The state of the metadata directory at startup.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// The cluster that it belongs to.
+    /// The ID of the cluster that the directory belongs to.
     pub cluster_id: String,
-    /// Its id.
+    /// The directory ID.
     pub directory_id: Uuid,
-    /// Up to where the metadata log is known to be on disk.
+    /// The offset up to which the metadata log is known to be on disk.
     pub recovery_point: Offset,
-    /// Whether it was stopped cleanly.
+    /// Whether the last shutdown was clean.
     pub clean: bool,
 }
 
@@ -135,13 +135,13 @@ impl Snapshot {
     }
 }
 
-/// The voters that a snapshot holds; none of a static quorum.
+/// Returns the voters stored in a snapshot, or `None` for a static quorum.
 pub(crate) fn voters_in(snapshot: &SnapshotReader) -> Option<VoterSet> {
     let voters = snapshot.voters.clone().map(VoterSet::dynamic)?;
     Some(VoterSet { kraft_version: snapshot.kraft_version, ..voters }).filter(|voters| voters.kraft_version > 0)
 }
 
-/// Reads the metadata log of a formatted dir.
+/// Loads the metadata log from a formatted directory.
 pub fn load(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
@@ -206,7 +206,7 @@ pub fn load(
     })
 }
 
-/// Takes the metadata log out of its log dir's recovery points, as emptying it asks for.
+/// Removes the metadata log from the recovery point checkpoint. Required before a full truncation.
 pub(crate) fn forget_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
     let path = root.join(checkpoint_name::RECOVERY_POINT);
     let mut points = OffsetCheckpoint::load(disk, &path)?;
@@ -216,7 +216,7 @@ pub(crate) fn forget_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), 
     Ok(())
 }
 
-/// Makes the metadata log in the log dir `root` go on where the `newest` snapshot ends.
+/// Ensures that the metadata log in the log directory `root` continues from the end of the `newest` snapshot.
 fn fit_to_snapshot(log: &mut Log, newest: Option<SnapshotId>, disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
     if newest.is_some_and(|id| is_superseded(log, id)) {
@@ -234,15 +234,15 @@ fn fit_to_snapshot(log: &mut Log, newest: Option<SnapshotId>, disk: &dyn Disk, r
     Ok(())
 }
 
-/// Whether the log lacks the snapshot's last record. A crash leaves it so when a leader's snapshot is written and the
-/// log is not emptied yet. The log may even be longer than the snapshot, by records of an older epoch that were never
-/// committed.
+/// Returns whether the log lacks the snapshot's last record. This happens after a crash between writing the leader's
+/// snapshot and truncating the log. The log may even extend past the snapshot, with uncommitted records of an older
+/// epoch.
 fn is_superseded(log: &Log, snapshot: SnapshotId) -> bool {
     let is_older = log.log_start() < snapshot.end_offset && log.last_epoch() < snapshot.epoch;
     log.log_end() < snapshot.end_offset || is_older
 }
 
-/// Opens the metadata log, whose recovery point and clean stop are in `found`.
+/// Opens the metadata log, using the recovery point and clean shutdown flag in `found`.
 fn open_log(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
@@ -292,7 +292,7 @@ impl Replay {
             let slice = log.read(at, end, READ_BYTES, true).map_err(|error| LogError::malformed(dir, error))?;
             let bytes = log.read_slice(&slice)?;
             let before = at;
-            // The last batch of a slice may be cut off; it is read whole in the next round.
+            // The last batch of a slice may be incomplete; the next iteration reads it in full.
             for batch in Batches::new(&bytes).map_while(Result::ok) {
                 batch.verify_crc().map_err(|error| LogError::malformed(dir, error))?;
                 let records =
@@ -333,21 +333,22 @@ fn log_epochs(log: &Log, floor: EpochEnd) -> LogEpochs {
     LogEpochs::new(floor, log.epochs().entries().iter().map(|entry| (entry.epoch, entry.start)), log.log_end())
 }
 
-/// The last record before the log's first: that of the snapshot which the log goes on from. The epoch is in its name.
+/// Returns the epoch and end offset just before the log start. The epoch comes from the file name of the snapshot that
+/// precedes the log.
 fn floor(disk: &dyn Disk, dir: &Path, log: &Log, newest: Option<SnapshotId>) -> Result<EpochEnd, LogError> {
     let start = log.log_start();
     if start == Offset::ZERO {
         return Ok(EpochEnd::NOTHING);
     }
     let older = super::snapshot::ids(disk, dir)?.into_iter().rev().find(|id| id.end_offset <= start);
-    // Without it the log's own first epoch is the best that is known: it began there, or before. A newer snapshot's
-    // epoch would hide those of the records before it.
+    // Without that snapshot, the log's first epoch is the best estimate: it started at or before the log start. A newer
+    // snapshot's epoch would hide the epochs of the records before it.
     let first = log.epochs().entries().first().map(|entry| entry.epoch);
     let epoch = older.map(|id| id.epoch).or(first).or(newest.map(|id| id.epoch)).unwrap_or(LeaderEpoch::NONE);
     Ok(EpochEnd { epoch, end: start })
 }
 
-/// The addresses at which any node of the quorum may be asked for its leader.
+/// Returns the bootstrap addresses used to discover the quorum's leader.
 fn servers(config: &NodeConfig) -> Vec<Address> {
     let given = config::words(config.value("controller.quorum.bootstrap.servers").unwrap_or_default());
     let given = given.filter_map(|server| {
@@ -359,7 +360,7 @@ fn servers(config: &NodeConfig) -> Vec<Address> {
     given.chain(voters.map(|endpoint| Address { host: endpoint.host.clone(), port: endpoint.port })).collect()
 }
 
-/// This node and the voters that it begins with: those of the format, else those of controller.quorum.voters.
+/// Builds the Raft settings. The initial voters come from `format`, or else from `controller.quorum.voters`.
 fn settings(
     config: &NodeConfig,
     directory_id: Uuid,
@@ -393,7 +394,7 @@ fn settings(
     })
 }
 
-/// This node as a voter. Its endpoints are left out when the configuration does not say how others reach them.
+/// Returns this node as a voter. Omits the endpoints if the configuration gives no address that other nodes can reach.
 fn own_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
     let listeners = config.listeners.iter().filter(|listener| listener.is_controller);
     let mut endpoints: Vec<VoterEndpoint> = listeners
@@ -413,7 +414,7 @@ fn own_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
     Voter { node: NodeId(config.node_id), directory_id, endpoints, kraft_version_min, kraft_version_max }
 }
 
-/// The limits that the configs set; the rest is no config of Kafka's.
+/// Returns the configured Raft timeouts. The remaining ones have no Kafka config and use defaults.
 fn timing(config: &NodeConfig) -> Timing {
     Timing {
         election_timeout: millis(config, "controller.quorum.election.timeout.ms"),
@@ -453,7 +454,7 @@ mod tests {
 
     const DIR: &str = "/d/__cluster_metadata-0";
 
-    /// A metadata log that begins at `start`, with one record for each of `epochs`.
+    /// Creates a metadata log that starts at `start`, with one record for each of `epochs`.
     fn log_of(disk: &FaultyMemDisk, start: i64, epochs: &[i32]) -> Log {
         disk.create_dir(Path::new("/d")).unwrap();
         let [recovery_point, log_start, compacted_to] = [Offset::ZERO, Offset(start), Offset::ZERO];
@@ -469,10 +470,10 @@ mod tests {
         log
     }
 
-    /// Found by the simulator: a power cut came after a follower had written its leader's snapshot. The follower took
-    /// the uncommitted records of its old log for the snapshot's sequel, and halted when it was told to cut them.
+    /// Found by the simulator: a follower lost power after writing its leader's snapshot. It treated the uncommitted
+    /// records of its old log as following the snapshot, and halted when told to truncate them.
     #[test]
-    fn r14_a_log_that_lacks_the_snapshots_last_record_is_emptied_however_long_it_is() {
+    fn r14_log_missing_last_snapshot_record_is_fully_truncated() {
         let snapshot = SnapshotId { end_offset: Offset(3), epoch: LeaderEpoch(4) };
         let cases: [(&[i32], _); 6] = [
             (&[2, 2], (3, 3)),
@@ -490,10 +491,10 @@ mod tests {
         }
     }
 
-    /// Found by the simulator: a leader took its newest snapshot's epoch for that of the record before its log, forgot
-    /// where all epochs up to it begin, and told a follower to cut what was committed.
+    /// Found by the simulator: a leader used its latest snapshot's epoch as the epoch before its log start. It lost the
+    /// start offsets of all epochs up to that one, and told a follower to truncate committed records.
     #[test]
-    fn r14_epochs_between_the_logs_start_and_the_newest_snapshot_are_known() {
+    fn r14_epochs_between_log_start_and_latest_snapshot_are_known() {
         let (disk, dir) = (FaultyMemDisk::new(1), Path::new(DIR));
         let log = log_of(&disk, 76, &[4, 6, 9, 12, 14]);
         let newest = SnapshotId { end_offset: Offset(80), epoch: LeaderEpoch(12) };
@@ -506,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn the_metadata_log_alone_is_taken_out_of_the_recovery_points() {
+    fn only_the_metadata_log_recovery_point_is_removed() {
         let disk = FaultyMemDisk::new(1);
         let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT);
         forget_recovery_point(&disk, Path::new("/")).unwrap();
@@ -519,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quorums_patience_is_what_the_configs_say() {
+    fn quorum_timeouts_come_from_configs() {
         let lines = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\
                      controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=localhost:9093\nlog.dirs=/d\n";
         let read = |more: &str| {

@@ -1,4 +1,4 @@
-//! Where the nodes of the quorum are, and how they name the cluster and themselves to each other.
+//! Addresses of the quorum's nodes, and the cluster and node identifiers that they exchange.
 
 use network::Address;
 use raft::VoterSet;
@@ -6,37 +6,37 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{NodeId, Uuid};
 
-/// The most leaders whose addresses are kept.
+/// Maximum number of cached leader addresses.
 const MET_MAX: usize = 64;
 
-/// The facts that stand in the quorum's messages, beside those of the raft core.
+/// The identifiers and addresses that quorum messages need in addition to the Raft core's fields.
 #[derive(Clone, Debug)]
 pub struct Nodes {
     /// The cluster's id.
     pub(crate) cluster_id: String,
-    /// This node.
+    /// This node's ID.
     pub(crate) node: NodeId,
-    /// Its metadata directory.
+    /// The ID of this node's metadata directory.
     pub(crate) directory_id: Uuid,
-    /// The name of the listener on which controllers are reached.
+    /// The name of the controller listener.
     pub(crate) listener: String,
     /// `controller.quorum.request.timeout.ms`.
     pub(crate) timeout: Duration,
-    /// The voters that are in force.
+    /// The current voter set.
     pub(crate) voters: VoterSet,
-    /// Any node of the quorum is reached here: `controller.quorum.bootstrap.servers`.
+    /// Bootstrap addresses, from `controller.quorum.bootstrap.servers`.
     pub(crate) servers: Vec<Address>,
-    /// Where leaders are, as nodes have told. The voters' record may be older.
+    /// Leader addresses reported by other nodes. They may be newer than the voters record.
     pub(crate) met: BTreeMap<NodeId, Address>,
 }
 
 impl Nodes {
-    /// The number by which the raft core knows a bootstrap server.
+    /// Returns the pseudo node ID that the Raft core uses for a bootstrap server.
     pub(crate) fn server(at: usize) -> NodeId {
         NodeId(-2 - i32::try_from(at).unwrap_or(i32::MAX - 2))
     }
 
-    /// Where a node or bootstrap server can be reached, if that is known.
+    /// Returns the address of a node or bootstrap server, if known.
     pub(crate) fn address(&self, node: NodeId) -> Option<Address> {
         if let Ok(at) = usize::try_from(-2 - i64::from(node.0)) {
             return self.servers.get(at).cloned();
@@ -49,12 +49,12 @@ impl Nodes {
         self.met.get(&node).cloned().or_else(named)
     }
 
-    /// A voter's metadata directory.
+    /// Returns the ID of a voter's metadata directory.
     pub(crate) fn directory_of(&self, voter: NodeId) -> Uuid {
         self.voters.voters.get(&voter).map(|voter| voter.directory_id).unwrap_or_default()
     }
 
-    /// Notes where a leader is. There are few, and anybody may claim to be one.
+    /// Caches a leader's address. The cache is bounded because any peer can claim to be a leader.
     pub(crate) fn meet(&mut self, node: NodeId, address: Address) {
         if self.met.len() >= MET_MAX {
             self.met.clear();
@@ -62,8 +62,8 @@ impl Nodes {
         self.met.insert(node, address);
     }
 
-    /// Takes over the voters that are in force now. The address of one that has left is kept. A leader that is taken
-    /// out leads until the others have that record, and they fetch it there.
+    /// Updates the voter set, but keeps the addresses of removed voters. A removed leader continues to lead until the
+    /// others have fetched the removal record from it.
     pub(crate) fn follow(&mut self, voters: &VoterSet) {
         if self.voters == *voters {
             return;
@@ -87,7 +87,7 @@ mod tests {
     use types::{NodeId, Uuid};
 
     #[test]
-    fn a_leader_that_has_moved_is_reached_where_it_says() {
+    fn moved_leader_is_reached_at_its_reported_address() {
         let address = |port| Address { host: "localhost".into(), port };
         let endpoint = |name: &str, port| VoterEndpoint { name: name.into(), host: "localhost".into(), port };
         let voter = Voter {

@@ -1,10 +1,10 @@
-//! Publishes the metadata: applies what the quorum has committed to the image, tells the node, and then releases the
-//! replies that wait for it.
+//! Metadata publisher: applies committed records to the image, notifies the node, and then releases the responses that
+//! wait for them.
 //!
-//! Telling the node takes as long as the change is large: logs are opened and folders are made. So that has a thread of
-//! its own, and neither the quorum nor a log dir's commits wait for it. A node that starts is told nothing before it
-//! knows all that was committed by then: from half of it, it would take itself for the leader of partitions that others
-//! lead.
+//! Notifying the node takes time proportional to the change, because it opens logs and creates directories. It
+//! therefore runs on its own thread, and blocks neither the quorum nor a log directory's commits. A starting node is
+//! not notified until it has caught up with everything committed at that point. With partial metadata, it could
+//! consider itself the leader of partitions that other brokers lead.
 
 use arc_swap::ArcSwap;
 use metadata::{Changes, MetadataImage, Provenance};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use types::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal};
 
-/// Is told of every committed change, before replies that depend on it are released.
+/// Callback invoked for every committed change, before the responses that depend on it are released.
 pub type Subscriber = Box<dyn Fn(&MetadataImage, &Changes) + Send + Sync>;
 
 /// A record of the log.
@@ -24,19 +24,19 @@ pub(crate) struct Entry {
     pub(crate) record: MetadataRecord<'static>,
 }
 
-/// Committed records that follow each other.
+/// A run of consecutive committed records.
 pub(crate) struct Committed {
     pub(crate) entries: Vec<Entry>,
     /// The high watermark that committed them, and its epoch.
     pub(crate) up_to: Awaited,
-    /// An image that holds exactly what is committed, and takes the place of the one that the records make: the
-    /// controller's, so that one registration of each partition is enough for both, or a snapshot's.
+    /// An image of exactly the committed state, which replaces the one built by replay. It is either a snapshot's image
+    /// or the controller's, so that controller and publisher share one registration per partition.
     pub(crate) image: Option<MetadataImage>,
-    /// The image is a snapshot's, of records that this node never had.
+    /// Whether `image` comes from a snapshot of records that this node never had.
     pub(crate) is_snapshot: bool,
 }
 
-/// The image of all that is committed, and what of it the node has not been told.
+/// The image of all committed records, and the changes that are not yet published.
 struct Folded {
     image: MetadataImage,
     changes: Changes,
@@ -45,16 +45,17 @@ struct Folded {
 
 #[derive(Default)]
 struct Inbox {
-    /// As many as the controller has decided on: a request waits for each.
+    /// Committed records awaiting publication. Bounded by the controller's decisions, each of which has a waiting
+    /// request.
     committed: Vec<Committed>,
-    /// Something has come that the node was not told of.
+    /// Whether unpublished records have arrived.
     is_new: bool,
-    /// The node knows all that was committed when it came.
+    /// Whether the node has caught up with everything that was committed when it started.
     is_open: bool,
     closing: bool,
 }
 
-/// How far replies are released.
+/// The log position up to which responses are released.
 #[derive(Clone, Copy, Debug)]
 enum Released {
     UpTo(Awaited),
@@ -63,7 +64,8 @@ enum Released {
 }
 
 impl Released {
-    /// Whether `awaited` is settled; an error when it can no longer be.
+    /// Returns `Some(Ok(()))` if `awaited` is committed, an error if that can no longer be confirmed, and `None` while
+    /// it is pending.
     fn settles(self, awaited: Awaited) -> Option<Result<(), Refusal>> {
         match self {
             Released::Failed => Some(Err(Refusal::new(
@@ -79,19 +81,19 @@ impl Released {
     }
 }
 
-/// The published image, and what is on its way into it.
+/// The published image and the changes waiting to be applied to it.
 pub(crate) struct Publisher {
     inbox: Mutex<Inbox>,
     woken: Condvar,
     folded: Mutex<Folded>,
     image: ArcSwap<MetadataImage>,
-    /// Held while the subscriber is told, so that it hears of one change after the other.
+    /// Locked during notification, so that the subscriber sees changes one at a time.
     subscriber: Mutex<Subscriber>,
     released: watch::Sender<Released>,
 }
 
 impl Publisher {
-    /// Begins with a snapshot's image, which the subscriber hears of with the first change.
+    /// Creates a publisher from a snapshot's image. The subscriber receives it with the first change.
     pub(crate) fn new(image: MetadataImage, subscriber: Subscriber) -> Self {
         let none = Awaited { end: Offset::ZERO, epoch: LeaderEpoch::NONE };
         Self {
@@ -112,7 +114,7 @@ impl Publisher {
         self.image.load()
     }
 
-    /// Takes records over from the quorum.
+    /// Queues committed records from the quorum.
     pub(crate) fn hand_over(&self, committed: Committed) {
         let mut inbox = self.inbox.lock();
         inbox.committed.push(committed);
@@ -121,19 +123,19 @@ impl Publisher {
         self.woken.notify_one();
     }
 
-    /// From now on the node is told what is committed.
+    /// Enables publication of committed records.
     pub(crate) fn open(&self) {
         if !std::mem::replace(&mut self.inbox.lock().is_open, true) {
             self.woken.notify_one();
         }
     }
 
-    /// The image of all that was handed over by now, also what is not published yet.
+    /// Returns the image of all records queued so far, including unpublished ones.
     pub(crate) fn latest(&self) -> MetadataImage {
         self.fold().image.clone()
     }
 
-    /// Folds what has come into the image.
+    /// Applies the queued records to the image.
     fn fold(&self) -> MutexGuard<'_, Folded> {
         let mut folded = self.folded.lock();
         let committed = std::mem::take(&mut self.inbox.lock().committed);
@@ -160,7 +162,7 @@ impl Publisher {
         folded
     }
 
-    /// Publishes what has come by now; false when nothing had.
+    /// Publishes the queued records. Returns false if there was nothing to publish.
     pub(crate) fn publish(&self) -> bool {
         let subscriber = self.subscriber.lock();
         {
@@ -180,7 +182,7 @@ impl Publisher {
         true
     }
 
-    /// Publishes until [`Publisher::close`]: the body of the publisher's thread.
+    /// Runs the publisher thread's loop until [`Publisher::close`] is called.
     pub(crate) fn run(&self) {
         loop {
             let mut inbox = self.inbox.lock();
@@ -200,7 +202,7 @@ impl Publisher {
         self.woken.notify_one();
     }
 
-    /// Another controller takes over: what waits for an earlier one's decisions is told so.
+    /// Fails the requests that wait for an earlier controller's decisions, after another controller takes over.
     pub(crate) fn depose(&self, epoch: LeaderEpoch) {
         self.released.send_if_modified(|released| match released {
             Released::UpTo(reached) if reached.epoch < epoch => {
@@ -211,7 +213,7 @@ impl Publisher {
         });
     }
 
-    /// Releases everybody who waits, with an error.
+    /// Fails all waiting requests.
     pub(crate) fn fail(&self) {
         self.released.send_replace(Released::Failed);
     }
@@ -234,16 +236,16 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_confirmed_by_the_controller_that_decided_it() {
+    fn change_is_acknowledged_only_in_the_epoch_that_made_it() {
         let settles = |reached, asked| {
             let settled = Released::UpTo(reached).settles(asked);
             settled.map(|done| done.map_err(|refusal| refusal.code))
         };
         assert_eq!(settles(awaited(7, 2), awaited(8, 2)), None);
         assert_eq!(settles(awaited(8, 2), awaited(8, 2)), Some(Ok(())));
-        // The records that an earlier controller has committed say nothing of this one's records yet.
+        // Commits by an earlier controller do not confirm this controller's records.
         assert_eq!(settles(awaited(7, 1), awaited(8, 2)), None);
-        // The offset is reached, but another controller may have put something else there.
+        // The offset is reached, but another controller may have written different records there.
         assert_eq!(settles(awaited(9, 3), awaited(8, 2)), Some(Err(ErrorCode::NotController)));
     }
 }

@@ -1,4 +1,4 @@
-//! The quorum's messages from other nodes, and what they are answered. The codes are those that Kafka's nodes answer.
+//! Handlers for quorum requests from other nodes. The error codes match Kafka's.
 
 use crate::turns::Event;
 use crate::wire::host_and_port;
@@ -22,13 +22,13 @@ use std::pin::Pin;
 use tokio::sync::oneshot;
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
-/// An answer that comes when the quorum has had its turn.
+/// A response that resolves after the quorum thread has processed the request.
 pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// The most bytes of a snapshot in one response.
+/// Maximum number of snapshot bytes in one response.
 const PART_BYTES_MAX: usize = 1 << 20;
 
-/// A log that ends at offset 0 has no epoch, whatever number stands in the message.
+/// Builds a log end position. A log that ends at offset 0 has no epoch, regardless of the value in the message.
 fn log_end(epoch: i32, end: i64) -> EpochEnd {
     let epoch = if end <= 0 { LeaderEpoch::NONE } else { LeaderEpoch(epoch) };
     EpochEnd { epoch, end: Offset(end.max(0)) }
@@ -38,7 +38,7 @@ fn soon<T: Send + 'static>(answer: T) -> Later<T> {
     Box::pin(std::future::ready(answer))
 }
 
-/// The code for a message of another epoch than this node's.
+/// Returns the error code for a request whose epoch differs from this node's.
 fn of_epoch(asked: i32, now: LeaderEpoch) -> ErrorCode {
     match asked.cmp(&now.0) {
         std::cmp::Ordering::Less => ErrorCode::FencedLeaderEpoch,
@@ -47,16 +47,17 @@ fn of_epoch(asked: i32, now: LeaderEpoch) -> ErrorCode {
     }
 }
 
-/// The leader's number, -1 for none.
+/// Returns the leader's ID, or -1 if there is none.
 fn id(leader: Option<NodeId>) -> i32 {
     leader.unwrap_or(NodeId::NONE).0
 }
 
 impl MetadataQuorum {
-    /// Gives the raft core a request, and waits for its response; `None` when the node stops meanwhile.
+    /// Queues a request for the Raft core and returns a receiver for its response. The receiver fails if the node stops
+    /// first.
     pub(crate) fn asked(&self, from: NodeId, request: Request) -> oneshot::Receiver<Response> {
         let (respond, response) = oneshot::channel();
-        // The connection may have ended: then nobody waits.
+        // The receiver is gone if the connection has closed.
         let respond = Box::new(|response| drop(respond.send(response)));
         self.inbox.put(Event::Asked { from, request, respond });
         response
@@ -66,13 +67,13 @@ impl MetadataQuorum {
         cluster_id.is_none_or(|id| id == self.cluster_id)
     }
 
-    /// Whether a message is for this voter, and not for one that had this id before.
+    /// Returns whether a message is addressed to this voter, and not to an earlier voter with the same node ID.
     fn is_for_me(&self, voter_id: i32, directory_id: Uuid) -> bool {
         let own = self.directory_id;
         (voter_id < 0 || voter_id == self.node.0) && (directory_id == Uuid::ZERO || directory_id == own)
     }
 
-    /// Vote.
+    /// Handles a Vote request.
     pub fn vote(&self, request: &VoteRequest<'_>) -> Later<VoteResponse<'static>> {
         let refuse = |code: ErrorCode| soon(VoteResponse { error_code: code.code(), ..VoteResponse::default() });
         if !self.is_of_cluster(request.cluster_id.as_deref()) {
@@ -123,7 +124,7 @@ impl MetadataQuorum {
         })
     }
 
-    /// BeginQuorumEpoch.
+    /// Handles a BeginQuorumEpoch request.
     pub fn begin_quorum_epoch(
         &self,
         request: &BeginQuorumEpochRequest<'_>,
@@ -171,7 +172,7 @@ impl MetadataQuorum {
         })
     }
 
-    /// EndQuorumEpoch.
+    /// Handles an EndQuorumEpoch request.
     pub fn end_quorum_epoch(&self, request: &EndQuorumEpochRequest<'_>) -> Later<EndQuorumEpochResponse<'static>> {
         let refuse = |code: ErrorCode| {
             soon(EndQuorumEpochResponse { error_code: code.code(), ..EndQuorumEpochResponse::default() })
@@ -184,7 +185,7 @@ impl MetadataQuorum {
             return refuse(ErrorCode::InvalidRequest);
         };
         let (epoch, leader) = (LeaderEpoch(asked.leader_epoch), NodeId(asked.leader_id));
-        // Older versions name them without their directories.
+        // Older versions list the successors without directory IDs.
         let older = asked.preferred_successors.iter().copied();
         let successors = asked.preferred_candidates.iter().map(|candidate| candidate.candidate_id).chain(older);
         let request = Request::EndQuorumEpoch { epoch, successors: successors.map(NodeId).collect() };
@@ -209,7 +210,7 @@ impl MetadataQuorum {
         })
     }
 
-    /// Fetch of the metadata log. `uses_ids`: topics are named by id.
+    /// Handles a Fetch request for the metadata log. `uses_ids` is true if the request identifies topics by ID.
     pub fn fetch(&self, request: &FetchRequest<'_>, uses_ids: bool) -> Later<FetchResponse<'static>> {
         let refuse = |code: ErrorCode| soon(FetchResponse { error_code: code.code(), ..FetchResponse::default() });
         if !self.is_of_cluster(request.cluster_id.as_deref()) {
@@ -273,7 +274,7 @@ impl MetadataQuorum {
         })
     }
 
-    /// FetchSnapshot: returns a part of a snapshot's file, which the quorum's thread reads.
+    /// Handles a FetchSnapshot request. The quorum thread reads the requested chunk of the snapshot file.
     pub fn fetch_snapshot(&self, request: FetchSnapshotRequest<'static>) -> Later<FetchSnapshotResponse<'static>> {
         let (respond, response) = oneshot::channel();
         self.inbox.put(Event::Read(Box::new(move |quorum| drop(respond.send(quorum.read_snapshot(&request))))));
@@ -320,7 +321,7 @@ impl MetadataQuorum {
         FetchSnapshotResponse { topics: vec![topic], ..FetchSnapshotResponse::default() }
     }
 
-    /// The size of a snapshot, and its bytes from a position on.
+    /// Returns a snapshot's size and up to `bytes_max` of its bytes starting at `position`.
     fn part_of(&self, id: SnapshotId, position: i64, bytes_max: usize) -> Result<(i64, Vec<u8>), ErrorCode> {
         let path = self.dir.join(id.file_name());
         let file = self.disk.open(&path, OpenMode::Read).map_err(|_| ErrorCode::SnapshotNotFound)?;
@@ -339,7 +340,7 @@ impl MetadataQuorum {
         Ok((i64::try_from(size).unwrap_or(i64::MAX), bytes))
     }
 
-    /// The endpoints of the leader, which the answers about the quorum name.
+    /// Returns the leader's ID, host and port, for use in quorum responses.
     pub fn leader_endpoint(&self) -> Option<(NodeId, Cow<'static, str>, u16)> {
         let status = self.status.load();
         let (host, port) = status.leader_address.as_ref().map(host_and_port)?;

@@ -1,7 +1,7 @@
-//! Broker sessions: records heartbeats and exited processes without the quorum's lock, and fences brokers.
+//! Broker sessions: records heartbeats and process exits without taking the quorum lock, and fences brokers.
 //!
-//! The controller takes these events in before each decision. So a heartbeat counts from its arrival, even if a slow
-//! disk delays the controller, or this node becomes the active controller only later.
+//! The controller applies these events before each decision. A heartbeat therefore counts from its arrival, even if a
+//! slow disk delays the controller or this node only becomes the active controller later.
 
 use crate::MetadataQuorum;
 use controller::Controller;
@@ -49,7 +49,7 @@ impl MetadataQuorum {
             self.sessions.exited.lock().clear();
             return Ok(());
         }
-        // Read before the heartbeats are applied: one that arrives in between is not late.
+        // Read the clock before applying heartbeats, so that one arriving in between is not treated as late.
         let now = self.around.clock.monotonic();
         let fence = |controller: &Controller| {
             let exited = std::mem::take(&mut *self.sessions.exited.lock());

@@ -1,5 +1,5 @@
-//! Snapshots of the metadata log, so that a start does not read it from its beginning; and what goes once they hold it
-//! (KIP-630).
+//! Metadata log snapshots (KIP-630), which avoid replaying the whole log at startup, and retention of old snapshots and
+//! segments.
 
 use super::{Inner, MetadataQuorum};
 use config::NodeConfig;
@@ -9,21 +9,21 @@ use raft::{SnapshotId, SnapshotReader, SnapshotWriter};
 use std::path::Path;
 use types::{Offset, Timestamp};
 
-/// When snapshots are made, and for how long they and the log are kept.
+/// When snapshots are created, and how long snapshots and log segments are retained.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotPolicy {
     /// `metadata.log.max.record.bytes.between.snapshots`.
     bytes_between: u64,
-    /// `metadata.log.max.snapshot.interval.ms`; 0 is never.
+    /// `metadata.log.max.snapshot.interval.ms`; 0 disables time-based snapshots.
     ms_between: i64,
-    /// `metadata.max.retention.bytes`, of log and snapshots together; negative is without a limit.
+    /// `metadata.max.retention.bytes`, for the log and snapshots combined; negative means unlimited.
     retention_bytes: i64,
-    /// `metadata.max.retention.ms`; negative is without a limit.
+    /// `metadata.max.retention.ms`; negative means unlimited.
     retention_ms: i64,
 }
 
 impl SnapshotPolicy {
-    /// The limits that the configs set.
+    /// Reads the policy from the node configuration.
     pub fn of(config: &NodeConfig) -> SnapshotPolicy {
         let bytes_between = config.number("metadata.log.max.record.bytes.between.snapshots");
         SnapshotPolicy {
@@ -41,7 +41,7 @@ impl SnapshotPolicy {
     }
 }
 
-/// The snapshots that the log made, the oldest first: the bootstrap records are none of them.
+/// Lists the log's snapshots, oldest first, excluding the bootstrap snapshot.
 pub(super) fn ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, DiskError> {
     let names = disk.names(dir).map_err(DiskError::on("list", dir))?;
     let mut ids: Vec<SnapshotId> = names.iter().filter_map(|(name, _)| SnapshotId::parse(name)).collect();
@@ -50,26 +50,25 @@ pub(super) fn ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, DiskEr
     Ok(ids)
 }
 
-/// The snapshot that an image makes. There is none in the middle of a metadata transaction (KIP-868): it would lack the
-/// records before, and who begins with it would take those after for changes of their own.
+/// Returns the snapshot ID for an image, or `None` in the middle of a metadata transaction (KIP-868). Such a snapshot
+/// would lack the transaction's earlier records, and a reader would treat the later ones as standalone changes.
 fn snapshot_of(image: &MetadataImage) -> Option<SnapshotId> {
     let Provenance { offset, epoch, .. } = image.provenance();
     let is_whole = offset != Offset::NONE && !image.in_transaction();
     is_whole.then(|| SnapshotId { end_offset: offset.plus(1), epoch })
 }
 
-/// A snapshot's file.
+/// A snapshot file and its size.
 struct Kept {
     id: SnapshotId,
     bytes: u64,
 }
 
 impl MetadataQuorum {
-    /// Writes a snapshot when enough was appended, or enough time has gone by, since the last; then lets go of what is
-    /// kept no longer.
+    /// Writes a snapshot if enough bytes or time have accumulated since the last one, then applies retention.
     ///
-    /// It is a copy of the published image, which costs nothing, and the quorum goes on while it is written. One thread
-    /// does this.
+    /// Works on a cheap clone of the published image, so the quorum keeps running during the write. Only one thread
+    /// calls this.
     pub fn snapshot_if_due(&self, now: Timestamp, policy: &SnapshotPolicy) -> Result<(), LogError> {
         let held_bytes = {
             let inner = self.inner.lock();
@@ -90,7 +89,7 @@ impl MetadataQuorum {
         let path = self.dir.join(id.file_name());
         self.disk.replace(&path, &writer.finish()).map_err(DiskError::on("write", &path))?;
         let mut inner = self.inner.lock();
-        // Records that were appended meanwhile are for the next one.
+        // Records appended in the meantime count toward the next snapshot.
         inner.unsnapshotted_bytes -= held_bytes;
         inner.last_snapshot = now;
         inner.quorum.on_snapshot(id, None);
@@ -98,8 +97,8 @@ impl MetadataQuorum {
         self.retire(now, policy)
     }
 
-    /// Removes the oldest snapshots, and the segments that the next one holds, while they are too much or too old. The
-    /// newest snapshot stays, and so does whatever the log has from there on: each step leaves all that a start needs.
+    /// Deletes the oldest snapshot, and the segments covered by the next one, while the size or time limit is exceeded.
+    /// The latest snapshot and the log after it are always retained, so the node can restart after any step.
     fn retire(&self, now: Timestamp, policy: &SnapshotPolicy) -> Result<(), LogError> {
         let mut kept = self.snapshots()?;
         kept.reverse();
@@ -125,7 +124,7 @@ impl MetadataQuorum {
         kept.collect()
     }
 
-    /// A snapshot is as old as the last record that it holds. One that cannot be read is of no use to anybody.
+    /// Returns whether a snapshot's last record is past the retention time. An unreadable snapshot counts as expired.
     fn is_too_old(&self, id: SnapshotId, now: Timestamp, policy: &SnapshotPolicy) -> Result<bool, DiskError> {
         if policy.retention_ms < 0 {
             return Ok(false);
@@ -141,7 +140,8 @@ impl MetadataQuorum {
         }
     }
 
-    /// Whole segments only. A node that is sent records of them at this moment fetches again, and gets the snapshot.
+    /// Deletes the whole segments that `snapshot` covers. A node that is fetching from them retries and receives the
+    /// snapshot.
     fn remove_log_below(&self, now: Timestamp, snapshot: SnapshotId) -> Result<(), LogError> {
         let mut inner = self.inner.lock();
         let high_watermark = inner.quorum.high_watermark();
@@ -164,7 +164,7 @@ mod tests {
     use types::{LeaderEpoch, Offset, Timestamp};
 
     #[test]
-    fn no_snapshot_cuts_a_metadata_transaction_in_two() {
+    fn no_snapshot_inside_a_metadata_transaction() {
         let mut image = MetadataImage::default();
         assert_eq!(snapshot_of(&image), None);
         let mut apply = |offset: i64, record: MetadataRecord<'static>| {

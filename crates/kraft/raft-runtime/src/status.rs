@@ -1,4 +1,4 @@
-//! The state of the quorum, read without its lock.
+//! A snapshot of the quorum state that can be read without the lock.
 
 use crate::nodes::Nodes;
 use network::Address;
@@ -6,43 +6,43 @@ use raft::{Quorum, ReplicaState};
 use std::collections::BTreeMap;
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// The state of the quorum, as DescribeQuorum tells it.
+/// The quorum state, as reported by DescribeQuorum.
 #[derive(Clone, Debug)]
 pub struct Status {
     /// The leader of this epoch.
     pub leader: NodeId,
-    /// Where it can be reached, if that is known.
+    /// The leader's address, if known.
     pub leader_address: Option<Address>,
     /// The quorum's epoch.
     pub epoch: LeaderEpoch,
-    /// The level of kraft.version: 0 for a static quorum.
+    /// The kraft.version level; 0 for a static quorum.
     pub kraft_version: i16,
-    /// Everything below is committed.
+    /// The high watermark. All records below it are committed.
     pub high_watermark: Offset,
-    /// The first offset of this node's own log. A snapshot holds what was before.
+    /// The local log start offset. Earlier records are in a snapshot.
     pub log_start: Offset,
-    /// The end of this node's own log.
+    /// The local log end offset.
     pub log_end: Offset,
-    /// Itself among them.
+    /// The voters, including this node if it is one.
     pub voters: Vec<ReplicaStatus>,
-    /// The other replicas, as far as this node leads.
+    /// The observers. Known only while this node is the leader.
     pub observers: Vec<ReplicaStatus>,
 }
 
-/// A voter or observer, as the leader knows it.
+/// The leader's view of a voter or observer.
 #[derive(Clone, Debug)]
 pub struct ReplicaStatus {
-    /// Its id.
+    /// The replica's node ID.
     pub node: NodeId,
-    /// Of its metadata dir.
+    /// The ID of the replica's metadata directory.
     pub directory_id: Uuid,
-    /// The next offset that it lacks.
+    /// The replica's log end offset.
     pub log_end_offset: Offset,
-    /// When it last asked for records.
+    /// The time of the replica's last fetch.
     pub last_fetch: Timestamp,
-    /// When it last had everything.
+    /// The last time the replica was caught up.
     pub last_caught_up: Timestamp,
-    /// Where it can be reached, if that is known.
+    /// The replica's address, if known.
     pub address: Option<Address>,
 }
 
@@ -62,7 +62,7 @@ impl Status {
         };
         let voters = quorum.voters().map(|(voter, state)| {
             let end = if voter == node { quorum.log_end() } else { state.durable_end };
-            // A static quorum knows its voters' directories only from what they say.
+            // A static quorum learns its voters' directory IDs only from their requests.
             let told = known.get(&voter).map_or(state.directory_id, |told| told.directory_id);
             seen(voter, if state.directory_id == Uuid::ZERO { told } else { state.directory_id }, end)
         });
@@ -81,7 +81,7 @@ impl Status {
         }
     }
 
-    /// As seen at `now`: the leader itself always has everything.
+    /// Returns the status as of `now`. The leader itself is always caught up.
     pub(crate) fn at(&self, node: NodeId, now: Timestamp) -> Status {
         let mut status = self.clone();
         if status.leader == node {

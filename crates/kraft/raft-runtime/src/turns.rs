@@ -1,7 +1,7 @@
-//! The raft core's turns: events come in, one after the other, and what it wants is carried out.
+//! Event loop of the Raft core: processes events one at a time and executes the resulting actions.
 //!
-//! Other nodes' requests and responses wait in an inbox for the quorum's own thread, since a vote has to be on disk
-//! before it is told: no event loop may wait for that.
+//! Requests and responses from other nodes are queued for the quorum's own thread, because a vote must be synced to
+//! disk before it is sent and network event loops must not block on that.
 
 use super::{Entry, Inner, MetadataQuorum};
 use crate::publisher::Committed;
@@ -16,33 +16,33 @@ use record::Batches;
 use std::collections::VecDeque;
 use types::{Awaited, LeaderEpoch, Monotonic, NodeId, Offset};
 
-/// Events that wait for their turn. Others are asked again by those who sent them.
+/// Maximum number of queued events. Further events are dropped, and their senders retry.
 const WAITING_MAX: usize = 10_000;
-/// Bytes of the log in one response, `controller.quorum.fetch.max.bytes`.
+/// Maximum number of log bytes in one response (`controller.quorum.fetch.max.bytes`).
 const FETCH_BYTES_MAX: usize = 1 << 20;
-/// A record of the metadata log may decompress to no more than this.
+/// Maximum decompressed size of a metadata log batch, in bytes.
 const DECOMPRESSED_MAX: usize = 64 << 20;
-/// No snapshot is larger; the metadata would not fit into memory.
+/// Maximum snapshot size in bytes. Larger metadata would not fit in memory.
 const SNAPSHOT_BYTES_MAX: usize = 4 << 30;
 
-/// Takes the response to another node's request.
+/// Callback that sends the response to another node's request.
 pub(crate) type Respond = Box<dyn FnOnce(Response) + Send>;
 
-/// Something that has happened to the quorum.
+/// An event for the quorum thread.
 pub(crate) enum Event {
-    /// For the raft core as it is.
+    /// An input that is passed unchanged to the Raft core.
     Input(Input),
-    /// A node has said where a leader is.
+    /// A node reported a leader's address.
     Met { node: NodeId, address: Address },
-    /// Another node asks.
+    /// A request from another node.
     Asked { from: NodeId, request: Request, respond: Respond },
-    /// A part of a snapshot has come from the leader; `None` when it has not.
+    /// A snapshot chunk from the leader; `part` is `None` if the fetch failed.
     Part { from: NodeId, snapshot: SnapshotId, part: Option<wire::Part> },
     /// A disk read on behalf of an event loop.
     Read(Box<dyn FnOnce(&MetadataQuorum) + Send>),
 }
 
-/// Events that wait for the quorum's thread.
+/// The event queue of the quorum thread.
 #[derive(Default)]
 pub(crate) struct Inbox {
     state: Mutex<State>,
@@ -52,7 +52,7 @@ pub(crate) struct Inbox {
 #[derive(Default)]
 struct State {
     events: VecDeque<Event>,
-    /// The controller has appended records that are not written yet.
+    /// Whether the controller has appended records that are not written yet.
     has_deferred: bool,
     closing: bool,
 }
@@ -75,7 +75,7 @@ impl Inbox {
 }
 
 impl MetadataQuorum {
-    /// Takes turns until [`MetadataQuorum::close_turns`]: the body of the quorum's thread.
+    /// Runs the quorum thread's loop until [`MetadataQuorum::close_turns`] is called.
     pub fn run_turns(&self) {
         loop {
             let next = self.turn();
@@ -95,13 +95,13 @@ impl MetadataQuorum {
         }
     }
 
-    /// Lets [`MetadataQuorum::run_turns`] return.
+    /// Makes [`MetadataQuorum::run_turns`] return.
     pub fn close_turns(&self) {
         self.inbox.state.lock().closing = true;
         self.inbox.woken.notify_one();
     }
 
-    /// Does all that is to be done now, and says when there is more.
+    /// Processes all queued events and expired timers. Returns the next deadline.
     pub fn turn(&self) -> Option<Monotonic> {
         let events = std::mem::take(&mut self.inbox.state.lock().events);
         let mut inner = self.inner.lock();
@@ -124,7 +124,7 @@ impl MetadataQuorum {
         next
     }
 
-    /// Leaves the lead to another voter, if this node has it: the first thing that a node does to stop.
+    /// Resigns leadership if this node is the leader. This is the first step of shutdown.
     pub fn resign(&self) {
         let mut inner = self.inner.lock();
         let resigned = self.write_deferred(&mut inner).and_then(|()| {
@@ -158,7 +158,7 @@ impl MetadataQuorum {
         }
     }
 
-    /// Steps the raft core and carries out its wishes. A node that has won an election takes over.
+    /// Steps the Raft core and executes its outputs. Activates the controller if this node has won an election.
     pub(crate) fn step(&self, inner: &mut Inner, input: Input) -> Result<(), DiskError> {
         self.write_deferred(inner)?;
         let (now, wall) = (self.around.clock.monotonic(), self.around.clock.wall());
@@ -182,8 +182,8 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    /// The controller of this node becomes the active one. It begins with all that is in the log, and ends what its
-    /// predecessor has left open.
+    /// Activates this node's controller. It starts from the entire log and completes whatever the previous controller
+    /// left unfinished.
     fn take_over(&self, inner: &mut Inner) -> Result<(), DiskError> {
         let epoch = inner.quorum.epoch();
         inner.controller.load(self.publisher.latest());
@@ -206,7 +206,8 @@ impl MetadataQuorum {
         let mut out = out.into_iter().peekable();
         while let Some(output) = out.next() {
             match output {
-                // Nothing is done or told between the two. The only voter goes from candidate to leader like this.
+                // Skip the first of two consecutive writes: nothing is sent between them. A sole voter goes from
+                // candidate to leader this way.
                 Output::Persist(_) if matches!(out.peek(), Some(Output::Persist(_))) => {}
                 Output::Persist(state) => {
                     let path = self.dir.join("quorum-state");
@@ -252,7 +253,7 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    /// Appends batches to the log. A leader knows what is in its own.
+    /// Appends batches to the log. Only followers decode them; a leader already has its own records.
     fn write(&self, inner: &mut Inner, bytes: &[u8]) -> Result<(), DiskError> {
         let now = self.around.clock.wall();
         inner.unsnapshotted_bytes += bytes.len() as u64;
@@ -268,7 +269,7 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    /// The whole batches from an offset on.
+    /// Reads complete batches starting at `from`.
     fn read(&self, inner: &mut Inner, from: Offset) -> Result<Vec<u8>, DiskError> {
         let end = inner.quorum.log_end().min(inner.log.log_end());
         let slice = inner.log.read(from, end, FETCH_BYTES_MAX, true).map_err(|error| match error {
@@ -303,7 +304,7 @@ impl MetadataQuorum {
                     Input::Answered { from: to, response }
                 }
                 Err(PeerError::Gone) => Input::Gone(to),
-                // The node asks again by itself. Its fetches are another matter.
+                // The node retries voter changes on its own, and the failure must not affect its fetches.
                 Ok(None) | Err(_) if is_errand => return,
                 Ok(None) | Err(PeerError::Broken(_) | PeerError::Silent) => Input::Unanswered(to),
             };
@@ -326,7 +327,7 @@ impl MetadataQuorum {
         self.around.peers.ask(&address, outbound, Box::new(answered));
     }
 
-    /// Adds a part of a snapshot; the last one makes it the state that this node goes on from.
+    /// Appends a snapshot chunk. After the last chunk, installs the snapshot as this node's state.
     fn load_part(
         &self,
         inner: &mut Inner,
@@ -362,7 +363,7 @@ impl MetadataQuorum {
         self.step(inner, Input::Loaded { snapshot, voters })
     }
 
-    /// Takes the metadata log out of its log dir's recovery points, as emptying it asks for.
+    /// Removes the metadata log from the recovery point checkpoint. Required before a full truncation.
     fn forget_recovery_point(&self) -> Result<(), DiskError> {
         let root = self.dir.parent().expect("the metadata partition is in a log dir");
         crate::load::forget_recovery_point(self.disk.as_ref(), root).map_err(|error| self.as_disk_error(error))
@@ -386,7 +387,7 @@ fn respond(inner: &mut Inner, request: RequestId, response: Response) {
     }
 }
 
-/// The metadata records of batches that came from the leader.
+/// Decodes the metadata records in batches fetched from the leader.
 fn entries(bytes: &[u8]) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
     let mut scratch = Vec::new();
@@ -407,7 +408,7 @@ fn entries(bytes: &[u8]) -> Result<Vec<Entry>, String> {
     Ok(entries)
 }
 
-/// The metadata and the voters that a snapshot holds; `None` when it cannot be read.
+/// Decodes a snapshot into its image and voters. Returns `None` if it is malformed.
 fn image_of(bytes: &[u8], snapshot: SnapshotId) -> Option<(MetadataImage, Option<VoterSet>)> {
     let reader = SnapshotReader::read(bytes).ok()?;
     let mut image = MetadataImage::default();

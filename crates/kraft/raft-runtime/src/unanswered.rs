@@ -1,14 +1,14 @@
-//! Keeps why each controller has given no usable answer, so that a node without a leader can say what to mend.
+//! Tracks the last failed request to each controller, so that a node without a leader can report what to fix.
 
 use network::{Address, PeerError};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, NodeId, Refusal};
 
-/// The most controllers and bootstrap servers that are kept.
+/// Maximum number of tracked controllers and bootstrap servers.
 const KEPT_MAX: usize = 32;
 
-/// The last failure of each node that has not answered since.
+/// The last failure for each node that has not responded successfully since.
 #[derive(Default)]
 pub(crate) struct Unanswered(Mutex<BTreeMap<NodeId, Refusal>>);
 
@@ -21,7 +21,7 @@ impl Unanswered {
         self.keep(node, Refusal::new(ErrorCode::NotController, format!("{address}: {error}")));
     }
 
-    /// The node has refused a request as a whole. `cluster_id` is this node's own.
+    /// Records that `node` rejected a whole request. `cluster_id` is the local cluster ID.
     pub(crate) fn refused(&self, node: NodeId, address: &Address, code: ErrorCode, cluster_id: &str) {
         let why = match code {
             ErrorCode::InconsistentClusterId => format!(
@@ -32,12 +32,13 @@ impl Unanswered {
         self.keep(node, Refusal::new(code, why));
     }
 
-    /// Forgets all failures: they are older than the leader that was just found.
+    /// Clears all failures, which are stale once a leader is found.
     pub(crate) fn clear(&self) {
         self.0.lock().clear();
     }
 
-    /// All failures in one sentence. The code is INCONSISTENT_CLUSTER_ID if each of them is, else NOT_CONTROLLER.
+    /// Summarizes all failures in one message. The code is INCONSISTENT_CLUSTER_ID if every failure has that code, and
+    /// NOT_CONTROLLER otherwise.
     pub(crate) fn summary(&self) -> Refusal {
         let failures = self.0.lock();
         let is_foreign = |failure: &Refusal| failure.code == ErrorCode::InconsistentClusterId;
@@ -45,7 +46,7 @@ impl Unanswered {
             true => (ErrorCode::InconsistentClusterId, "format all nodes of a cluster with the same --cluster-id"),
             false => (ErrorCode::NotController, "a majority of the controllers must run and be reached"),
         };
-        // A voter of a static quorum is also a bootstrap server, so it may be here twice.
+        // Deduplicate: a voter of a static quorum is also a bootstrap server.
         let whys: BTreeSet<&str> = failures.values().map(|failure| &*failure.message).collect();
         let whys: String = whys.into_iter().flat_map(|why| [why, "; "]).collect();
         Refusal::new(code, format!("no active controller found: {whys}{cure}"))
@@ -65,7 +66,7 @@ mod tests {
     use super::{Address, ErrorCode, NodeId, PeerError, Unanswered};
 
     #[test]
-    fn a_node_is_in_the_wrong_cluster_only_if_no_failure_has_another_cause() {
+    fn cluster_id_mismatch_is_reported_only_if_all_failures_agree() {
         let (unanswered, at) = (Unanswered::default(), |port| Address { host: "host".into(), port });
         assert_eq!(unanswered.summary().code, ErrorCode::NotController);
         unanswered.refused(NodeId(1), &at(1), ErrorCode::InconsistentClusterId, "ours");

@@ -1,7 +1,7 @@
-//! Changes of the voters that an operator asks for, or a node about itself (KIP-853, KIP-1186).
+//! Voter changes requested by an operator or by a node for itself (KIP-853, KIP-1186).
 //!
-//! The raft core decides. Here a new voter is called back at the address that it is to have, so that no voter gets into
-//! the log that the others cannot reach; and what may change soon is asked again.
+//! The Raft core decides on the change. This module first connects to a new voter at its advertised address, so that an
+//! unreachable voter is never added, and retries changes that are temporarily blocked.
 
 use crate::MetadataQuorum;
 use metadata::KRAFT_VERSION;
@@ -18,18 +18,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{ErrorCode, NodeId, Refusal, Uuid};
 
-/// The first version of ApiVersions that tells of features whose lowest level is 0.
+/// The first ApiVersions version that reports features with a minimum level of 0.
 const API_VERSIONS: i16 = 4;
-/// How long a change may take that has no timeout of its own.
+/// Timeout for changes whose request does not specify one.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
-/// Between two questions whether the voters may change now.
+/// Backoff between retries of a blocked voter change.
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl MetadataQuorum {
-    /// AddRaftVoter.
+    /// Handles an AddRaftVoter request.
     ///
     /// # Errors
-    /// When the voter cannot be reached, is one already, or the change is not committed in time.
+    /// Returns an error if the node is unreachable or already a voter, or the change is not committed in time.
     pub async fn add_voter(&self, request: &AddRaftVoterRequest<'_>) -> Result<(), Refusal> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -59,20 +59,21 @@ impl MetadataQuorum {
         self.change_voters(&VoterChange::Add { voter, ack_when_committed }, timeout).await
     }
 
-    /// RemoveRaftVoter.
+    /// Handles a RemoveRaftVoter request.
     ///
     /// # Errors
-    /// When there is no such voter, the others could not go on, or the change is not committed in time.
+    /// Returns an error if there is no such voter, no reachable majority would remain, or the change is not committed
+    /// in time.
     pub async fn remove_voter(&self, request: &RemoveRaftVoterRequest<'_>) -> Result<(), Refusal> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let (node, directory_id) = (NodeId(request.voter_id), request.voter_directory_id);
         self.change_voters(&VoterChange::Remove { node, directory_id }, CHANGE_MAX).await
     }
 
-    /// UpdateRaftVoter.
+    /// Handles an UpdateRaftVoter request.
     ///
     /// # Errors
-    /// When there is no such voter, it follows an earlier leader, or the change is not committed in time.
+    /// Returns an error if there is no such voter, its leader epoch is stale, or the change is not committed in time.
     pub async fn update_voter(&self, request: &UpdateRaftVoterRequest<'_>) -> Result<(), Refusal> {
         self.check_cluster(request.cluster_id.as_deref())?;
         let listeners = request.listeners.iter().map(|listener| VoterEndpoint {
@@ -91,10 +92,10 @@ impl MetadataQuorum {
         self.change_voters(&VoterChange::Update { epoch, voter }, CHANGE_MAX).await
     }
 
-    /// Makes a static quorum a dynamic one: raises kraft.version to 1.
+    /// Converts a static quorum to a dynamic one by upgrading kraft.version to 1.
     ///
     /// # Errors
-    /// When a voter has not told of itself yet, or the change is not committed in time.
+    /// Returns an error if a voter has not reported its details yet, or the change is not committed in time.
     pub async fn make_dynamic(&self) -> Result<(), Refusal> {
         self.change_voters(&VoterChange::Upgrade, CHANGE_MAX).await
     }
@@ -107,7 +108,7 @@ impl MetadataQuorum {
         Err(Refusal::new(ErrorCode::InconsistentClusterId, why))
     }
 
-    /// Asks a new voter, at the address that all others will use, which levels of kraft.version it runs.
+    /// Queries a new voter's supported kraft.version range, at the address that the other voters will use.
     async fn call_back(
         &self,
         voter: i32,
@@ -148,7 +149,7 @@ impl MetadataQuorum {
         })
     }
 
-    /// Asks the raft core for a change until there is nothing to wait for any more.
+    /// Submits a voter change to the Raft core, retrying until it succeeds, fails permanently or times out.
     async fn change_voters(&self, change: &VoterChange, timeout: Duration) -> Result<(), Refusal> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -175,7 +176,7 @@ impl MetadataQuorum {
     }
 }
 
-/// The voter that a change is about; none when it is about all.
+/// Returns the voter that a change applies to, or none for a quorum-wide change.
 fn subject(change: &VoterChange) -> (NodeId, Uuid) {
     match change {
         VoterChange::Add { voter, .. } | VoterChange::Update { voter, .. } => (voter.node, voter.directory_id),
@@ -184,7 +185,7 @@ fn subject(change: &VoterChange) -> (NodeId, Uuid) {
     }
 }
 
-/// Why a change was not made, with Kafka's code for it.
+/// Converts a failed voter change to a Kafka error code and message.
 fn refusal(node: NodeId, directory: Uuid, outcome: VoterOutcome) -> Refusal {
     let (code, why) = match outcome {
         VoterOutcome::Done => unreachable!("a successful voter change is not an error"),

@@ -1,7 +1,7 @@
-//! The quorum's messages as Kafka's nodes write them, and back.
+//! Conversion between Raft core messages and Kafka's wire messages.
 //!
-//! Kafka's messages have room for several partitions, and the metadata log is one. Of a response the raft core needs
-//! the epoch and the leader. The error codes are for people and other programs.
+//! Kafka's messages can carry several partitions, but the metadata log has only one. The Raft core needs only the epoch
+//! and the leader from a response; the error codes are for operators and other implementations.
 
 use crate::nodes::Nodes;
 use network::{Address, Outbound};
@@ -28,25 +28,25 @@ use std::borrow::Cow;
 use std::time::Duration;
 use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
-/// The versions that nodes of this release speak to each other.
+/// The API versions that nodes of this release use with each other.
 const VOTE_VERSION: i16 = 2;
 const EPOCH_VERSION: i16 = 1;
 const FETCH_VERSION: i16 = 18;
 const SNAPSHOT_VERSION: i16 = 1;
 const ADD_VERSION: i16 = 1;
 
-/// How long the leader may take for a change of the voters. The node asks again after less.
+/// Timeout for a voter change on the leader. The requesting node retries sooner.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a leader may keep a fetch waiting, ms.
+/// Maximum time that a leader may delay a fetch response, in ms.
 const FETCH_WAIT_MS: i32 = 500;
-/// Bytes of records, or of a snapshot, that are asked for at a time.
+/// Maximum number of record or snapshot bytes to request at a time.
 const BYTES_MAX: i32 = 1 << 20;
 
 const NONE: i16 = ErrorCode::None.code();
 const METADATA: Cow<'static, str> = Cow::Borrowed(crate::METADATA_TOPIC);
 
-/// The kind of response that a request gets, with what is needed to read it.
+/// The response type to expect for a request, with the context needed to decode it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Vote { pre_vote: bool },
@@ -58,7 +58,7 @@ pub(crate) enum Kind {
     UpdateVoter,
 }
 
-/// A request on the wire, and how its response is read.
+/// Encodes a request and returns it with its expected response type.
 pub(crate) fn outbound(nodes: &Nodes, to: NodeId, request: &Request) -> (Outbound, Kind) {
     match request {
         Request::Vote(vote) => (
@@ -84,7 +84,7 @@ fn cluster_id(nodes: &Nodes) -> Option<Cow<'_, str>> {
     Some(Cow::Borrowed(&nodes.cluster_id))
 }
 
-/// The request of a node about itself as a voter.
+/// Encodes a node's request to change its own voter entry.
 fn voter_change(nodes: &Nodes, change: &VoterChange) -> (Outbound, Kind) {
     match change {
         VoterChange::Add { voter, ack_when_committed } => {
@@ -222,15 +222,15 @@ fn encode<R: ProtocolRequest + Encode>(request: &R, version: i16, timeout: Durat
     Outbound::new(request, version, timeout).expect("the fields of the quorum's requests fit their version")
 }
 
-/// The node of a number in a message, where -1 stands for none.
+/// Converts a wire node ID, where -1 means none.
 fn node(id: i32) -> Option<NodeId> {
     (id >= 0).then_some(NodeId(id))
 }
 
-/// A leader, and where it listens for controllers.
+/// A leader and the address of its controller listener.
 type Met = (NodeId, Address);
 
-/// The response that names a leader, with its address if that is told.
+/// Pairs a response with the leader's address, if the response includes it.
 fn with_leader(response: Response, leader: i32, told: Option<(i32, &str, i64)>) -> Option<(Response, Option<Met>)> {
     let met = told.filter(|(node, ..)| *node == leader).and_then(|(node, host, port)| {
         Some((NodeId(node), Address { host: host.to_owned(), port: u16::try_from(port).ok()? }))
@@ -239,7 +239,7 @@ fn with_leader(response: Response, leader: i32, told: Option<(i32, &str, i64)>) 
 }
 
 impl Kind {
-    /// The error of a whole Vote or Fetch, the two requests by which a node looks for its leader.
+    /// Returns the top-level error of a Vote or Fetch response. These are the two requests used for leader discovery.
     pub(crate) fn refusal(self, body: &[u8]) -> Option<ErrorCode> {
         let mut reader = Reader::new(body);
         let code = match self {
@@ -256,7 +256,7 @@ impl Kind {
         }
     }
 
-    /// Reads the body of the response; `None` when it is none, or says nothing about the quorum.
+    /// Decodes a response body. Returns `None` if it is malformed or has no data for the metadata partition.
     pub(crate) fn read(self, body: &[u8]) -> Option<(Response, Option<Met>)> {
         let mut reader = Reader::new(body);
         match self {
@@ -316,13 +316,13 @@ fn fetched(correlation: u64, one: PartitionData<'_>) -> raft::FetchResponse {
     }
 }
 
-/// The raft core asks again until the voters are as it wants them, whatever the error was.
+/// Maps every error to `Busy`: the Raft core retries until the voter set is as requested.
 fn outcome(code: i16) -> Option<(Response, Option<Met>)> {
     let outcome = if code == NONE { VoterOutcome::Done } else { VoterOutcome::Busy };
     Some((Response::ChangeVoters(outcome), None))
 }
 
-/// Asks for the bytes of a snapshot from `position` on.
+/// Builds a FetchSnapshot request for the bytes starting at `position`.
 pub(crate) fn snapshot_part(nodes: &Nodes, epoch: LeaderEpoch, id: SnapshotId, position: usize) -> Outbound {
     let partition = snapshot::PartitionSnapshot {
         current_leader_epoch: epoch.0,
@@ -347,17 +347,17 @@ pub(crate) fn snapshot_part(nodes: &Nodes, epoch: LeaderEpoch, id: SnapshotId, p
     encode(&request, SNAPSHOT_VERSION, nodes.timeout)
 }
 
-/// A part of a snapshot.
+/// A chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Part {
-    /// Bytes of the whole snapshot.
+    /// Total size of the snapshot in bytes.
     pub(crate) size: usize,
     pub(crate) position: usize,
     pub(crate) bytes: Vec<u8>,
 }
 
 impl Part {
-    /// Reads the body of a FetchSnapshot response; `None` when it holds no part.
+    /// Decodes a FetchSnapshot response body. Returns `None` if it has no chunk.
     pub(crate) fn read(body: &[u8]) -> Option<Part> {
         let response = FetchSnapshotResponse::decode(&mut Reader::new(body), SNAPSHOT_VERSION).ok()?;
         let one = response.topics.into_iter().next()?.partitions.into_iter().next()?;
@@ -370,7 +370,7 @@ impl Part {
     }
 }
 
-/// An address in the form of the messages.
+/// Converts an address to the host and port fields of a message.
 pub(crate) fn host_and_port(address: &Address) -> (Cow<'static, str>, u16) {
     (Cow::Owned(address.host.clone()), address.port)
 }

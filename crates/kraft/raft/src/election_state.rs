@@ -1,10 +1,10 @@
-//! The file `quorum-state`: the newest epoch that a node has seen, its leader, and the node's vote. One line of JSON,
-//! as Kafka writes it.
+//! The `quorum-state` file: the highest epoch that a node has seen, that epoch's leader, and the node's vote. It is one
+//! line of JSON in Kafka's format.
 
 use serde_json::{Map, Value, json};
 use types::{LeaderEpoch, NodeId, Uuid};
 
-/// The layout of the file: 0 for a static quorum, 1 for a dynamic one.
+/// The file format version: 0 for a static quorum, 1 for a dynamic one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuorumStateVersion {
     /// The voters are those of `controller.quorum.voters` (kraft.version 0).
@@ -13,7 +13,7 @@ pub enum QuorumStateVersion {
     Dynamic,
 }
 
-/// The part of an election that a node must not forget in a crash.
+/// The election state that must survive a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElectionState {
     /// The newest epoch that this node has seen.
@@ -22,23 +22,23 @@ pub struct ElectionState {
     pub leader: Option<NodeId>,
     /// The candidate that this node voted for in that epoch, with its metadata directory.
     pub voted: Option<(NodeId, Uuid)>,
-    /// The voters of a static quorum, which its layout of the file lists. Empty in a dynamic quorum.
+    /// The voters of a static quorum, listed in version 0 of the file. Empty for a dynamic quorum.
     pub static_voters: Vec<NodeId>,
 }
 
-/// `quorum-state` cannot be read; the text says why.
+/// A `quorum-state` parse error, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("quorum-state is malformed: {0}")]
 pub struct QuorumStateError(String);
 
 impl ElectionState {
-    /// The state of a node before its first election.
+    /// Returns the state of a node before its first election.
     #[must_use]
     pub fn unattached(static_voters: Vec<NodeId>) -> Self {
         Self { epoch: LeaderEpoch(0), leader: None, voted: None, static_voters }
     }
 
-    /// Writes the text of the file.
+    /// Serializes the state to the file's JSON format.
     #[must_use]
     pub fn to_json(&self, version: QuorumStateVersion) -> String {
         let leader = self.leader.unwrap_or(NodeId::NONE).0;
@@ -67,10 +67,10 @@ impl ElectionState {
         value.to_string()
     }
 
-    /// Reads the text of the file, in either layout.
+    /// Parses the file contents in either format version.
     ///
     /// # Errors
-    /// When the text is no JSON, or a field is missing or out of range.
+    /// Returns an error if the text is not JSON, or a field is missing or out of range.
     pub fn from_json(text: &str) -> Result<ElectionState, QuorumStateError> {
         let wrong = |what: &str| QuorumStateError(what.to_owned());
         let map: Map<String, Value> =
@@ -103,7 +103,7 @@ mod tests {
     use types::{LeaderEpoch, NodeId, Uuid};
 
     #[test]
-    fn both_layouts_round_trip() {
+    fn both_file_versions_round_trip() {
         let dynamic = ElectionState {
             epoch: LeaderEpoch(7),
             leader: Some(NodeId(1)),
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_own_text_is_read_and_nonsense_is_not() {
+    fn parses_kafka_file_and_rejects_malformed_input() {
         let kafka = r#"{"clusterId":"","leaderId":1,"leaderEpoch":2,"votedId":-1,"appliedOffset":0,"currentVoters":[{"voterId":1}],"data_version":0}"#;
         let state = ElectionState::from_json(kafka).unwrap();
         assert_eq!((state.epoch, state.leader, state.voted), (LeaderEpoch(2), Some(NodeId(1)), None));

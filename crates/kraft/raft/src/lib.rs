@@ -1,15 +1,15 @@
-//! The metadata quorum, KRaft (KIP-595, KIP-853), as a state machine without clock, disk or network.
+//! The KRaft metadata quorum (KIP-595, KIP-853) as a state machine with no clock, disk or network access.
 //!
 //! Invariants:
 //! - A vote is on disk before it is sent.
-//! - The high watermark is the offset that a majority of voters has on disk. It moves only once that includes a record
-//!   of the leader's own epoch (R19).
+//! - The high watermark is the offset that a majority of voters has on disk. It advances only once that includes a
+//!   record of the leader's own epoch.
 //! - The epoch never decreases.
 //!
-//! The state machine knows batches and offsets, not what the records mean.
+//! The state machine handles batches and offsets, and does not interpret the records.
 //!
-//! It works for any number of voters and observers. A follower whose log ends before the leader's begins gets a
-//! snapshot (KIP-630). Voters come and go by records of the log, one at a time (KIP-853).
+//! It supports any number of voters and observers. A follower whose log ends before the leader's log start offset
+//! fetches a snapshot (KIP-630). Voters are added and removed one at a time, through records in the log (KIP-853).
 
 mod election_state;
 mod log_epochs;

@@ -1,8 +1,8 @@
-//! The offsets at which leader epochs begin in the log. Elections and replication need to know nothing else about the
+//! The start offset of each leader epoch in the log. This is all that elections and replication need to know about the
 //! log.
 //!
-//! Invariants: both the epochs and their first offsets ascend; after a truncation every first offset is below the log
-//! end.
+//! Invariants: epochs and their start offsets are ascending; after a truncation, every start offset is below the log
+//! end offset.
 
 use types::{LeaderEpoch, Offset};
 
@@ -16,25 +16,25 @@ pub struct EpochEnd {
 }
 
 impl EpochEnd {
-    /// The end of a log without records.
+    /// The end of an empty log.
     pub const NOTHING: EpochEnd = EpochEnd { epoch: LeaderEpoch::NONE, end: Offset::ZERO };
 }
 
 /// The epochs of a log, each with its first offset, and the log end offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEpochs {
-    /// The last record before the log's first one: only a snapshot holds it.
+    /// The epoch and end offset just before the log start. That record exists only in a snapshot.
     floor: EpochEnd,
     starts: Vec<(LeaderEpoch, Offset)>,
     end: Offset,
 }
 
 impl LogEpochs {
-    /// Describes a log that follows the record that `floor` ends with, and itself ends at `end`. `starts` has the first
-    /// offset of each of its epochs.
+    /// Creates the epoch history of a log that starts at `floor` and ends at `end`. `starts` gives the start offset of
+    /// each epoch.
     ///
     /// # Panics
-    /// When the epochs or the offsets do not ascend: then the log is damaged, or was read wrongly.
+    /// Panics if the epochs or offsets are not ascending, which means that the log is corrupt or was misread.
     #[must_use]
     pub fn new(floor: EpochEnd, starts: impl IntoIterator<Item = (LeaderEpoch, Offset)>, end: Offset) -> Self {
         let mut epochs = Self { floor, starts: Vec::new(), end };
@@ -44,34 +44,34 @@ impl LogEpochs {
         epochs
     }
 
-    /// The last record before the log's first one.
+    /// Returns the epoch and end offset just before the log start.
     #[must_use]
     pub fn floor(&self) -> EpochEnd {
         self.floor
     }
 
-    /// The log end offset: that of the next record.
+    /// Returns the log end offset.
     #[must_use]
     pub fn log_end(&self) -> Offset {
         self.end
     }
 
-    /// The epoch of the last record, and the log end offset. Votes compare these two, the epoch first: a candidate
-    /// whose log is behind gets no vote (R18).
+    /// Returns the last record's epoch and the log end offset. Elections compare this pair, epoch first: a candidate
+    /// whose log is behind is denied the vote.
     #[must_use]
     pub fn last(&self) -> EpochEnd {
         EpochEnd { epoch: self.starts.last().map_or(self.floor.epoch, |(epoch, _)| *epoch), end: self.end }
     }
 
-    /// The first offset of an epoch, as far as the log goes back.
+    /// Returns an epoch's start offset, clamped to the log start offset.
     #[must_use]
     pub fn start_of(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let found = self.starts.iter().rev().find(|(known, _)| *known == epoch).map(|(_, start)| *start);
         found.or((self.floor.epoch == epoch && epoch != LeaderEpoch::NONE).then_some(self.floor.end))
     }
 
-    /// Finds the newest epoch that is not newer than `epoch`, and its end, as OffsetForLeaderEpoch does. When every
-    /// record is of a newer epoch, the result is the [`LogEpochs::floor`]'s epoch and the log start.
+    /// Returns the largest epoch that is at most `epoch`, with its end offset, like OffsetForLeaderEpoch. If all
+    /// records have a later epoch, returns the epoch of [`LogEpochs::floor`] and the log start offset.
     #[must_use]
     pub fn end_of(&self, epoch: LeaderEpoch) -> EpochEnd {
         let after = self.starts.partition_point(|(known, _)| *known <= epoch);
@@ -82,24 +82,24 @@ impl LogEpochs {
         }
     }
 
-    /// Notes that a batch of `epoch` was appended; the log now ends at `end`.
+    /// Records the append of a batch of `epoch` that ends at `end`.
     pub(crate) fn append(&mut self, epoch: LeaderEpoch, end: Offset) {
         assert!(end > self.end, "a batch must extend the log: it ends at {end}, the log at {}", self.end);
         self.begin(epoch, self.end);
         self.end = end;
     }
 
-    /// Notes that the log was truncated to `end`.
+    /// Records a truncation to `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.end = self.end.min(end);
         self.starts.retain(|(_, start)| *start < end);
     }
 
-    /// Notes that the records up to the one that `floor` ends with were removed from the log's beginning.
+    /// Records that the log start offset advanced to `floor`.
     pub(crate) fn trim(&mut self, floor: EpochEnd) {
         if floor.end > self.floor.end {
             self.floor = floor;
-            // An epoch that goes on after the floor is the floor's.
+            // An epoch that spans the floor is represented by the floor itself.
             self.starts.retain(|(epoch, start)| *start >= floor.end && *epoch > floor.epoch);
         }
     }
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_ends_where_the_next_begins_and_cut_epochs_are_gone() {
+    fn epoch_ends_at_next_epoch_and_truncation_removes_epochs() {
         let mut log = epochs();
         assert_eq!(log.end_of(LeaderEpoch(0)), end(-1, 0));
         assert_eq!(log.end_of(LeaderEpoch(1)), end(1, 5));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_its_beginning_knows_the_epoch_before_it() {
+    fn trimmed_log_remembers_the_epoch_before_its_start() {
         let mut log = epochs();
         log.trim(end(1, 3));
         assert_eq!((log.end_of(LeaderEpoch(1)), log.last()), (end(1, 5), end(4, 9)));

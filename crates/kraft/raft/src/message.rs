@@ -1,8 +1,8 @@
-//! The messages between the nodes of a quorum: Vote (with the pre-votes of KIP-996), BeginQuorumEpoch, EndQuorumEpoch,
-//! Fetch and the changes of voters (KIP-853), each a request with its response.
+//! Requests and responses between quorum nodes: Vote (with KIP-996 pre-votes), BeginQuorumEpoch, EndQuorumEpoch, Fetch
+//! and voter changes (KIP-853).
 //!
-//! These structs hold only the fields that the state machine needs. The server converts them to and from the messages
-//! on the wire. Every response names the epoch of the node that sends it, and the leader that this node knows.
+//! These structs hold only the fields that the state machine needs. The server converts them to and from wire messages.
+//! Every response carries the sender's epoch and the leader known to it.
 
 use crate::log_epochs::EpochEnd;
 use crate::snapshot::SnapshotId;
@@ -12,23 +12,23 @@ use types::{LeaderEpoch, NodeId, Offset, Uuid};
 /// A request from one node of the quorum to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// A candidate asks for a vote.
+    /// A candidate requests a vote.
     Vote(VoteRequest),
     /// The sender was elected leader.
     BeginQuorumEpoch {
-        /// The epoch that it leads.
+        /// The sender's leader epoch.
         epoch: LeaderEpoch,
     },
     /// The sender was the leader and has resigned.
     EndQuorumEpoch {
-        /// The epoch that it led.
+        /// The epoch that is ending.
         epoch: LeaderEpoch,
-        /// The voters that are to take over, those with the longest log first.
+        /// The preferred successors, longest log first.
         successors: Vec<NodeId>,
     },
-    /// A replica asks the leader for the next records.
+    /// A replica fetches records from the leader.
     Fetch(FetchRequest),
-    /// An operator, or a replica about itself, asks the leader for other voters.
+    /// A voter change, requested by an operator or by a replica for itself.
     ChangeVoters(VoterChange),
 }
 
@@ -37,22 +37,23 @@ pub enum Request {
 pub enum Response {
     /// A voter grants or denies its vote.
     Vote(VoteResponse),
-    /// The beginning or the end of an epoch was noted, or is not true any more.
+    /// The response to BeginQuorumEpoch or EndQuorumEpoch, whether accepted or stale.
     Epoch(EpochResponse),
-    /// The leader's records, or why there are none.
+    /// The leader's records, or the reason that there are none.
     Fetch(FetchResponse),
-    /// Whether the voters are what was asked for.
+    /// The result of a voter change.
     ChangeVoters(VoterOutcome),
 }
 
-/// A change of the voters, one at a time (KIP-853).
+/// A change to the voter set. Only one is in progress at a time (KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VoterChange {
     /// AddRaftVoter.
     Add {
         /// The new voter.
         voter: Voter,
-        /// The response comes when the change is committed, else when it is in the leader's log (KIP-1186).
+        /// Whether to respond after the change is committed, rather than after it is appended to the leader's log
+        /// (KIP-1186).
         ack_when_committed: bool,
     },
     /// RemoveRaftVoter.
@@ -62,23 +63,23 @@ pub enum VoterChange {
         /// The voter's metadata directory.
         directory_id: Uuid,
     },
-    /// UpdateRaftVoter: a voter says where it is reached now, and which levels of kraft.version it runs.
+    /// UpdateRaftVoter: a voter reports its current endpoints and supported kraft.version range.
     Update {
-        /// The epoch of the leader that it follows.
+        /// The leader epoch known to the voter.
         epoch: LeaderEpoch,
         /// The voter.
         voter: Voter,
     },
-    /// Makes a static quorum a dynamic one: its voters go into the log.
+    /// Converts a static quorum to a dynamic one by writing its voters to the log.
     Upgrade,
 }
 
 /// The outcome of a [`VoterChange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoterOutcome {
-    /// The voters are as asked for.
+    /// The voter set is as requested.
     Done,
-    /// This node is not the leader, or no longer: then the change may still take effect.
+    /// This node is not the leader. If it lost leadership during the change, the change may still take effect.
     NotLeader,
     /// An earlier change, or the leader's election, is not committed yet.
     Busy,
@@ -86,29 +87,29 @@ pub enum VoterOutcome {
     Behind,
     /// The quorum is static: kraft.version is 0.
     Static,
-    /// A voter has this id already.
+    /// A voter with this ID already exists.
     Duplicate,
     /// There is no voter with this id and directory.
     Unknown,
-    /// Those that would be left are no majority, or cannot be reached: nothing could be committed any more.
+    /// The remaining voters would not form a reachable majority, so nothing could be committed.
     NoMajority,
-    /// A voter has not told its directory, or does not run kraft.version 1.
+    /// A voter has not reported its directory ID, or does not support kraft.version 1.
     Unprepared,
 }
 
-/// A candidate asks for a vote, or whether it would get one (`pre_vote`).
+/// A candidate's request for a vote or pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoteRequest {
-    /// The epoch that the candidate wants to lead. In a pre-vote it is the epoch that the candidate is in.
+    /// The epoch that the candidate wants to lead. For a pre-vote, the candidate's current epoch.
     pub epoch: LeaderEpoch,
     /// The candidate's metadata directory.
     pub directory_id: Uuid,
-    /// The metadata directory of the voter that is asked. With another one it is no voter any more: it may have
-    /// forgotten a vote.
+    /// The expected directory ID of the recipient. A node with a different directory is no longer that voter, because
+    /// it may have lost its vote.
     pub voter_directory_id: Uuid,
-    /// The last epoch and the end of the candidate's log.
+    /// The last epoch and end offset of the candidate's log.
     pub last: EpochEnd,
-    /// This is a pre-vote (KIP-996): neither epoch nor vote changes because of it.
+    /// Whether this is a pre-vote (KIP-996), which changes neither the epoch nor the vote.
     pub pre_vote: bool,
 }
 
@@ -117,7 +118,7 @@ pub struct VoteRequest {
 pub struct VoteResponse {
     /// The voter's epoch.
     pub epoch: LeaderEpoch,
-    /// The leader that the voter knows.
+    /// The leader known to the voter.
     pub leader: Option<NodeId>,
     /// Whether the candidate gets the vote.
     pub granted: bool,
@@ -125,28 +126,28 @@ pub struct VoteResponse {
     pub pre_vote: bool,
 }
 
-/// The response to a message about an epoch.
+/// The response to BeginQuorumEpoch or EndQuorumEpoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochResponse {
-    /// The epoch of the node that responds.
+    /// The responder's epoch.
     pub epoch: LeaderEpoch,
-    /// The leader that this node knows.
+    /// The leader known to the responder.
     pub leader: Option<NodeId>,
 }
 
-/// A replica asks the leader for the records after its own log end. It sends this only when its whole log is on disk,
-/// so the leader may count that offset for the high watermark.
+/// A replica's request for the records after its log end offset. It is sent only once the replica's whole log is on
+/// disk, so the leader can count the offset toward the high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
-    /// The response carries the same number, so that the replica ignores late and repeated responses.
+    /// Correlation ID, echoed in the response so that the replica can ignore late and duplicate responses.
     pub correlation: u64,
     /// The replica's epoch, which must be the leader's.
     pub epoch: LeaderEpoch,
-    /// The replica's metadata directory. A voter's id with another directory is another replica (KIP-853).
+    /// The replica's directory ID. The same node ID with a different directory is a different replica (KIP-853).
     pub directory_id: Uuid,
-    /// The last epoch and the end of the replica's log.
+    /// The last epoch and end offset of the replica's log.
     pub last: EpochEnd,
-    /// The high watermark that the replica knows. The leader responds at once when its own is higher.
+    /// The high watermark known to the replica. The leader responds immediately if its own is higher.
     pub high_watermark: Offset,
 }
 
@@ -155,19 +156,19 @@ pub struct FetchRequest {
 pub struct FetchResponse {
     /// Copied from the request.
     pub correlation: u64,
-    /// The epoch of the node that responds.
+    /// The responder's epoch.
     pub epoch: LeaderEpoch,
-    /// The leader that this node knows. When that is not the node itself, the replica must ask there.
+    /// The leader known to the responder. If it is another node, the replica must fetch from that node.
     pub leader: Option<NodeId>,
-    /// The leader's high watermark: all records below it are committed. [`Offset::NONE`] while it has committed no
-    /// record of its own epoch.
+    /// The leader's high watermark; all records below it are committed. [`Offset::NONE`] until the leader has committed
+    /// a record of its own epoch.
     pub high_watermark: Offset,
     /// Set when the logs have diverged: the newest epoch that both logs may share, and its end in the leader's log. The
     /// replica truncates its log to where they agree, and fetches again (KIP-595).
     pub diverging: Option<EpochEnd>,
-    /// Set when the leader's log begins after the replica's end: the snapshot that the replica has to load first
-    /// (KIP-630).
+    /// The snapshot that the replica must load first. Set if the replica's log ends before the leader's log start
+    /// offset (KIP-630).
     pub snapshot: Option<SnapshotId>,
-    /// Whole batches, beginning at the replica's log end.
+    /// Complete batches, starting at the replica's log end offset.
     pub records: Vec<u8>,
 }

@@ -1,13 +1,14 @@
-//! One node of the quorum: its role, its log end offset, the high watermark, and the next actions of its server.
+//! The Raft state machine of one quorum node: its role, log end offset and high watermark, and the actions that its
+//! server must perform.
 //!
 //! Invariants:
-//! - A vote and a newer epoch are on disk before any message is sent that depends on them (R15).
-//! - The high watermark counts only what voters have on disk, and moves only once a record of the leader's own epoch is
-//!   below it (R19).
-//! - A replica truncates its log only where the leader says that the two logs diverge.
+//! - A vote or a higher epoch is on disk before any message that depends on it is sent.
+//! - The high watermark counts only records that voters have on disk, and advances only once a record of the leader's
+//!   own epoch is below it.
+//! - A replica truncates its log only where the leader reports that the logs diverge.
 //!
-//! Elections are in `election`, fetches in `fetching`, changes of voters in `membership`. The state machine does not
-//! store batches: the server reads those that an [`Output::RespondWithRecords`] asks for.
+//! `election` has the role transitions, `fetching` handles replication, and `membership` handles voter changes. The
+//! state machine does not store batches: the server reads the ones that an [`Output::RespondWithRecords`] requests.
 
 mod election;
 mod fetching;
@@ -31,31 +32,31 @@ const REQUEST_EPOCH_MAX: i32 = i32::MAX / 2;
 /// The limit for responses. It is higher so that a new node can join a quorum that has passed [`REQUEST_EPOCH_MAX`].
 const RESPONSE_EPOCH_MAX: i32 = i32::MAX / 4 * 3;
 
-/// The most fetches that wait at a leader, each of another replica. Further ones get their response at once.
+/// Maximum number of delayed fetches on a leader, one per replica. Further fetches get an immediate response.
 const PARKED_MAX: usize = 1_000;
 
 /// The timeouts of the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// `controller.quorum.election.timeout.ms`. A random time of up to the same length is added, so that two candidates
-    /// seldom begin at once.
+    /// `controller.quorum.election.timeout.ms`. Random jitter of up to the same length is added, so that candidates
+    /// rarely start at the same time.
     pub election_timeout: Duration,
-    /// `controller.quorum.fetch.timeout.ms`. A follower that gets no response from its leader for so long starts an
-    /// election. A leader that no majority has fetched from for one and a half times as long resigns.
+    /// `controller.quorum.fetch.timeout.ms`. A follower starts an election if its leader does not respond for this
+    /// long. A leader resigns if a majority has not fetched for 1.5 times this long.
     pub fetch_timeout: Duration,
-    /// Time after which a request without a response is sent again.
+    /// Time after which a request without a response is retried.
     pub answer_timeout: Duration,
-    /// The longest time that a leader without news keeps a fetch waiting.
+    /// Maximum time that a leader delays a fetch when there is nothing new.
     pub fetch_wait: Duration,
-    /// Time after a response that was of no use, before the next request.
+    /// Backoff after an unusable response, before the next request.
     pub pause: Duration,
-    /// When the leader is known to have gone, the voters start their elections one after the other, this time apart, so
-    /// that two candidates seldom begin at once.
+    /// Delay between successive voters' elections once the leader is known to be gone, so that candidates rarely start
+    /// at the same time.
     pub succession: Duration,
 }
 
 impl Timing {
-    /// A leader counts on a voter for so long after its last fetch.
+    /// Returns how long after its last fetch the leader considers a voter alive.
     fn voter_patience(&self) -> Duration {
         self.fetch_timeout * 3 / 2
     }
@@ -77,16 +78,16 @@ impl Default for Timing {
 /// The configuration of a node of the quorum.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node as a voter, whether it is one or not: its id, its metadata directory, and where it is reached. Without
-    /// endpoints it leaves those that the voters' record has.
+    /// This node's ID, directory ID and endpoints, whether or not it is a voter. If the endpoints are empty, those in
+    /// the voters record are left unchanged.
     pub me: Voter,
-    /// The voters that the configuration or the format names. The log may name others.
+    /// The initial voters, from the configuration or from `format`. The log may override them.
     pub voters: VoterSet,
-    /// Numbers of the addresses in `controller.quorum.bootstrap.servers`, none of them a node's. An observer that knows
-    /// no voter asks there for the leader.
+    /// Pseudo node IDs for the addresses in `controller.quorum.bootstrap.servers`. An observer that knows no voter uses
+    /// them to discover the leader.
     pub bootstrap: Vec<NodeId>,
-    /// `controller.quorum.auto.join.enable`: an observer that has caught up asks to become a voter (KIP-1186). False
-    /// for a node that has been one with this disk.
+    /// `controller.quorum.auto.join.enable`: a caught-up observer requests to become a voter (KIP-1186). False if the
+    /// node has already been a voter with this disk.
     pub joins: bool,
     /// The timeouts.
     pub timing: Timing,
@@ -94,54 +95,54 @@ pub struct Settings {
     pub seed: u64,
 }
 
-/// The leader's knowledge of a voter.
+/// The leader's view of a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoterState {
     /// The voter's metadata directory.
     pub directory_id: Uuid,
-    /// The end of the part of its log that is on disk; [`Offset::NONE`] when unknown.
+    /// The offset up to which the voter's log is on disk; [`Offset::NONE`] if unknown.
     pub durable_end: Offset,
 }
 
-/// The leader's knowledge of another replica, voter or observer.
+/// The leader's view of another replica, either voter or observer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaState {
     /// The replica's metadata directory.
     pub directory_id: Uuid,
-    /// The end of its log.
+    /// The replica's log end offset.
     pub log_end: Offset,
-    /// Up to where it knows that the log is committed.
+    /// The high watermark known to the replica.
     pub high_watermark: Offset,
-    /// When it fetched last, by the clock that never goes back.
+    /// Monotonic time of the last fetch.
     pub fetched_at: Monotonic,
-    /// The same, by the wall clock.
+    /// Wall-clock time of the last fetch.
     pub last_fetch: Timestamp,
-    /// When it last had everything.
+    /// The last time the replica was caught up.
     pub last_caught_up: Timestamp,
 }
 
-/// Numbers a request that this node was asked, so that the server knows what a response belongs to.
+/// Identifies an inbound request, so that the server can match the response to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
-/// An action for the server. It carries them out in their order.
+/// An action for the server to perform. Actions must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Write `quorum-state` and sync it before the next action.
     Persist(ElectionState),
     /// Append these batches to the log. Their offsets and epochs are set.
     Append(Vec<u8>),
-    /// Truncate the log to this offset and sync it before the next action. A sync that began earlier must not be
-    /// reported as [`Input::Durable`] any more.
+    /// Truncate the log to this offset and sync it before the next action. A sync that started earlier must no longer
+    /// be reported as [`Input::Durable`].
     Truncate(Offset),
     /// Send a request. Its response comes back as [`Input::Answered`].
     Ask {
-        /// The node that it is for.
+        /// The destination node.
         to: NodeId,
         /// The request.
         request: Request,
     },
-    /// Respond to a request that came as [`Input::Asked`]. Each gets one response.
+    /// Respond to a request received as [`Input::Asked`]. Each request gets exactly one response.
     Respond {
         /// The request.
         request: RequestId,
@@ -152,13 +153,13 @@ pub enum Output {
     RespondWithRecords {
         /// The request.
         request: RequestId,
-        /// The offset at which the batches begin.
+        /// The offset to read from.
         from: Offset,
         /// The response, with no records yet.
         response: FetchResponse,
     },
-    /// Copy this snapshot from the leader, then report [`Input::Loaded`] and go on with a log that begins at its end;
-    /// [`Input::NotLoaded`] when that fails.
+    /// Fetch this snapshot from the leader, reset the log to start at its end offset, and report [`Input::Loaded`].
+    /// Report [`Input::NotLoaded`] on failure.
     Load {
         /// The leader.
         from: NodeId,
@@ -172,58 +173,57 @@ pub enum Output {
 /// An event that the server reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// [`Quorum::next_deadline`] has come. An earlier tick does no harm.
+    /// [`Quorum::next_deadline`] has been reached. An early tick is harmless.
     Tick,
-    /// Another node asks.
+    /// A request from another node.
     Asked {
-        /// The node that asks.
+        /// The sender.
         from: NodeId,
-        /// Copied into the response. No two requests without a response may have the same.
+        /// Echoed in the response. Must be unique among outstanding requests.
         id: RequestId,
         /// The request.
         request: Request,
     },
-    /// Another node has responded.
+    /// A response from another node.
     Answered {
-        /// The node that responds.
+        /// The sender.
         from: NodeId,
         /// The response.
         response: Response,
     },
-    /// Nothing listens any more where this node was to be reached: its process has gone. That is no proof.
+    /// Nothing listens at the given node's address anymore, so its process has probably exited.
     Gone(NodeId),
-    /// A request to this node has got no response, and will get none.
+    /// A request to the given node failed without a response.
     Unanswered(NodeId),
-    /// This node's log is on disk up to this offset. Also reported once after a start, when the recovered log is
-    /// synced.
+    /// The local log is on disk up to this offset. Also reported once at startup, after the recovered log is synced.
     Durable(Offset),
-    /// A part of a snapshot has come from the leader.
+    /// A snapshot chunk arrived from the leader.
     Loading,
-    /// The snapshot is loaded: the log is empty and begins at its end.
+    /// The snapshot is loaded. The log is empty and starts at the snapshot's end offset.
     Loaded {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// Its voters; `None` for those of a static quorum, which are in no snapshot.
+        /// The snapshot's voters; `None` for a static quorum, whose snapshots do not store them.
         voters: Option<VoterSet>,
     },
     /// The snapshot could not be loaded.
     NotLoaded,
 }
 
-/// A fault that a test injects: the simulation must find it.
+/// A bug that tests inject to verify that the simulation detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TestFault {
-    /// A vote is sent and not written to `quorum-state`.
+    /// A vote is sent without being written to `quorum-state`.
     VoteNotPersisted,
     /// A leader commits records of earlier epochs before one of its own.
     CommitOfEarlierEpochs,
     /// The high watermark counts records that are not on disk.
     UnsyncedCounts,
-    /// A node grants pre-votes while it hears from its leader.
+    /// A node grants pre-votes while its leader is still responding.
     PreVoteDespiteLeader,
     /// A leader sends records to a replica whose log has diverged.
     DivergenceIgnored,
-    /// A leader begins a change of voters before the last one is committed.
+    /// A leader starts a voter change before the previous one is committed.
     ChangesOverlap,
     /// A voter whose disk was replaced still votes.
     NewDiskVotes,
@@ -242,37 +242,37 @@ pub struct Quorum {
     voters: VoterHistory,
     durable_end: Offset,
     high_watermark: Offset,
-    /// The high watermark of the leader's last response. This node's log may still end below it.
+    /// The high watermark in the leader's last response. The local log may still end below it.
     leader_high_watermark: Offset,
-    /// The first offset of the epoch that this node leads. Earlier records are committed only together with this one
-    /// (R19).
+    /// The start offset of the epoch that this node leads. Earlier records are committed only together with the record
+    /// at this offset.
     epoch_start: Offset,
     rng: SeededRng,
     now: Monotonic,
     wall: Timestamp,
     correlation: u64,
-    /// How often this node has asked another one who leads.
+    /// The number of leader discovery attempts so far.
     searches: usize,
-    /// A candidate counts on the vote of this node, by a record that this node does not have, and lacks records that
-    /// this node has. So neither can lead but this one.
+    /// Whether this observer must run for election. A candidate treats it as a voter, based on a record that this node
+    /// lacks, but the candidate's log is behind this node's. Only this node can then win.
     is_needed: bool,
-    /// The last leader that has responded to this node, and when anything last came from it.
+    /// The last leader that responded to this node, and the time of the last message from it.
     last_leader: Option<(NodeId, Monotonic)>,
-    /// The newest snapshot, for replicas whose log ends before this one begins.
+    /// The latest snapshot, for replicas whose log ends before the local log start offset.
     snapshot: Option<SnapshotId>,
     #[cfg(test)]
     fault: Option<TestFault>,
 }
 
 impl Quorum {
-    /// Makes a node from its `quorum-state` and its log.
+    /// Creates a node from its `quorum-state` and its log.
     #[must_use]
     pub fn new(settings: Settings, state: ElectionState, log: LogEpochs, voters: VoterHistory) -> Self {
         let mut quorum = Self {
             voter_states: BTreeMap::new(),
             role: Role::Starting,
             durable_end: Offset::NONE,
-            // A snapshot holds only what is committed.
+            // A snapshot contains only committed records.
             high_watermark: log.floor().end,
             leader_high_watermark: log.floor().end,
             snapshot: (log.floor().end > Offset::ZERO).then(|| log.floor().into()),
@@ -295,7 +295,7 @@ impl Quorum {
         quorum
     }
 
-    /// Handles one event and adds the actions that follow from it to `out`. `wall` is only the timestamp of records
+    /// Handles one event and appends the resulting actions to `out`. `wall` is used only as the timestamp of records
     /// that a leader writes.
     pub fn step(&mut self, now: Monotonic, wall: Timestamp, input: Input, out: &mut Vec<Output>) {
         self.now = self.now.max(now);
@@ -377,7 +377,7 @@ impl Quorum {
         self.settings.me.node
     }
 
-    /// The other voters.
+    /// Returns the other voters.
     fn peers(&self) -> Vec<NodeId> {
         self.voter_states.keys().copied().filter(|node| *node != self.me()).collect()
     }
@@ -405,32 +405,33 @@ impl Quorum {
         false
     }
 
-    /// The newest epoch that this node has seen.
+    /// Returns the highest epoch that this node has seen.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
         self.state.epoch
     }
 
-    /// The leader of the epoch, if known. A node that resigned, or restarted after it had led, does not name itself.
+    /// Returns the leader of the current epoch, if known. A former leader that has resigned or restarted does not
+    /// return itself.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.state.leader.filter(|leader| *leader != self.me() || self.is_leader())
     }
 
-    /// The last leader that this node has followed since its start, and when it last heard from that node.
+    /// Returns the last leader that this node followed since startup, and when it last heard from it.
     #[must_use]
     pub fn last_leader(&self) -> Option<(NodeId, Monotonic)> {
         self.last_leader
     }
 
-    /// Whether this node is the leader.
+    /// Returns whether this node is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader { .. })
     }
 
-    /// Whether this node knows all that was committed when the current epoch began, and what its leader has told of
-    /// since.
+    /// Returns whether this node has everything that was committed when the current epoch started, and has reached the
+    /// high watermark last reported by its leader.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
         let begun = self.log.start_of(self.state.epoch).is_some_and(|start| self.high_watermark > start);
@@ -441,28 +442,28 @@ impl Quorum {
         }
     }
 
-    /// The high watermark: all records below it are committed.
+    /// Returns the high watermark. All records below it are committed.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// The log end offset.
+    /// Returns the log end offset.
     #[must_use]
     pub fn log_end(&self) -> Offset {
         self.log.log_end()
     }
 
-    /// The epochs of the log.
+    /// Returns the log's leader epoch history.
     #[must_use]
     pub fn log(&self) -> &LogEpochs {
         &self.log
     }
 
-    /// Notes the newest snapshot, and that the log was trimmed up to the one that `floor` names.
+    /// Records the latest snapshot. If `floor` is set, the log now starts at that snapshot's end offset.
     pub fn on_snapshot(&mut self, newest: SnapshotId, floor: Option<SnapshotId>) {
         self.snapshot = self.snapshot.max(Some(newest));
-        // It holds only what is committed.
+        // A snapshot contains only committed records.
         self.high_watermark = self.high_watermark.max(newest.end_offset.min(self.log_end()));
         if let Some(floor) = floor {
             self.log.trim(floor.into());
@@ -470,37 +471,36 @@ impl Quorum {
         }
     }
 
-    /// The other replicas that fetch from this leader; none when it is not the leader.
+    /// Returns the other replicas that fetch from this leader. Empty if this node is not the leader.
     pub fn replicas(&self) -> impl Iterator<Item = (NodeId, ReplicaState)> {
         let replicas = if let Role::Leader { replicas, .. } = &self.role { Some(replicas) } else { None };
         replicas.into_iter().flatten().map(|(node, state)| (*node, *state))
     }
 
-    /// Whether this is the only voter.
+    /// Returns whether this node is the only voter.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.is_voter() && self.voter_states.len() == 1
     }
 
-    /// Whether a replica is a voter: its directory must be the voter's.
+    /// Returns whether a replica is a voter. The directory ID must match as well as the node ID.
     #[must_use]
     pub fn has_voter(&self, node: NodeId, directory_id: Uuid) -> bool {
         self.voters.latest().has(node, directory_id)
     }
 
-    /// The voters that are in force, and those before them.
+    /// Returns the current and previous voter sets.
     #[must_use]
     pub fn voter_history(&self) -> &VoterHistory {
         &self.voters
     }
 
-    /// The voters, with the leader's knowledge of each.
+    /// Returns the voters with the leader's view of each.
     pub fn voters(&self) -> impl Iterator<Item = (NodeId, VoterState)> {
         self.voter_states.iter().map(|(node, state)| (*node, *state))
     }
 
-    /// Becomes a candidate in a new epoch, with no pre-vote before. The only voter of a quorum does so in its first
-    /// step.
+    /// Becomes a candidate in a new epoch, skipping the pre-vote. A sole voter does this in its first step.
     pub fn campaign(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         self.wall = now;
         self.become_candidate(out);
@@ -521,8 +521,8 @@ impl Quorum {
         self.send_begin_quorum_epoch(out);
     }
 
-    /// The record that begins an epoch. Kafka 4.4 writes version 0 of it, which has no directory ids, in a dynamic
-    /// quorum too, and its tools read only this one.
+    /// Builds the LeaderChange record that starts an epoch. Kafka 4.4 writes version 0, without directory IDs, even in
+    /// a dynamic quorum, and its tools read only that version.
     fn leader_change(&self) -> LeaderChange {
         let voter = |node: &NodeId| LeaderVoter { node: *node, directory_id: Uuid::ZERO };
         let voters: Vec<LeaderVoter> = self.voter_states.keys().map(voter).collect();
@@ -544,10 +544,10 @@ impl Quorum {
         out.push(Output::Append(batch.build()));
     }
 
-    /// Appends records with these values as one batch, and returns the offset of the last one.
+    /// Appends one batch with these record values and returns its last offset.
     ///
     /// # Panics
-    /// When this node is not the leader, or `values` is empty.
+    /// Panics if this node is not the leader or `values` is empty.
     pub fn append(&mut self, now: Timestamp, values: &[Vec<u8>], out: &mut Vec<Output>) -> Offset {
         assert!(self.is_leader(), "node {} tried to append but is not the leader", self.me());
         assert!(!values.is_empty(), "a batch must contain at least one record");
@@ -560,8 +560,8 @@ impl Quorum {
         Offset(self.log_end().0 - 1)
     }
 
-    /// Notes that a voter has its log on disk up to `end`. The server reports that for this node; other voters report
-    /// it with their fetches.
+    /// Records that a voter's log is on disk up to `end`. The server reports this for the local node; other voters
+    /// report it through their fetches.
     pub fn on_durable(&mut self, voter: NodeId, end: Offset, out: &mut Vec<Output>) {
         if voter == self.me() {
             self.durable_end = self.durable_end.max(end.min(self.log_end()));
@@ -584,7 +584,7 @@ impl Quorum {
         };
         let mut ends: Vec<Offset> = self.voter_states.iter().map(end_of).collect();
         ends.sort_unstable();
-        // A majority of the voters has this offset or a higher one: the ends are sorted.
+        // The offsets are sorted, so a majority of voters has reached this one.
         let committed = ends[(ends.len() - 1) / 2];
         let has_own_record = committed > self.epoch_start || self.has(TestFault::CommitOfEarlierEpochs);
         if has_own_record && committed > self.high_watermark {

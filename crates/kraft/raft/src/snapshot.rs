@@ -6,12 +6,12 @@ use record::control::{ControlType, KRaftVersion, MalformedControl, SnapshotFoote
 use record::{BatchBuilder, BatchError, BatchOptions, Batches, NewRecord};
 use types::{LeaderEpoch, Offset, Timestamp};
 
-/// A batch is closed when its records have this many bytes.
+/// Size in bytes at which a batch is closed.
 const BATCH_BYTES: usize = 1 << 20;
-/// The records of a batch may have at most this many bytes after decompression.
+/// Maximum decompressed size of a batch, in bytes.
 const DECOMPRESSED_MAX: usize = 64 << 20;
 
-/// Names a snapshot by the last record that it covers. A snapshot covers all records of the log up to that one.
+/// Identifies a snapshot by its last record. A snapshot covers all log records up to and including that one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
     /// The offset after the last record that the snapshot covers.
@@ -24,19 +24,18 @@ impl SnapshotId {
     /// The snapshot that `storage format` writes, with the bootstrap records. It is never replicated.
     pub const BOOTSTRAP: SnapshotId = SnapshotId { end_offset: Offset(0), epoch: LeaderEpoch(0) };
 
-    /// The name of the snapshot's file.
+    /// Returns the snapshot's file name.
     #[must_use]
     pub fn file_name(self) -> String {
         format!("{:020}-{:010}.checkpoint", self.end_offset.0, self.epoch.0)
     }
 
-    /// Reads the name of a snapshot's file; `None` for other names.
+    /// Parses a snapshot file name. Returns `None` for any other name.
     #[must_use]
     pub fn parse(name: &str) -> Option<SnapshotId> {
         let (offset, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
         let id = SnapshotId { end_offset: Offset(offset.parse().ok()?), epoch: LeaderEpoch(epoch.parse().ok()?) };
-        // Numbers may be written in several ways, with a sign or fewer zeros, but the name of a snapshot's file only
-        // in one.
+        // Accept only the canonical name, not numbers with a sign or fewer leading zeros.
         (id.file_name() == name).then_some(id)
     }
 }
@@ -53,16 +52,16 @@ impl From<EpochEnd> for SnapshotId {
     }
 }
 
-/// Why a snapshot cannot be read.
+/// An error from reading a snapshot.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// A batch is damaged.
+    /// A batch is corrupt.
     #[error("corrupt batch: {0}")]
     Batch(#[from] BatchError),
     /// A control record is malformed.
     #[error(transparent)]
     Control(#[from] MalformedControl),
-    /// There is no footer: the snapshot was not written to its end.
+    /// The footer is missing, so the snapshot is incomplete.
     #[error("the snapshot is incomplete: it has no footer")]
     Unfinished,
 }
@@ -78,8 +77,8 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Begins a snapshot with its header, and with the VotersRecord of a dynamic quorum. `last_contained` is the
-    /// append time of the last record that the snapshot covers.
+    /// Starts a snapshot with its header and, for a dynamic quorum, a VotersRecord. `last_contained` is the append time
+    /// of the last record that the snapshot covers.
     #[must_use]
     pub fn new(id: SnapshotId, last_contained: Timestamp, now: Timestamp, voters: Option<&Voters>) -> Self {
         let mut writer = Self { epoch: id.epoch, now, bytes: Vec::new(), offset: Offset::ZERO, open: None };
@@ -123,7 +122,7 @@ impl SnapshotWriter {
         }
     }
 
-    /// Ends the snapshot with its footer.
+    /// Appends the footer and returns the snapshot's bytes.
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
         if let Some(batch) = self.open.take() {
@@ -139,7 +138,7 @@ impl SnapshotWriter {
 pub struct SnapshotReader {
     /// The append time of the last record that the snapshot covers.
     pub last_contained: Timestamp,
-    /// The level of the feature kraft.version.
+    /// The kraft.version level.
     pub kraft_version: i16,
     /// The voters of a dynamic quorum; `None` for a static one.
     pub voters: Option<Voters>,
@@ -148,10 +147,10 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Reads the bytes of a snapshot.
+    /// Parses a snapshot.
     ///
     /// # Errors
-    /// When a batch or a control record is damaged, or the footer is missing.
+    /// Returns an error if a batch or control record is corrupt, or the footer is missing.
     pub fn read(bytes: &[u8]) -> Result<SnapshotReader, SnapshotError> {
         let mut reader = SnapshotReader::default();
         let mut finished = false;
@@ -189,7 +188,7 @@ mod tests {
     use types::{LeaderEpoch, Offset, Timestamp};
 
     #[test]
-    fn snapshots_round_trip_and_cut_ones_are_unfinished() {
+    fn snapshot_round_trips_and_truncated_snapshot_is_rejected() {
         let id = SnapshotId { end_offset: Offset(12), epoch: LeaderEpoch(3) };
         let voters = Voters { voters: vec![] };
         let mut writer = SnapshotWriter::new(id, Timestamp(8), Timestamp(9), Some(&voters));

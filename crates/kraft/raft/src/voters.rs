@@ -1,35 +1,36 @@
-//! The voters of the quorum (KIP-853): a fold over the control records of the log, which a truncation undoes.
+//! The quorum's voter set (KIP-853), built by replaying the log's control records and rolled back on truncation.
 //!
-//! Invariant: the voters in force are those of the newest record in the log, committed or not.
+//! Invariant: the current voters are those of the latest record in the log, whether or not it is committed.
 
 use record::control::{ControlType, KRaftVersion, MalformedControl, Voter, Voters};
 use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};
 
-/// The voters, and the level of kraft.version.
+/// The voters and the kraft.version level.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VoterSet {
     /// kraft.version. At level 0 the voters are those of `controller.quorum.voters`; from level 1 on they are in the
     /// log.
     pub kraft_version: i16,
-    /// Each voter by its id. In a static quorum their metadata directories are [`Uuid::ZERO`]: it knows none.
+    /// The voters by node ID. In a static quorum, directory IDs are unknown and set to [`Uuid::ZERO`].
     pub voters: BTreeMap<NodeId, Voter>,
 }
 
 impl VoterSet {
-    /// The voters of a VotersRecord.
+    /// Creates a voter set from a VotersRecord.
     #[must_use]
     pub fn dynamic(record: Voters) -> VoterSet {
         VoterSet { kraft_version: 1, voters: record.voters.into_iter().map(|voter| (voter.node, voter)).collect() }
     }
 
-    /// The VotersRecord of a dynamic quorum; `None` for a static one.
+    /// Returns the VotersRecord of a dynamic quorum, or `None` for a static one.
     #[must_use]
     pub fn record(&self) -> Option<Voters> {
         (self.kraft_version > 0).then(|| Voters { voters: self.voters.values().cloned().collect() })
     }
 
-    /// Whether a replica is the voter of its id. With another metadata directory it does not have what the voter had.
+    /// Returns whether a replica is a voter. A replica with a different directory ID is not, because it lacks the
+    /// voter's data.
     #[must_use]
     pub fn has(&self, node: NodeId, directory_id: Uuid) -> bool {
         let known = self.voters.get(&node).map(|voter| voter.directory_id);
@@ -40,52 +41,52 @@ impl VoterSet {
 /// The voters at each offset of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterHistory {
-    /// Each set with the offset of its record. The first one is older than the log, and its offset is the last one that
-    /// it was known to hold at.
+    /// Each voter set with the offset of its record. The first set predates the log; its offset is the last one at
+    /// which it is known to apply.
     sets: Vec<(Offset, VoterSet)>,
 }
 
 impl VoterHistory {
-    /// Begins with the voters of a snapshot, which holds everything up to `last`. That is [`Offset::NONE`] for voters
-    /// that no log has yet: those of the configuration, or of `storage format`.
+    /// Creates a history from the voters of a snapshot that covers offsets up to `last`. Pass [`Offset::NONE`] for
+    /// voters that are not in any log yet, such as those from the configuration or `storage format`.
     #[must_use]
     pub fn new(last: Offset, first: VoterSet) -> VoterHistory {
         VoterHistory { sets: vec![(last, first)] }
     }
 
-    /// The voters in force, and the offset of their record.
+    /// Returns the current voters and the offset of their record.
     fn newest(&self) -> &(Offset, VoterSet) {
         self.sets.last().expect("a voter history is never empty")
     }
 
-    /// The voters in force.
+    /// Returns the current voters.
     #[must_use]
     pub fn latest(&self) -> &VoterSet {
         &self.newest().1
     }
 
-    /// The offset of the record that made them; [`Offset::NONE`] when no log has one.
+    /// Returns the offset of the current voters record, or [`Offset::NONE`] if it is not in any log.
     pub(crate) fn latest_offset(&self) -> Offset {
         self.newest().0
     }
 
-    /// The voters after all records below `end`.
+    /// Returns the voters after applying all records below `end`.
     #[must_use]
     pub fn at(&self, end: Offset) -> &VoterSet {
         let known = self.sets.partition_point(|(offset, _)| *offset < end);
         &self.sets[known.saturating_sub(1)].1
     }
 
-    /// Whether a record below `end` names this node with this metadata directory as a voter.
+    /// Returns whether a record below `end` lists this node and directory ID as a voter.
     pub(crate) fn has_had(&self, node: NodeId, directory_id: Uuid, end: Offset) -> bool {
         let mut earlier = self.sets.iter().take_while(|(offset, _)| *offset < end);
         earlier.any(|(_, set)| set.voters.get(&node).is_some_and(|voter| voter.directory_id == directory_id))
     }
 
-    /// Takes a control record of the log into account.
+    /// Applies a control record from the log.
     ///
     /// # Errors
-    /// When a record about the voters is malformed.
+    /// Returns an error if a voters or kraft.version record is malformed.
     pub fn note(&mut self, offset: Offset, kind: Option<ControlType>, value: &[u8]) -> Result<(), MalformedControl> {
         let latest = self.latest();
         let next = match kind {
@@ -110,13 +111,13 @@ impl VoterHistory {
         self.sets.push((offset, set));
     }
 
-    /// Notes that the log was truncated to `end`.
+    /// Rolls back the voter sets removed by a truncation to `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
         let kept = self.sets.partition_point(|(offset, _)| *offset < end);
         self.sets.truncate(kept.max(1));
     }
 
-    /// Forgets the voters that were replaced below `end`, where nothing is truncated any more.
+    /// Drops the voter sets that were superseded below `end`, where the log can no longer be truncated.
     pub(crate) fn trim(&mut self, end: Offset) {
         let replaced = self.sets.partition_point(|(offset, _)| *offset < end).saturating_sub(1);
         self.sets.drain(..replaced);
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_record_counts_until_it_is_truncated() {
+    fn latest_voters_record_applies_until_truncated() {
         let fixed = VoterSet { kraft_version: 0, ..VoterSet::dynamic(voters(&[1])) };
         let mut history = VoterHistory::new(Offset::NONE, fixed.clone());
         assert_eq!((history.latest(), history.latest().record()), (&fixed, None));

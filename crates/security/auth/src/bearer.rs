@@ -1,10 +1,10 @@
-//! OAUTHBEARER (RFC 7628): a client shows a signed JSON web token of an identity provider, and the provider's public
-//! keys say whether it is one.
+//! SASL/OAUTHBEARER (RFC 7628): the client presents a signed JSON Web Token (JWT), which is verified with the identity
+//! provider's public keys.
 //!
-//! Only signatures by a private key count: never `none`, and never a shared secret, for which a public key could be
-//! taken. The keys come from the node's configuration, not from a token.
+//! Only asymmetric signatures are accepted. `none` is rejected, and so are shared-secret algorithms, which could be
+//! tricked into using a public key as the secret. Keys come from the node's configuration, never from the token.
 //!
-//! Signatures are verified with `ring`, which TLS uses too. The `jsonwebtoken` crate does not fit: it needs a second
+//! Signatures are verified with `ring`, which TLS also uses. The `jsonwebtoken` crate is unsuitable: it needs a second
 //! cryptography stack of about 15 crates, and it reads the system clock, which the simulator replaces.
 
 use crate::error::AuthError;
@@ -13,20 +13,21 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 
-/// The server's refusal, which the client acknowledges with [`ACKNOWLEDGED`].
+/// The server's error response, which the client acknowledges with [`ACKNOWLEDGED`].
 pub(crate) const REFUSED: &str = "{\"status\":\"invalid_token\"}";
 pub(crate) const ACKNOWLEDGED: &[u8] = &[1];
-/// The sign between the parts of a client's message.
+/// The separator between the parts of a client message.
 const SEPARATOR: char = '\u{1}';
-/// More keys than any provider has at a time. A token without a key's id is tried with each.
+/// Maximum number of keys in a key set, well above what providers use. A token without a key ID is tried against every
+/// key.
 const KEYS_MAX: usize = 64;
 
-/// The client's message.
+/// Builds the client's initial response.
 pub(crate) fn message(token: &str) -> Vec<u8> {
     format!("n,,{SEPARATOR}auth=Bearer {token}{SEPARATOR}{SEPARATOR}").into_bytes()
 }
 
-/// The content of a client's message. Extensions are for others' callbacks, and mean nothing here.
+/// A parsed client message. SASL extensions are meant for custom callback handlers and are ignored.
 pub(crate) struct Message<'m> {
     pub(crate) authorization_id: &'m str,
     pub(crate) token: &'m str,
@@ -42,16 +43,16 @@ pub(crate) fn parse_message(message: &[u8]) -> Option<Message<'_>> {
     scheme.eq_ignore_ascii_case("bearer").then_some(Message { authorization_id, token: token.trim() })
 }
 
-/// A token that is good.
+/// A validated token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BearerToken {
-    /// The user that it names.
+    /// The user that the token identifies.
     pub principal: String,
-    /// When it ends, in ms since 1970.
+    /// The expiration time, in ms since the Unix epoch.
     pub ends_ms: i64,
 }
 
-/// The rules of a listener for tokens.
+/// A listener's token validation rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BearerRules {
     /// `sasl.oauthbearer.expected.audience`; any when empty.
@@ -65,16 +66,16 @@ pub struct BearerRules {
 }
 
 impl BearerRules {
-    /// Checks a token's signature and claims.
+    /// Validates a token's signature and claims.
     ///
     /// # Errors
-    /// What is wrong with it, for the node's own log. The token is not in it.
+    /// Returns the reason that the token is invalid, for the server log. The message never contains the token.
     pub fn check(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<BearerToken, AuthError> {
         let (signed, signature) = token.rsplit_once('.').ok_or("it is no JSON web token")?;
         let (header, claims) = signed.split_once('.').ok_or("it is no JSON web token")?;
         let header = json(header).ok_or("the token header is malformed")?;
         let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token signature is malformed")?;
-        // RFC 7515, 4.1.11: an extension that must be understood, and is not.
+        // RFC 7515, section 4.1.11: reject critical extensions, because none are supported.
         if header.get("crit").is_some() {
             return Err("the token header has an unsupported critical extension (crit)".into());
         }
@@ -117,7 +118,7 @@ impl BearerRules {
     }
 }
 
-/// The user that a token names in a claim. The token is not checked: that is up to the one whom it is shown to.
+/// Returns the user in the given claim of a token. Does not validate the token; the server that receives it does.
 #[must_use]
 pub fn claimed_user(token: &str, claim: &str) -> Option<String> {
     let claims = json(token.split('.').nth(1)?)?;
@@ -135,7 +136,7 @@ pub struct KeySet(Vec<ProviderKey>);
 #[derive(Clone, Debug)]
 struct ProviderKey {
     id: Option<String>,
-    /// The algorithm that it is only for.
+    /// The algorithm that the key is restricted to, if any.
     algorithm: Option<String>,
     material: Material,
 }
@@ -149,10 +150,10 @@ enum Material {
 }
 
 impl KeySet {
-    /// Reads a key set. Keys of kinds that are not known, or that are not for signatures, are left out.
+    /// Parses a JSON Web Key Set. Skips keys of unknown types and keys that are not for signing.
     ///
     /// # Errors
-    /// When it is none, or has no key that can be used.
+    /// Returns an error if the text is not a key set, or has no usable key or too many.
     pub fn parse(text: &[u8]) -> Result<KeySet, AuthError> {
         let set: Value = serde_json::from_slice(text).map_err(|error| format!("it is no JSON: {error}"))?;
         let keys = set.get("keys").and_then(Value::as_array).ok_or("it has no `keys`")?;
@@ -182,7 +183,7 @@ impl KeySet {
     }
 }
 
-/// An algorithm's name as far as it can be one: it comes from a stranger.
+/// Sanitizes an algorithm name for logging, because it is untrusted input.
 fn shown(algorithm: &str) -> String {
     algorithm.chars().filter(char::is_ascii_alphanumeric).take(8).collect()
 }
@@ -193,7 +194,7 @@ fn provider_key(key: &Value) -> Option<ProviderKey> {
     if text("use").is_some_and(|purpose| purpose != "sig") {
         return None;
     }
-    // An uncompressed point. A provider may leave out leading zeros, though it must not.
+    // Build an uncompressed point. Some providers omit leading zeros, although that is not allowed.
     let point = |length: usize| {
         let pad = |part: Vec<u8>| Some([vec![0; length.checked_sub(part.len())?], part].concat());
         Some([vec![4], pad(bytes("x")?)?, pad(bytes("y")?)?].concat())
@@ -209,7 +210,7 @@ fn provider_key(key: &Value) -> Option<ProviderKey> {
 }
 
 impl Material {
-    /// The algorithm has to be one of the key's own kind: a key is never taken for a shared secret.
+    /// Verifies a signature. The algorithm must match the key type, so a key is never used as a shared secret.
     fn verifies(&self, algorithm: &str, signed: &[u8], tag: &[u8]) -> bool {
         let by_point = |algorithm, point: &[u8]| UnparsedPublicKey::new(algorithm, point).verify(signed, tag).is_ok();
         match self {

@@ -1,11 +1,11 @@
-//! The name in a certificate as Java writes it (`X500Principal.getName()`, RFC 2253): what mapping rules and ACLs of a
-//! Kafka cluster are written for.
+//! Formats a certificate's distinguished name as Java does (`X500Principal.getName()`, RFC 2253). Kafka's principal
+//! mapping rules and ACLs are written against this format.
 
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::nom::Parser;
 use x509_parser::prelude::{AttributeTypeAndValue, X509Certificate, X509CertificateParser, X509Name};
 
-/// The attributes that have a short name, by their object identifiers.
+/// Attributes that have a short name, keyed by object identifier.
 const KEYWORDS: &[(&[u8], &str)] = &[
     (&[0x55, 4, 3], "CN"),
     (&[0x55, 4, 6], "C"),
@@ -17,7 +17,7 @@ const KEYWORDS: &[(&[u8], &str)] = &[
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
 ];
-/// Signs that mean something in a name, and get a backslash.
+/// Special characters that are escaped with a backslash.
 const ESCAPED: &str = ",=+<>#;\"\\";
 
 /// Returns the subject of a DER certificate, or `None` if it cannot be parsed.
@@ -35,7 +35,7 @@ fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok().map(|(_, certificate)| certificate)
 }
 
-/// Formats a name as Java does. The library's own format has another order and does not escape.
+/// Formats a name as Java does. The library's own format uses a different order and does not escape.
 fn render(name: &X509Name<'_>) -> Option<String> {
     let mut parts = Vec::new();
     for relative_name in name.iter() {
@@ -99,9 +99,9 @@ mod tests {
         (0..hex.len()).step_by(2).map(digit).collect()
     }
 
-    /// Encoded names with what Java 17 makes of them.
+    /// Compares DER-encoded names with the output of Java 17.
     #[test]
-    fn names_are_javas() {
+    fn names_are_formatted_as_in_java() {
         for (encoded, name) in [
             (
                 "3038310b3009060355040613024445310d300b060355040a1304412c2042310a3008060355040b130178310e300c06035504031305616c696365",
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_has_no_subject() {
+    fn malformed_certificate_has_no_subject() {
         for wrong in [&[][..], &[0x30, 0], &[0x30, 2, 0x30, 0], b"-----BEGIN"] {
             assert_eq!(super::subject(wrong), None);
         }

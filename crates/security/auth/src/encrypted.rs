@@ -58,7 +58,8 @@ fn utf16(password: &Secret) -> Vec<u8> {
     password.reveal().encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
-/// A key of a JKS store: a salt, the key under a stream of hashes, and a hash of both password and key.
+/// Decrypts a JKS key entry, which consists of a salt, the key XORed with a SHA-1 keystream, and a hash of the password
+/// and key.
 fn jks_key(encrypted: &[u8], password: &Secret) -> Option<Vec<u8>> {
     const HASH: usize = 20;
     let (salt, rest) = encrypted.split_at_checked(HASH)?;
@@ -74,7 +75,7 @@ fn jks_key(encrypted: &[u8], password: &Secret) -> Option<Vec<u8>> {
     bool::from(hash(&key).as_ref().ct_eq(check)).then_some(key)
 }
 
-/// Checks the hash at the end of a JKS store.
+/// Verifies the integrity hash at the end of a JKS store.
 pub(crate) fn check_jks_seal(data: &[u8], seal: &[u8], password: &Secret) -> bool {
     let sealed = [&utf16(password)[..], b"Mighty Aphrodite", data].concat();
     digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &sealed).as_ref().ct_eq(seal).into()

@@ -1,15 +1,15 @@
-//! JAAS lines, as `sasl.jaas.config` has them: `CLASS required NAME="VALUE" NAME=VALUE;`.
+//! Parser for `sasl.jaas.config` values: `CLASS required NAME="VALUE" NAME=VALUE;`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use types::ConfigError;
 
-/// One login module with its options. Passwords are among them, so `Debug` shows none.
+/// A login module and its options. `Debug` omits the options because they contain passwords.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LoginModule {
     /// The Java class.
     pub class: String,
-    /// Its options.
+    /// The module's options.
     pub options: BTreeMap<String, String>,
 }
 
@@ -20,28 +20,28 @@ impl fmt::Debug for LoginModule {
 }
 
 impl LoginModule {
-    /// The class without its package, such as `PlainLoginModule`.
+    /// Returns the class name without its package, such as `PlainLoginModule`.
     #[must_use]
     pub fn simple_class(&self) -> &str {
         self.class.rsplit('.').next().unwrap_or_default()
     }
 
-    /// An option that is there and not empty.
+    /// Returns an option's value if it is set and not empty.
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// The users that PLAIN lets in: options `user_NAME="PASSWORD"`.
+    /// Returns the PLAIN users and passwords, from options of the form `user_NAME="PASSWORD"`.
     pub fn users(&self) -> impl Iterator<Item = (&str, &str)> {
         self.options.iter().filter_map(|(name, password)| Some((name.strip_prefix("user_")?, password.as_str())))
     }
 }
 
-/// Reads the one login module of a config.
+/// Parses a JAAS config with exactly one login module.
 ///
 /// # Errors
-/// What is wrong, without the text: a password may stand in it.
+/// Returns a description of the syntax error. It omits the input, which may contain a password.
 pub fn login_module(text: &str) -> Result<LoginModule, ConfigError> {
     let mut words = Words(text);
     let class = words.next()?.filter(|word| !word.quoted).ok_or("no login module is specified")?.text;
@@ -79,7 +79,7 @@ impl Word {
     }
 }
 
-/// The words of a JAAS text: names, quoted values, `=` and `;`.
+/// Tokenizer for a JAAS config: names, quoted values, `=` and `;`.
 struct Words<'t>(&'t str);
 
 impl Words<'_> {
@@ -108,7 +108,7 @@ impl Words<'_> {
                     self.0 = &self.0[1 + at + 1..];
                     return Ok(Word { text, quoted: true });
                 }
-                // As Java's StreamTokenizer reads them.
+                // Escapes follow Java's `StreamTokenizer`.
                 '\\' => text.extend(chars.next().map(|(_, escaped)| match escaped {
                     'n' => '\n',
                     't' => '\t',
@@ -130,7 +130,7 @@ mod tests {
                          password=\"a;b=\\\"c\\\\\"\n user_admin='x y' user_alice=bare ;\n";
 
     #[test]
-    fn a_line_of_kafkas_documentation() {
+    fn parses_example_from_kafka_documentation() {
         let module = login_module(PLAIN).expect("it is in order");
         assert_eq!(module.simple_class(), "PlainLoginModule");
         assert_eq!(module.option("password"), Some("a;b=\"c\\"));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_without_the_passwords() {
+    fn syntax_errors_do_not_reveal_passwords() {
         for (text, why) in [
             ("", "no login module"),
             ("C", "`required`"),

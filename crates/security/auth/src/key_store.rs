@@ -1,6 +1,7 @@
-//! Key stores and trust stores as Kafka's configs name them: PEM, PKCS #12 and JKS.
+//! Key stores and trust stores in the formats that Kafka supports: PEM, PKCS #12 and JKS.
 //!
-//! The first bytes of a file tell its kind, as in Java, which has long written PKCS #12 into files called .jks.
+//! The format is detected from the first bytes of the file, as in Java, which has long written PKCS #12 to files named
+//! `.jks`.
 
 mod jks;
 mod pem;
@@ -11,20 +12,20 @@ use crate::secret::Secret;
 use std::fmt;
 use types::ConfigError;
 
-/// The kind of a store that a config names.
+/// The configured store type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreKind {
-    /// Text with certificates and a key.
+    /// PEM text with certificates and a key.
     Pem,
-    /// Java's own kind, or PKCS #12.
+    /// JKS or PKCS #12.
     Java,
 }
 
 impl StoreKind {
-    /// The kind of `ssl.keystore.type` and `ssl.truststore.type`.
+    /// Parses a value of `ssl.keystore.type` or `ssl.truststore.type`.
     ///
     /// # Errors
-    /// When there is no such kind.
+    /// Returns an error if the type is unknown.
     pub fn parse(name: &str) -> Result<StoreKind, ConfigError> {
         match name.to_ascii_uppercase().as_str() {
             "PEM" => Ok(StoreKind::Pem),
@@ -37,9 +38,9 @@ impl StoreKind {
 /// A private key with its certificates.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyEntry {
-    /// PKCS #8, or what PEM files have beside it.
+    /// The private key in PKCS #8, or in another encoding that PEM files allow.
     pub key: Vec<u8>,
-    /// Its certificate, and those up to the one that signed it last.
+    /// The certificate chain, starting with the key's own certificate.
     pub chain: Vec<Vec<u8>>,
 }
 
@@ -52,17 +53,17 @@ impl fmt::Debug for KeyEntry {
 /// The content of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyStore {
-    /// Keys, in the order in which they stand there.
+    /// The key entries, in file order.
     pub keys: Vec<KeyEntry>,
     /// Certificates without a key.
     pub certificates: Vec<Vec<u8>>,
 }
 
 impl KeyStore {
-    /// Reads a store. `password` is the store's, and `key_password` that of the keys where it is another.
+    /// Parses a store. `password` is the store password; `key_password` is the key password, if it differs.
     ///
     /// # Errors
-    /// What is wrong with the file, or that a password does not fit.
+    /// Returns an error if the file is malformed or a password is wrong.
     pub fn read(
         bytes: &[u8],
         kind: StoreKind,
@@ -85,7 +86,7 @@ impl KeyStore {
     }
 }
 
-/// The chain from `leaf` up, as far as its issuers are among `others`.
+/// Builds the certificate chain from `leaf`, using the issuers found in `others`.
 fn chain(leaf: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut chain = vec![leaf];
     while let Some(above) = issuer_of(&chain[chain.len() - 1], others).filter(|above| !chain.contains(above)) {

@@ -1,8 +1,8 @@
-//! How a client shows that it is itself, as bytes in and bytes out: SASL exchanges of both sides, JAAS lines, the names
-//! in certificates and their mapping to principals, Java's key stores.
+//! Client authentication without I/O: client and server sides of SASL, JAAS configs, certificate names and their
+//! mapping to principals, and Java key stores.
 //!
-//! Pure: nonces and salts, the time and the content of files come as arguments. It knows neither connections nor what a
-//! principal may do. A secret is never part of an error, and never shown by `Debug`.
+//! Nonces, salts, the time and file contents are passed in as arguments. Connections and authorization are handled
+//! elsewhere. Secrets never appear in errors or in `Debug` output.
 
 mod bearer;
 mod delegation;

@@ -1,6 +1,6 @@
-//! One login of SASL, of both sides: messages in, messages out, and at the end who the client is.
+//! The client and server sides of a SASL exchange, which ends with the client's identity.
 //!
-//! A refusal says to a client what Kafka says, and never which of name and password was wrong.
+//! Failures use Kafka's messages and never reveal whether the username or the password was wrong.
 
 use crate::bearer::{self, BearerToken};
 use crate::error::AuthError;
@@ -9,47 +9,47 @@ use crate::plain;
 use crate::scram::{Challenge, Client, ClientFirst, ScramCredential, ScramHash};
 use crate::secret::Secret;
 
-/// The users that a server knows.
+/// The server's source of user credentials.
 pub trait Accounts {
-    /// Whether this is the password of the user, for PLAIN. It takes as long for a user that does not exist.
+    /// Returns whether `password` is the user's PLAIN password. Takes the same time for an unknown user.
     fn is_password(&self, user: &str, password: &Secret) -> bool;
 
-    /// The SCRAM credential of a user.
+    /// Returns a user's SCRAM credential.
     fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
 
-    /// The owner of a delegation token that is good now, its credential, and when it ends.
+    /// Returns the owner, credential and expiration time of a currently valid delegation token.
     fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<(String, ScramCredential, i64)>;
 
-    /// Checks a token of an identity provider.
+    /// Validates an OAuth bearer token.
     ///
     /// # Errors
-    /// Why it is not good, for the node's own log.
+    /// Returns the reason that the token is invalid, for the server log.
     fn bearer(&self, token: &str) -> Result<BearerToken, AuthError>;
 
-    /// Text that was never used: printable, without a comma.
+    /// Returns a fresh nonce of printable characters without commas.
     fn nonce(&self) -> String;
 
-    /// The node's own secret, for salts of users that do not exist.
+    /// Returns the node's secret, used to derive salts for unknown users.
     fn secret(&self) -> &[u8];
 }
 
-/// The client at the end of a login.
+/// The identity of an authenticated client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authenticated {
     /// The user's name.
     pub user: String,
-    /// When the credential ends, in ms since 1970; `None` when it has no end.
+    /// When the credential expires, in ms since the Unix epoch; `None` if it never does.
     pub ends_ms: Option<i64>,
-    /// Whether it came with a delegation token, which may not make others.
+    /// Whether the client authenticated with a delegation token, and so may not create further tokens.
     pub by_token: bool,
 }
 
-/// A login that failed.
+/// An authentication failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// For the client, in Kafka's words.
+    /// The message for the client, identical to Kafka's.
     pub message: String,
-    /// For the node's log, where there is more to say.
+    /// Additional detail for the server log.
     pub why: Option<String>,
 }
 
@@ -66,20 +66,20 @@ impl Refused {
     }
 }
 
-/// The server's answer to a client's message.
+/// The server's response to a client message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The client has to say more.
+    /// The client must send another message.
     Continue(Vec<u8>),
-    /// The login is over.
+    /// Authentication succeeded.
     Done(Vec<u8>, Authenticated),
 }
 
-/// The server's side of one login.
+/// The server side of a SASL exchange.
 #[derive(Debug)]
 pub struct ServerLogin {
     mechanism: Mechanism,
-    /// The user, where another protocol has named him before.
+    /// The username, if the enclosing protocol has already provided it.
     named: Option<String>,
     state: State,
 }
@@ -88,34 +88,34 @@ pub struct ServerLogin {
 enum State {
     Begun,
     Challenged(Box<Challenge>, Authenticated),
-    /// The client has been told that its token is not good, and has yet to acknowledge it (RFC 7628).
+    /// The client's token was rejected, and the client has yet to acknowledge the error (RFC 7628).
     BearerRefused(String),
 }
 
 impl ServerLogin {
-    /// Begins one.
+    /// Starts an exchange with the given mechanism.
     #[must_use]
     pub fn new(mechanism: Mechanism) -> Self {
         Self { mechanism, named: None, state: State::Begun }
     }
 
-    /// Begins one by SCRAM in a protocol that names the user before, as Postgres' does: the name in the messages means
-    /// nothing then.
+    /// Starts a SCRAM exchange for a protocol that sends the username first, as Postgres does. The username in the
+    /// SCRAM messages is ignored.
     #[must_use]
     pub fn of_user(hash: ScramHash, user: &str) -> Self {
         Self { mechanism: Mechanism::Scram(hash), named: Some(user.to_owned()), state: State::Begun }
     }
 
-    /// The mechanism that the client has chosen.
+    /// Returns the mechanism that the client chose.
     #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
     }
 
-    /// Takes the client's next message.
+    /// Processes the client's next message.
     ///
     /// # Errors
-    /// When the login has failed: there is no further message.
+    /// Returns an error if authentication failed, which ends the exchange.
     pub fn step(&mut self, message: &[u8], accounts: &dyn Accounts) -> Result<Step, Refused> {
         match (std::mem::replace(&mut self.state, State::Begun), self.mechanism) {
             (State::Challenged(challenge, authenticated), mechanism) => match challenge.finish(message) {
@@ -183,7 +183,7 @@ impl ServerLogin {
 }
 
 impl Refused {
-    /// The acknowledgement of a refusal is one byte; anything else is no answer at all.
+    /// Returns this error if `message` is the one-byte acknowledgment, and a generic credentials error otherwise.
     fn or_malformed(self, message: &[u8], mechanism: Mechanism) -> Refused {
         if message == bearer::ACKNOWLEDGED { self } else { Refused::credentials(mechanism, self.why) }
     }
@@ -191,7 +191,7 @@ impl Refused {
 
 fn plain_login(message: &[u8], accounts: &dyn Accounts) -> Result<Step, Refused> {
     let plain::Message { authorization_id, user, password } = plain::parse(message).map_err(Refused::with_message)?;
-    // S26: an unknown user and a wrong password are the same to the client.
+    // S26: the client cannot distinguish an unknown user from a wrong password.
     if !accounts.is_password(user, &Secret::new(password)) {
         return Err(Refused::with_message("Authentication failed: Invalid username or password"));
     }
@@ -203,38 +203,38 @@ fn plain_login(message: &[u8], accounts: &dyn Accounts) -> Result<Step, Refused>
     Ok(Step::Done(Vec::new(), Authenticated { user: user.to_owned(), ends_ms: None, by_token: false }))
 }
 
-/// The secret that a client logs in with.
+/// The credentials that a client authenticates with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credentials {
-    /// A user's name and password.
+    /// A username and password.
     Password {
-        /// The name, or the id of a delegation token.
+        /// The username, or the ID of a delegation token.
         user: String,
         /// The password, or the HMAC of the token.
         password: Secret,
-        /// Whether they are a delegation token's.
+        /// Whether these are delegation token credentials.
         is_token: bool,
     },
-    /// A token of an identity provider.
+    /// An OAuth bearer token.
     Bearer(Secret),
 }
 
-/// The client's side of one login.
+/// The client side of a SASL exchange.
 #[derive(Debug)]
 pub struct ClientLogin(ClientState);
 
 #[derive(Debug)]
 enum ClientState {
-    /// One message says everything.
+    /// The mechanism needs only one client message.
     Once(Vec<u8>),
     Scram(Client),
 }
 
 impl ClientLogin {
-    /// Begins one; `nonce` is printable text without a comma that was never used.
+    /// Starts an exchange. `nonce` must be fresh printable text without commas.
     ///
     /// # Errors
-    /// When the credentials are of another kind than the mechanism's.
+    /// Returns an error if the credentials do not match the mechanism.
     pub fn new(mechanism: Mechanism, credentials: &Credentials, nonce: &str) -> Result<ClientLogin, AuthError> {
         let state = match (mechanism, credentials) {
             (Mechanism::Plain, Credentials::Password { user, password, .. }) => {
@@ -254,7 +254,7 @@ impl ClientLogin {
         Ok(ClientLogin(state))
     }
 
-    /// The first message.
+    /// Returns the client's first message.
     #[must_use]
     pub fn first(&self) -> Vec<u8> {
         match &self.0 {
@@ -263,14 +263,14 @@ impl ClientLogin {
         }
     }
 
-    /// Answers a message of the server; `None` when there is nothing more to say.
+    /// Returns the response to a server message, or `None` if the exchange is complete.
     ///
     /// # Errors
-    /// Why the server is not to be trusted, or has refused.
+    /// Returns an error if the server cannot be trusted or has rejected the client.
     pub fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
         match &mut self.0 {
             ClientState::Once(_) if message.is_empty() => Ok(None),
-            // RFC 7628: the server's refusal has to be acknowledged before it says so with an error.
+            // RFC 7628: the client must acknowledge the rejection before the server fails the request.
             ClientState::Once(_) => Ok(Some(bearer::ACKNOWLEDGED.to_vec())),
             ClientState::Scram(client) => client.respond(message),
         }

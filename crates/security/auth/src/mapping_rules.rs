@@ -1,12 +1,12 @@
-//! `ssl.principal.mapping.rules`: from the name in a certificate to that of a user (KIP-371).
+//! `ssl.principal.mapping.rules`: maps a certificate's distinguished name to a username (KIP-371).
 //!
-//! Each rule is `DEFAULT`, which takes the name as it is, or `RULE:PATTERN/REPLACEMENT/[L|U]`. The first whose pattern
-//! fits the whole name counts.
+//! Each rule is either `DEFAULT`, which keeps the name unchanged, or `RULE:PATTERN/REPLACEMENT/[L|U]`. The first rule
+//! whose pattern matches the whole name applies.
 
 use regex::Regex;
 use types::ConfigError;
 
-/// The rules of a listener.
+/// A listener's principal mapping rules.
 #[derive(Clone, Debug)]
 pub struct MappingRules(Vec<Rule>);
 
@@ -24,10 +24,10 @@ enum Case {
 }
 
 impl MappingRules {
-    /// Reads a config; an empty one means `DEFAULT`.
+    /// Parses the config value. An empty value means `DEFAULT`.
     ///
     /// # Errors
-    /// The rule that is wrong, and why.
+    /// Returns the invalid rule and the reason.
     pub fn parse(text: &str) -> Result<MappingRules, ConfigError> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
@@ -47,7 +47,7 @@ impl MappingRules {
         Ok(MappingRules(rules))
     }
 
-    /// The user's name of a certificate's; `None` when no rule fits.
+    /// Maps a distinguished name to a username. Returns `None` if no rule matches.
     #[must_use]
     pub fn apply(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|rule| match rule {
@@ -77,13 +77,13 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
         Some(b'U') => (Case::Upper, &rest[1..]),
         _ => (Case::Kept, rest),
     };
-    // Java's expressions know more, such as a look ahead, and may take for ever (S35).
+    // Java's regexes support more, such as lookahead, but can take unbounded time (S35).
     let compiled = Regex::new(&format!("^(?:{pattern})$"));
     let pattern = compiled.map_err(|error| format!("the pattern `{pattern}` cannot be read: {error}"))?;
     Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
 }
 
-/// Splits at the first slash without a backslash before it.
+/// Splits at the first unescaped slash.
 fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut escaped = false;
     for (at, c) in text.char_indices() {
@@ -97,7 +97,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Puts groups where the replacement has `$1`, as Java does: as many digits as still name a group.
+/// Substitutes group references such as `$1`. As in Java, a reference takes as many digits as still form a valid group
+/// number.
 fn replace(replacement: &str, groups: &regex::Captures<'_>) -> String {
     let mut out = String::new();
     let mut chars = replacement.chars().peekable();
@@ -132,7 +133,7 @@ mod tests {
 
     /// The examples of KIP-371.
     #[test]
-    fn the_rules_of_the_kip() {
+    fn kip_371_example_rules() {
         let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/, RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L, \
                      RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/L, DEFAULT";
         let is = |name: &str, expected: &str| assert_eq!(mapped(rules, name).as_deref(), Some(expected), "{name}");
@@ -143,26 +144,26 @@ mod tests {
     }
 
     #[test]
-    fn without_a_rule_that_fits_there_is_no_name() {
+    fn name_without_a_matching_rule_is_not_mapped() {
         assert_eq!(mapped("RULE:^CN=([^,]+)$/$1/U", "CN=a").as_deref(), Some("A"));
         assert_eq!(mapped("RULE:^CN=([^,]+)$/$1/", "CN=a,O=b"), None);
         assert_eq!(mapped("", "CN=a").as_deref(), Some("CN=a"));
         assert_eq!(mapped(r"RULE:^CN=(.)(.*)$/$11\/\$$9/", "CN=ab").as_deref(), Some("a1/$"));
     }
 
-    /// S35: a pattern takes linear time, and stands for the whole name.
+    /// S35: a pattern runs in linear time and must match the whole name.
     #[test]
-    fn s35_a_crafted_name_neither_slips_through_nor_takes_long() {
+    fn s35_crafted_name_neither_matches_nor_backtracks() {
         assert_eq!(mapped("RULE:CN=admin/admin/", "CN=admin,OU=guests"), None);
         assert_eq!(mapped("RULE:CN=admin/admin/", "O=x,CN=admin"), None);
-        // A comma in a value comes with a backslash, so it does not end the value.
+        // A comma inside a value is escaped, so it does not end the value.
         assert_eq!(mapped("RULE:^CN=([^,\\\\]+),OU=.*$/$1/", r"CN=admin\,OU=x,OU=y"), None);
         let long = format!("CN={}!", "a".repeat(50_000));
         assert_eq!(mapped("RULE:^CN=(a+)+$/$1/", &long), None);
     }
 
     #[test]
-    fn a_wrong_rule_is_named() {
+    fn invalid_rule_is_rejected() {
         for wrong in ["RULE:a", "RULE:a/b", "RULE:(/b/", "default", "RULE:a/b/LL", "RULE:(?=a)/b/"] {
             assert!(MappingRules::parse(wrong).is_err(), "{wrong}");
         }

@@ -1,4 +1,4 @@
-//! The SASL mechanisms that are served, by Kafka's names.
+//! The supported SASL mechanisms and their names in Kafka.
 
 use crate::scram::ScramHash;
 use std::fmt;
@@ -7,16 +7,16 @@ use types::ConfigError;
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
-    /// Name and password in clear text.
+    /// Username and password in cleartext.
     Plain,
-    /// A password that never leaves the client (RFC 5802).
+    /// Challenge-response that never sends the password (RFC 5802).
     Scram(ScramHash),
-    /// A signed token of an identity provider (RFC 7628).
+    /// A token signed by an identity provider (RFC 7628).
     OauthBearer,
 }
 
 impl Mechanism {
-    /// All of them, in the order in which they are told to a client.
+    /// All mechanisms, in the order in which they are advertised to clients.
     pub const ALL: [Mechanism; 4] = [
         Mechanism::Plain,
         Mechanism::Scram(ScramHash::Sha256),
@@ -24,7 +24,7 @@ impl Mechanism {
         Mechanism::OauthBearer,
     ];
 
-    /// Its name in configs and in SaslHandshake.
+    /// Returns the name used in configs and in SaslHandshake.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -35,10 +35,10 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of a config.
+    /// Parses a mechanism name.
     ///
     /// # Errors
-    /// A sentence that names those that there are. Kerberos gets one of its own.
+    /// Returns an error that lists the supported mechanisms, with a specific message for Kerberos.
     pub fn parse(name: &str) -> Result<Mechanism, ConfigError> {
         let known = Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name);
         Ok(known.ok_or_else(|| match name {

@@ -1,8 +1,8 @@
-//! PLAIN (RFC 4616): one message with the name and the password.
+//! SASL/PLAIN (RFC 4616): a single message with the username and password.
 
 use crate::error::AuthError;
 
-/// The message of a client.
+/// Builds the client's message.
 pub(crate) fn message(user: &str, password: &str) -> Vec<u8> {
     format!("\0{user}\0{password}").into_bytes()
 }
@@ -10,13 +10,13 @@ pub(crate) fn message(user: &str, password: &str) -> Vec<u8> {
 /// The parts of a client's message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Message<'a> {
-    /// The user that the client wants to act as; empty for itself.
+    /// The user that the client wants to act as; empty to act as itself.
     pub(crate) authorization_id: &'a str,
     pub(crate) user: &'a str,
     pub(crate) password: &'a str,
 }
 
-/// Splits a message. The errors are Kafka's.
+/// Parses a message. The error texts match Kafka's.
 pub(crate) fn parse(message: &[u8]) -> Result<Message<'_>, AuthError> {
     let text = std::str::from_utf8(message).map_err(|_| "Invalid SASL/PLAIN response: it is not UTF-8".to_owned())?;
     let parts: Vec<&str> = text.splitn(4, '\0').collect();
@@ -37,7 +37,7 @@ mod tests {
     use super::{Message, message, parse};
 
     #[test]
-    fn a_message_has_three_parts_and_a_password() {
+    fn message_requires_three_parts_and_a_password() {
         let parsed = Message { authorization_id: "", user: "alice", password: "pass word" };
         assert_eq!(parse(&message("alice", "pass word")), Ok(parsed));
         for wrong in [&b""[..], b"alice", b"\0alice", b"\0alice\0", b"\0\0secret", b"\0a\0b\0c", b"\0\xff\0b"] {

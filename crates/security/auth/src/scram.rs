@@ -1,7 +1,7 @@
-//! SCRAM (RFC 5802, RFC 7677) as Kafka speaks it: both sides prove that they know a password, and neither sends it.
+//! SCRAM (RFC 5802, RFC 7677) as implemented by Kafka: both sides prove that they know the password without sending it.
 //!
-//! The server keeps no password but a [`ScramCredential`], which the metadata log holds. Kafka sends names and
-//! passwords as they are, without SASLprep.
+//! The server stores only a [`ScramCredential`], in the metadata log. Like Kafka, this does not apply SASLprep to
+//! usernames and passwords.
 
 use crate::error::AuthError;
 use base64::Engine;
@@ -10,13 +10,13 @@ use ring::{digest, hmac, pbkdf2};
 use std::num::NonZeroU32;
 use subtle::ConstantTimeEq;
 
-/// The fewest rounds that a credential may have (RFC 7677).
+/// Minimum iteration count of a credential (RFC 7677).
 pub const ITERATIONS_MIN: i32 = 4096;
-/// The most, as in Kafka: a server that asks for more would only keep its clients busy.
+/// Maximum iteration count, as in Kafka. A higher count would only waste client CPU time.
 pub const ITERATIONS_MAX: i32 = 16384;
-/// `n,,` in base64: no channel binding, no other user to act as.
+/// The GS2 header for no channel binding and no authorization ID.
 const NO_BINDING: &str = "n,,";
-/// A client that names a delegation token says so (KIP-48).
+/// The extension that marks the username as a delegation token ID (KIP-48).
 const TOKEN_EXTENSION: &str = "tokenauth=true";
 
 /// The hash function of a SCRAM mechanism.
@@ -29,7 +29,7 @@ pub enum ScramHash {
 }
 
 impl ScramHash {
-    /// Its number in requests and in the metadata log.
+    /// Returns the mechanism code used in requests and in the metadata log.
     #[must_use]
     pub const fn code(self) -> i8 {
         match self {
@@ -38,7 +38,7 @@ impl ScramHash {
         }
     }
 
-    /// The hash function of a number.
+    /// Returns the hash function for a mechanism code.
     #[must_use]
     pub const fn from_code(code: i8) -> Option<ScramHash> {
         match code {
@@ -67,7 +67,7 @@ impl ScramHash {
         digest::digest(algorithm, bytes).as_ref().to_vec()
     }
 
-    /// The password after `iterations` rounds with `salt`: all that the two keys are made from.
+    /// Computes the salted password, from which the client key and server key are derived.
     #[must_use]
     pub fn salted_password(self, password: &str, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let (algorithm, length) = match self {
@@ -80,16 +80,16 @@ impl ScramHash {
     }
 }
 
-/// The part of a password that a server keeps: enough to check a login, not enough to log in.
+/// A server-side SCRAM credential. It can verify a client but cannot be used to authenticate as one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// Random bytes of its own.
+    /// The random per-credential salt.
     pub salt: Vec<u8>,
     /// The hash of the client's key.
     pub stored_key: Vec<u8>,
-    /// The key that the server shows that it knows the password with.
+    /// The key with which the server proves that it knows the password.
     pub server_key: Vec<u8>,
-    /// Rounds.
+    /// The PBKDF2 iteration count.
     pub iterations: i32,
 }
 
@@ -100,7 +100,7 @@ impl std::fmt::Debug for ScramCredential {
 }
 
 impl ScramCredential {
-    /// The credential of a password.
+    /// Derives a credential from a password.
     #[must_use]
     pub fn of_password(hash: ScramHash, password: &str, salt: Vec<u8>, iterations: NonZeroU32) -> Self {
         let salted = hash.salted_password(password, &salt, iterations);
@@ -108,15 +108,15 @@ impl ScramCredential {
         Self::of_salted_password(hash, &salted, salt, iterations)
     }
 
-    /// The credential of a password that is salted already, as a client sends it to change one.
+    /// Derives a credential from a salted password, which is what a client sends to change its password.
     #[must_use]
     pub fn of_salted_password(hash: ScramHash, salted: &[u8], salt: Vec<u8>, iterations: i32) -> Self {
         let stored_key = hash.digest(&hash.sign(salted, b"Client Key"));
         Self { salt, stored_key, server_key: hash.sign(salted, b"Server Key"), iterations }
     }
 
-    /// A credential that no password fits, for a user that does not exist. The same name gets the same salt each time,
-    /// so that a stranger cannot tell the two apart (S29).
+    /// Returns a fake credential for an unknown user, which no password matches. The salt is stable per username, so an
+    /// attacker cannot distinguish it from a real one (S29).
     pub(crate) fn of_nobody(hash: ScramHash, user: &str, secret: &[u8]) -> Self {
         let of = |what: &str| hash.sign(secret, format!("{what}:{user}").as_bytes());
         let mut salt = of("salt");
@@ -125,26 +125,26 @@ impl ScramCredential {
     }
 }
 
-/// Bytes of a salt, as Kafka's tools make them.
+/// Salt length in bytes, as used by Kafka's tools.
 pub(crate) const SALT_BYTES: usize = 16;
 
-/// The first message of a client.
+/// The SCRAM client-first message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ClientFirst {
-    /// The text before its own part: `n,,` or `n,a=NAME,`.
+    /// The GS2 header: `n,,` or `n,a=NAME,`.
     header: String,
-    /// Its own part, which the proof is over.
+    /// The message without its header, which the proof covers.
     bare: String,
     pub(crate) authorization_id: String,
     pub(crate) user: String,
     nonce: String,
-    /// Whether the name is that of a delegation token.
+    /// Whether `user` is a delegation token ID.
     pub(crate) is_token: bool,
 }
 
 impl ClientFirst {
-    /// Reads the message of a client that has named its user before. It may say that it knows channel binding, and has
-    /// not been offered any.
+    /// Parses the message of a client whose username is already known. Accepts the `y` flag, with which a client says
+    /// that it supports channel binding but was not offered it.
     pub(crate) fn parse_for(user: &str, message: &[u8]) -> Option<ClientFirst> {
         let text = std::str::from_utf8(message).ok()?;
         let bare = text.strip_prefix("n,,").or_else(|| text.strip_prefix("y,,"))?;
@@ -159,7 +159,7 @@ impl ClientFirst {
         })
     }
 
-    /// Reads a message. `None` when it is none, asks for channel binding, or has an extension that must be understood.
+    /// Parses a message. Returns `None` if it is malformed, requests channel binding, or has a mandatory extension.
     pub(crate) fn parse(message: &[u8]) -> Option<ClientFirst> {
         let text = std::str::from_utf8(message).ok()?;
         let (authorization_id, bare) = text.strip_prefix("n,")?.split_once(',')?;
@@ -179,7 +179,7 @@ impl ClientFirst {
     }
 }
 
-/// The server's side between its two messages.
+/// The server's state between its first and final messages.
 #[derive(Debug)]
 pub(crate) struct Challenge {
     hash: ScramHash,
@@ -190,26 +190,26 @@ pub(crate) struct Challenge {
 }
 
 impl Challenge {
-    /// Answers a first message; `nonce` is never used again.
+    /// Creates the challenge for a client-first message. `nonce` must never be reused.
     pub(crate) fn new(hash: ScramHash, credential: ScramCredential, first: ClientFirst, nonce: &str) -> Self {
         let nonce = format!("{}{nonce}", first.nonce);
         let message = format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
         Self { hash, credential, first, nonce, message }
     }
 
-    /// The message for the client.
+    /// Returns the server-first message.
     pub(crate) fn message(&self) -> &[u8] {
         self.message.as_bytes()
     }
 
-    /// Whether this is the last message of librdkafka before 2.6.1, which repeats a nonce. Kafka has refused it since
-    /// version 4 (CVE-2024-56128).
+    /// Returns whether this is the client-final message of librdkafka before 2.6.1, which repeats a nonce. Kafka has
+    /// rejected it since version 4 (CVE-2024-56128).
     pub(crate) fn is_of_old_librdkafka(&self, message: &[u8]) -> bool {
         let nonce = format!(",r={}{},", self.first.nonce, self.nonce);
         std::str::from_utf8(message).is_ok_and(|text| text.contains(&nonce))
     }
 
-    /// Checks the client's proof, and answers it with the server's.
+    /// Verifies the client's proof and returns the server-final message.
     pub(crate) fn finish(&self, message: &[u8]) -> Option<Vec<u8>> {
         let text = std::str::from_utf8(message).ok()?;
         let (without_proof, proof) = text.rsplit_once(",p=")?;
@@ -230,14 +230,14 @@ impl Challenge {
     }
 }
 
-/// The client's side.
+/// The client side of a SCRAM exchange.
 #[derive(Debug)]
 pub(crate) struct Client {
     hash: ScramHash,
     password: crate::Secret,
     bare: String,
     nonce: String,
-    /// The answer that the server owes to the proof, once that is sent.
+    /// The expected server-final message, set once the proof is sent.
     expected: Option<String>,
 }
 
@@ -252,7 +252,7 @@ impl Client {
         format!("{NO_BINDING}{}", self.bare).into_bytes()
     }
 
-    /// Answers the server's first message, and checks its second one, which has no answer.
+    /// Responds to the server-first message, or verifies the server-final message, which needs no response.
     pub(crate) fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
         let text =
             std::str::from_utf8(message).map_err(|_| "the server's SCRAM message is not valid UTF-8".to_owned())?;
@@ -284,13 +284,13 @@ impl Client {
         Ok(Some(format!("{without_proof},p={}", STANDARD.encode(proof)).into_bytes()))
     }
 
-    /// Whether the server has shown that it knows the password.
+    /// Parses the server-first message into its nonce, salt and iteration count.
     pub(crate) fn parse_challenge<'m>(&self, text: &'m str) -> Option<(&'m str, Vec<u8>, NonZeroU32)> {
         let mut parts = text.split(',');
         let nonce = parts.next()?.strip_prefix("r=")?;
         let salt = STANDARD.decode(parts.next()?.strip_prefix("s=")?).ok()?;
         let iterations = parts.next()?.strip_prefix("i=")?.parse().ok()?;
-        // The server's part must not be empty, or an old conversation could be played again.
+        // The server must extend the nonce, or an old exchange could be replayed.
         (nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce)).then_some((nonce, salt, iterations))
     }
 }

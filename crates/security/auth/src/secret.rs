@@ -1,20 +1,20 @@
-//! Text that nobody may read in a log.
+//! Strings that must never appear in logs.
 
 use std::fmt;
 use subtle::ConstantTimeEq;
 
-/// A password, or a key under one. It is compared in constant time, and `Debug` does not show it.
+/// A password or password-protected key. It is compared in constant time, and `Debug` does not show it.
 #[derive(Clone, Default)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Hides `text`.
+    /// Wraps `text` as a secret.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text itself, for the one place that needs it.
+    /// Returns the secret text. Call this only where the value is actually needed.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0
@@ -40,7 +40,7 @@ mod tests {
     use super::Secret;
 
     #[test]
-    fn a_secret_is_not_shown() {
+    fn debug_output_hides_the_secret() {
         assert_eq!(format!("{:?}", Some(Secret::new("s3cret"))), "Some([hidden])");
         assert!(Secret::new("a") == Secret::new("a") && Secret::new("a") != Secret::new("ab"));
     }

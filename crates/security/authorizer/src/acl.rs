@@ -4,13 +4,13 @@ use crate::host::Host;
 use std::fmt;
 use types::{ErrorCode, Refusal};
 
-/// The one name of the cluster as a resource.
+/// The resource name of the cluster.
 const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// The principal of an ACL that holds for everybody.
+/// The wildcard principal, which matches all users.
 pub(crate) const EVERYBODY: &str = "User:*";
 
-/// A closed set of words with Kafka's codes and names.
+/// Defines an enum with Kafka's protocol codes and names.
 macro_rules! words {
     ($(#[$doc:meta])* $name:ident { $($(#[$word_doc:meta])* $word:ident = $code:literal, $text:literal;)+ }) => {
         $(#[$doc])*
@@ -19,22 +19,22 @@ macro_rules! words {
         pub enum $name { $($(#[$word_doc])* $word = $code,)+ }
 
         impl $name {
-            /// All of them, in the order of their codes.
+            /// All variants, in code order.
             pub const ALL: &'static [$name] = &[$($name::$word,)+];
 
-            /// The code in Kafka's protocol.
+            /// Returns the code in Kafka's protocol.
             #[must_use]
             pub const fn code(self) -> i8 {
                 self as i8
             }
 
-            /// The word of a code.
+            /// Returns the variant for a protocol code.
             #[must_use]
             pub fn from_code(code: i8) -> Option<Self> {
                 Self::ALL.iter().copied().find(|word| word.code() == code)
             }
 
-            /// Kafka's name, in capitals.
+            /// Returns Kafka's uppercase name.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $($name::$word => $text,)+ }
@@ -50,7 +50,7 @@ macro_rules! words {
 }
 
 words! {
-    /// A kind of thing that has ACLs.
+    /// The type of resource that an ACL applies to.
     ResourceType {
         /// A topic.
         Topic = 2, "TOPIC";
@@ -62,51 +62,51 @@ words! {
         TransactionalId = 5, "TRANSACTIONAL_ID";
         /// A delegation token, by its id.
         DelegationToken = 6, "DELEGATION_TOKEN";
-        /// A user, for whom others may make tokens.
+        /// A user, on whose behalf others can create delegation tokens.
         User = 7, "USER";
     }
 }
 
 words! {
-    /// Something that is done to a resource.
+    /// An operation on a resource.
     Operation {
-        /// Every operation. Only ACLs say it; nobody asks for it.
+        /// All operations. Used only in ACLs, never in an authorization request.
         All = 2, "ALL";
-        /// Reading records, committing offsets, being in a group.
+        /// Read records, commit offsets or join a group.
         Read = 3, "READ";
-        /// Writing records.
+        /// Write records.
         Write = 4, "WRITE";
-        /// Making it.
+        /// Create the resource.
         Create = 5, "CREATE";
-        /// Deleting it, or records of it.
+        /// Delete the resource or its records.
         Delete = 6, "DELETE";
-        /// Changing it.
+        /// Alter the resource.
         Alter = 7, "ALTER";
-        /// Seeing that it exists, and what it is like.
+        /// Describe the resource, including whether it exists.
         Describe = 8, "DESCRIBE";
-        /// The work that brokers do for each other.
+        /// Inter-broker operations.
         ClusterAction = 9, "CLUSTER_ACTION";
-        /// Seeing its configs.
+        /// Describe the resource's configs.
         DescribeConfigs = 10, "DESCRIBE_CONFIGS";
-        /// Changing its configs.
+        /// Alter the resource's configs.
         AlterConfigs = 11, "ALTER_CONFIGS";
-        /// Writing with an idempotent producer.
+        /// Write with an idempotent producer.
         IdempotentWrite = 12, "IDEMPOTENT_WRITE";
-        /// Making delegation tokens for a user.
+        /// Create delegation tokens for a user.
         CreateTokens = 13, "CREATE_TOKENS";
-        /// Seeing delegation tokens of a user.
+        /// Describe a user's delegation tokens.
         DescribeTokens = 14, "DESCRIBE_TOKENS";
-        /// Transactions that another coordinator commits (KIP-939).
+        /// Use transactions that an external coordinator commits (KIP-939).
         TwoPhaseCommit = 15, "TWO_PHASE_COMMIT";
     }
 }
 
 words! {
-    /// How the name of an ACL's resource is read.
+    /// How an ACL's resource name is matched.
     Pattern {
-        /// It is the name, or `*` for every name.
+        /// Matches the exact name, or every name if it is `*`.
         Literal = 3, "LITERAL";
-        /// Names begin with it (KIP-290). `*` has no other meaning here.
+        /// Matches names that start with it (KIP-290). `*` has no special meaning.
         Prefixed = 4, "PREFIXED";
     }
 }
@@ -114,15 +114,15 @@ words! {
 words! {
     /// The effect of an ACL.
     Permission {
-        /// It forbids.
+        /// Denies access.
         Deny = 2, "DENY";
-        /// It allows.
+        /// Allows access.
         Allow = 3, "ALLOW";
     }
 }
 
 impl ResourceType {
-    /// The operations that make sense for it, in the order of their codes.
+    /// Returns the operations that apply to this resource type, in code order.
     #[must_use]
     pub const fn operations(self) -> &'static [Operation] {
         use Operation::{
@@ -141,7 +141,7 @@ impl ResourceType {
         }
     }
 
-    /// The error of a client that may not do something to a resource of this type.
+    /// Returns the error code for a denied operation on this resource type.
     #[must_use]
     pub const fn denied(self) -> ErrorCode {
         match self {
@@ -157,9 +157,9 @@ impl ResourceType {
 /// A resource that a request names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resource<'a> {
-    /// Its type.
+    /// The resource type.
     pub kind: ResourceType,
-    /// Its name.
+    /// The resource name.
     pub name: &'a str,
 }
 
@@ -167,19 +167,19 @@ impl<'a> Resource<'a> {
     /// The cluster.
     pub const CLUSTER: Resource<'static> = Resource { kind: ResourceType::Cluster, name: CLUSTER_NAME };
 
-    /// A topic.
+    /// Returns a topic resource.
     #[must_use]
     pub const fn topic(name: &'a str) -> Self {
         Self { kind: ResourceType::Topic, name }
     }
 
-    /// A group.
+    /// Returns a group resource.
     #[must_use]
     pub const fn group(name: &'a str) -> Self {
         Self { kind: ResourceType::Group, name }
     }
 
-    /// A transactional id.
+    /// Returns a transactional ID resource.
     #[must_use]
     pub const fn transactional_id(name: &'a str) -> Self {
         Self { kind: ResourceType::TransactionalId, name }
@@ -192,17 +192,17 @@ impl fmt::Display for Resource<'_> {
     }
 }
 
-/// A user, borrowed: `User:alice` in two parts.
+/// A borrowed principal, such as `User:alice`, split into type and name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Principal<'a> {
-    /// `User` for all but callers' own kinds.
+    /// The principal type: `User`, except for custom types.
     pub kind: &'a str,
     /// The user's name.
     pub name: &'a str,
 }
 
 impl<'a> Principal<'a> {
-    /// Reads `KIND:NAME`; the name may have more colons.
+    /// Parses `KIND:NAME`. The name may contain further colons.
     #[must_use]
     pub fn parse(text: &'a str) -> Option<Self> {
         let (kind, name) = text.split_once(':')?;
@@ -216,18 +216,18 @@ impl fmt::Display for Principal<'_> {
     }
 }
 
-/// A rule: this principal, from this host, is allowed or denied this operation on these resources.
+/// An ACL binding: allows or denies a principal, from a host, an operation on matching resources.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acl {
     /// The type of the resources.
     pub kind: ResourceType,
-    /// Their name, or the start of it.
+    /// The resource name or prefix.
     pub name: Box<str>,
-    /// Which of the two.
+    /// Whether `name` is a literal or a prefix.
     pub pattern: Pattern,
-    /// `User:alice`, or `User:*` for everybody.
+    /// The principal, such as `User:alice`, or `User:*` for all users.
     pub principal: Box<str>,
-    /// An address, a range of addresses, or `*`. It is kept as it was written.
+    /// An IP address, a CIDR range, or `*`. Stored exactly as written.
     pub host: Box<str>,
     /// The operation.
     pub operation: Operation,
@@ -236,8 +236,8 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// The ACL of a message or a record; `None` when a code is no word that an ACL has. The codes are those of its
-    /// resource's type, its pattern, its operation and its permission.
+    /// Creates an ACL from the fields of a message or record. `codes` are the resource type, pattern type, operation
+    /// and permission. Returns `None` if a code is not valid in an ACL.
     #[must_use]
     pub fn from_codes(codes: [i8; 4], name: &str, principal: &str, host: &str) -> Option<Self> {
         let [kind, pattern, operation, permission] = codes;
@@ -252,10 +252,10 @@ impl Acl {
         })
     }
 
-    /// Checks an ACL that somebody wants to add.
+    /// Validates a new ACL.
     ///
     /// # Errors
-    /// INVALID_REQUEST, in the words of Kafka's controller.
+    /// Returns INVALID_REQUEST with the same message as Kafka's controller.
     pub fn check(&self) -> Result<(), Refusal> {
         let invalid = |why: String| Err(Refusal::new(ErrorCode::InvalidRequest, why));
         if self.kind == ResourceType::Cluster && *self.name != *CLUSTER_NAME {
@@ -274,13 +274,13 @@ impl Acl {
         Host::check(&self.host).map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why))
     }
 
-    /// Whether its host is a range of addresses, which Kafka knows from metadata.version 4.4-IV1 on.
+    /// Returns whether the host is a CIDR range, which Kafka supports from metadata.version 4.4-IV1.
     #[must_use]
     pub fn has_host_range(&self) -> bool {
         matches!(Host::parse(&self.host), Host::Range { .. })
     }
 
-    /// Whether its host is neither an address nor a range nor `*`. Kafka takes such an ACL, and it holds for nobody.
+    /// Returns whether the host is not an address, a range or `*`. Kafka accepts such an ACL, but it never matches.
     #[must_use]
     pub fn is_for_no_host(&self) -> bool {
         matches!(Host::parse(&self.host), Host::Nowhere)

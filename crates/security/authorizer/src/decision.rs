@@ -1,4 +1,4 @@
-//! The decision on one action.
+//! Authorization of a single action.
 
 use crate::acl::{Acl, Operation, Pattern, Permission, Principal, Resource, ResourceType};
 use crate::index::{Index, Rule};
@@ -8,15 +8,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use types::ConfigError;
 
-/// The users that may do everything, as `super.users` names them.
+/// The principals in `super.users`, which are allowed every operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SuperUsers(BTreeSet<Box<str>>);
 
 impl SuperUsers {
-    /// Reads `User:a;User:b`.
+    /// Parses a list such as `User:a;User:b`.
     ///
     /// # Errors
-    /// An entry that is no principal: such a user would be none.
+    /// Returns an error if an entry is not a valid principal, because it would never match.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let entries = text.split(';').map(str::trim).filter(|entry| !entry.is_empty());
         let known = |entry: &str| match Principal::parse(entry) {
@@ -31,27 +31,27 @@ impl SuperUsers {
     }
 }
 
-/// Something that a principal wants to do.
+/// An operation that a principal requests on a resource.
 #[derive(Clone, Copy, Debug)]
 pub struct Action<'a> {
     /// The user.
     pub principal: Principal<'a>,
-    /// Where the user's client is, in canonical form.
+    /// The client's address, in canonical form.
     pub host: IpAddr,
-    /// The operation that it wants.
+    /// The requested operation.
     pub operation: Operation,
-    /// To what.
+    /// The target resource.
     pub resource: Resource<'a>,
 }
 
-/// The reason of a verdict.
+/// The reason for an authorization result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Because<'a> {
-    /// `super.users` names the principal.
+    /// The principal is in `super.users`.
     SuperUser,
-    /// This ACL says so.
+    /// This ACL matched.
     Acl(&'a Acl),
-    /// There are ACLs for the resource, and none allows it.
+    /// The resource has ACLs, but none allows the action.
     NoneAllows,
     /// There is no ACL for the resource: `allow.everyone.if.no.acl.found` decides.
     NoAcl,
@@ -68,16 +68,17 @@ impl fmt::Display for Because<'_> {
     }
 }
 
-/// Whether something is allowed, and why.
+/// An authorization result and its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict<'a> {
-    /// Whether it is.
+    /// Whether the action is allowed.
     pub is_allowed: bool,
-    /// Why.
+    /// The reason for the result.
     pub because: Because<'a>,
 }
 
-/// All ACLs of a cluster, and the node's own say. It never changes: other ACLs are another authorizer.
+/// An immutable set of the cluster's ACLs, plus the node's authorizer configs. A change to the ACLs creates a new
+/// authorizer.
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     super_users: Arc<SuperUsers>,
@@ -86,14 +87,14 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// `everybody_if_no_acl` is `allow.everyone.if.no.acl.found`.
+    /// Creates an authorizer. `everybody_if_no_acl` is `allow.everyone.if.no.acl.found`.
     #[must_use]
     pub fn new(super_users: Arc<SuperUsers>, everybody_if_no_acl: bool, acls: &[Arc<Acl>]) -> Self {
         let of = |kind: &ResourceType| (*kind, Index::of(acls.iter().filter(|acl| acl.kind == *kind)));
         Self { super_users, everybody_if_no_acl, by_type: ResourceType::ALL.iter().map(of).collect() }
     }
 
-    /// Decides. A denial beats every permission.
+    /// Authorizes an action. A DENY ACL overrides every ALLOW ACL.
     #[must_use]
     pub fn decide<'a>(&'a self, action: &Action<'a>) -> Verdict<'a> {
         if self.super_users.has(action.principal) {
@@ -118,16 +119,16 @@ impl Authorizer {
         }
     }
 
-    /// Whether the principal may do this to at least one resource of a type, whether that exists or not (KIP-679). An
-    /// idempotent producer has to be able to write somewhere.
+    /// Returns whether the principal may perform the operation on at least one resource of this type, existing or not
+    /// (KIP-679). An idempotent producer must be able to write to some topic.
     #[must_use]
     pub fn allows_any(&self, principal: Principal<'_>, host: IpAddr, operation: Operation, kind: ResourceType) -> bool {
-        // As in Kafka, a name that no ACL is likely to have stands for what is decided without one.
+        // As in Kafka, a name that is unlikely to have an ACL probes the default result.
         let nameless = Action { principal, host, operation, resource: Resource { kind, name: "hardcode" } };
         self.decide(&nameless).is_allowed || self.by_type[&kind].allows_any(&nameless)
     }
 
-    /// The operations that make sense for a resource and are allowed, as a set of bits: 1 << code (KIP-430).
+    /// Returns the authorized operations for a resource as a bit field of `1 << code` (KIP-430).
     #[must_use]
     pub fn operations(&self, principal: Principal<'_>, host: IpAddr, resource: Resource<'_>) -> i32 {
         let all = resource.kind.operations().iter();
@@ -137,14 +138,14 @@ impl Authorizer {
     }
 }
 
-/// Whether a rule for the action's principal and resource is about its host and operation, too.
+/// Returns whether a rule that matches the action's principal and resource also matches its host and operation.
 fn speaks_of(rule: &Rule, action: &Action<'_>) -> bool {
     let acl = &rule.acl;
     let is_implied = acl.permission == Permission::Allow && implies(acl.operation, action.operation);
     (acl.operation == Operation::All || acl.operation == action.operation || is_implied) && rule.host.has(action.host)
 }
 
-/// Whether a permission for one operation is one for another. A denial implies nothing.
+/// Returns whether allowing `given` implies allowing `wanted`. DENY ACLs imply nothing.
 fn implies(given: Operation, wanted: Operation) -> bool {
     match wanted {
         Operation::Describe => {
@@ -156,7 +157,7 @@ fn implies(given: Operation, wanted: Operation) -> bool {
 }
 
 impl Index {
-    /// Whether one permission is left that no denial takes back for all names that it covers.
+    /// Returns whether some ALLOW ACL is not overridden by DENY ACLs for all the names that it covers.
     fn allows_any(&self, action: &Action<'_>) -> bool {
         let rules = self.all.of(action.principal).filter(|rule| is_exactly(rule, action)).map(|rule| &*rule.acl);
         let (denials, permissions): (Vec<&Acl>, Vec<&Acl>) = rules.partition(|acl| acl.permission == Permission::Deny);
@@ -174,7 +175,7 @@ impl Index {
     }
 }
 
-/// Here, unlike in a decision, no operation implies another.
+/// Matches a rule's operation and host. Unlike normal authorization, no operation implies another.
 fn is_exactly(rule: &Rule, action: &Action<'_>) -> bool {
     let operation = rule.acl.operation;
     (operation == Operation::All || operation == action.operation) && rule.host.has(action.host)

@@ -1,20 +1,20 @@
-//! Filters that DescribeAcls and DeleteAcls select ACLs with.
+//! ACL filters for DescribeAcls and DeleteAcls.
 
 use crate::acl::{Acl, Operation, Pattern, Permission, ResourceType};
 
-/// How a filter looks at the names of ACLs' resources.
+/// How a filter matches the resource names of ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatternFilter {
-    /// ACLs of either pattern that have this very name.
+    /// ACLs of any pattern type with exactly this name.
     Any,
-    /// ACLs that hold for a resource of this name.
+    /// ACLs that apply to a resource with this name.
     Match,
-    /// ACLs of this pattern that have this very name.
+    /// ACLs of this pattern type with exactly this name.
     Only(Pattern),
 }
 
 impl PatternFilter {
-    /// The filter of a code of Kafka's protocol.
+    /// Returns the filter for a protocol code.
     #[must_use]
     pub fn from_code(code: i8) -> Option<Self> {
         match code {
@@ -24,7 +24,7 @@ impl PatternFilter {
         }
     }
 
-    /// Its code.
+    /// Returns the protocol code.
     #[must_use]
     pub const fn code(self) -> i8 {
         match self {
@@ -35,18 +35,18 @@ impl PatternFilter {
     }
 }
 
-/// Selects ACLs. `None` is every value.
+/// An ACL filter. A `None` field matches any value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     /// The type of the resources.
     pub kind: Option<ResourceType>,
-    /// Their name.
+    /// The resource name.
     pub name: Option<Box<str>>,
     /// How the name is compared.
     pub pattern: PatternFilter,
     /// The principal, as text.
     pub principal: Option<Box<str>>,
-    /// The host, as text: an address does not find the ranges that have it.
+    /// The host, compared as text: an address does not match the ranges that contain it.
     pub host: Option<Box<str>>,
     /// The operation.
     pub operation: Option<Operation>,
@@ -66,8 +66,8 @@ impl Filter {
         permission: None,
     };
 
-    /// The filter of a message; `None` when a code is unknown. The codes are those of the resources' type, the pattern,
-    /// the operation and the permission, the texts those of resource, principal and host.
+    /// Creates a filter from the fields of a message. `codes` are the resource type, pattern type, operation and
+    /// permission; the strings are the resource name, principal and host. Returns `None` if a code is unknown.
     #[must_use]
     pub fn from_codes(codes: [i8; 4], [name, principal, host]: [Option<Box<str>>; 3]) -> Option<Self> {
         const ANY: i8 = 1;
@@ -86,7 +86,7 @@ impl Filter {
         })
     }
 
-    /// Whether it selects this ACL.
+    /// Returns whether the filter matches this ACL.
     #[must_use]
     pub fn has(&self, acl: &Acl) -> bool {
         fn is<T: PartialEq>(wanted: Option<&T>, value: &T) -> bool {

@@ -1,9 +1,9 @@
-//! The host of an ACL: `*`, an address, or since Kafka 4.4 a range of addresses.
+//! The host of an ACL: `*`, an IP address or, since Kafka 4.4, a CIDR range.
 
 use std::net::IpAddr;
 use types::ConfigError;
 
-/// The hosts that an ACL holds for.
+/// The hosts that an ACL applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Host {
     /// `*`.
@@ -12,14 +12,14 @@ pub(crate) enum Host {
     One(IpAddr),
     /// All addresses whose first `bits` are those of `base`; the other bits of `base` are zero.
     Range {
-        /// The address as bits: IPv4 ones stand in the upper 32.
+        /// The network address. An IPv4 address occupies the upper 32 bits.
         base: u128,
-        /// How many bits count.
+        /// The prefix length.
         bits: u8,
         /// Whether these are IPv4 addresses.
         is_v4: bool,
     },
-    /// A name such as `localhost`, which Kafka accepts and compares with addresses: it holds for nobody.
+    /// A host name such as `localhost`. Kafka accepts it but compares it with addresses, so it never matches.
     Nowhere,
 }
 
@@ -32,13 +32,13 @@ impl Host {
             return range(address, bits).unwrap_or(Host::Nowhere);
         }
         match text.parse::<IpAddr>() {
-            // A client that comes by IPv6 with an IPv4 address is known by the latter, as in Java.
+            // As in Java, a client with an IPv4-mapped IPv6 address is identified by its IPv4 address.
             Ok(address) if address.to_canonical() == address => Host::One(address),
             _ => Host::Nowhere,
         }
     }
 
-    /// Refuses nothing, and what was meant to be a range and is none, as Kafka 4.4.0 does.
+    /// Rejects an empty host and malformed CIDR notation, as Kafka 4.4.0 does.
     pub(crate) fn check(text: &str) -> Result<(), ConfigError> {
         match Host::parse(text) {
             Host::Nowhere if text.is_empty() => Err("Host pattern cannot be null or empty".into()),
@@ -50,7 +50,7 @@ impl Host {
         }
     }
 
-    /// Whether it has this address, which is in its canonical form.
+    /// Returns whether this host matches `address`, which must be in canonical form.
     pub(crate) fn has(self, address: IpAddr) -> bool {
         match self {
             Host::Every => true,
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_has_the_addresses_that_begin_alike() {
+    fn cidr_range_matches_addresses_with_its_prefix() {
         assert!(has("10.0.0.0/8", "10.1.2.3") && !has("10.0.0.0/8", "11.0.0.0"));
         assert!(has("10.1.2.3/8", "10.9.9.9"), "bits after the range are allowed, and ignored");
         assert!(has("10.1.2.3/32", "10.1.2.3") && !has("10.1.2.3/32", "10.1.2.2"));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn kafka_4_4_0_takes_hosts_that_match_nobody() {
+    fn kafka_4_4_0_accepts_hosts_that_never_match() {
         for host in ["localhost", "::ffff:127.0.0.1"] {
             assert_eq!((Host::parse(host), Host::check(host)), (Host::Nowhere, Ok(())), "{host}");
         }

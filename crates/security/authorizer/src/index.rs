@@ -1,18 +1,18 @@
-//! The ACLs of one type of resource, so that those for a name are found without looking at the others.
+//! An index over the ACLs of one resource type, which finds the ACLs for a name without a full scan.
 
 use crate::acl::{Acl, EVERYBODY, Pattern, Permission, Principal};
 use crate::host::Host;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// An ACL, ready to be compared.
+/// An ACL with its host parsed for matching.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
     pub(crate) host: Host,
     pub(crate) acl: Arc<Acl>,
 }
 
-/// The rules of one pattern, by the principals that they are for. Denials come first.
+/// The rules of one resource pattern, keyed by principal name. DENY rules come first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rules(HashMap<Box<str>, Vec<Rule>>);
 
@@ -30,7 +30,7 @@ impl Rules {
         }
     }
 
-    /// The rules for a principal, and those for everybody.
+    /// Returns the rules for a principal, followed by those for the wildcard principal.
     pub(crate) fn of<'a>(&'a self, principal: Principal<'a>) -> impl Iterator<Item = &'a Rule> {
         let own = self.0.get(principal.name).into_iter().flatten();
         let own = own.filter(move |rule| Principal::parse(&rule.acl.principal) == Some(principal));
@@ -39,11 +39,11 @@ impl Rules {
     }
 }
 
-/// The rules for all names that begin alike.
+/// The rules for one prefix.
 #[derive(Clone, Debug)]
 struct Prefixed {
     prefix: Box<str>,
-    /// The place of the longest other prefix that this one begins with.
+    /// The index of the longest other prefix that this one starts with.
     shorter: Option<usize>,
     rules: Rules,
 }
@@ -51,12 +51,12 @@ struct Prefixed {
 /// The ACLs of one type of resource.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
-    /// All rules, whatever their pattern.
+    /// All rules, regardless of pattern.
     pub(crate) all: Rules,
     literal: HashMap<Box<str>, Rules>,
     /// The rules of the resource `*`.
     every: Option<Rules>,
-    /// In the order of their prefixes.
+    /// The prefixed rules, sorted by prefix.
     prefixed: Vec<Prefixed>,
 }
 
@@ -79,10 +79,10 @@ impl Index {
         index
     }
 
-    /// The rules of every pattern that `name` matches.
+    /// Returns the rules of every pattern that matches `name`.
     pub(crate) fn covering<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Rules> {
-        // All that lies between a prefix of the name and the name begins with that prefix, too. So the longest one is
-        // the last that is not greater than the name, or one that this begins with.
+        // Every string that sorts between a prefix of the name and the name also starts with that prefix. So the
+        // longest match is the last entry not greater than the name, or a prefix of that entry.
         let last = self.prefixed.partition_point(|known| *known.prefix <= *name).checked_sub(1);
         let mut at = longest(&self.prefixed, last, name);
         let prefixed = std::iter::from_fn(move || {
@@ -94,7 +94,7 @@ impl Index {
     }
 }
 
-/// The place of the longest prefix of `name`, looked for from `at` on.
+/// Returns the index of the longest prefix of `name`, following `shorter` links from `at`.
 fn longest(prefixed: &[Prefixed], mut at: Option<usize>, name: &str) -> Option<usize> {
     while let Some(place) = at {
         if name.starts_with(&*prefixed[place].prefix) {

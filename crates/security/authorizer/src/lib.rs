@@ -1,10 +1,10 @@
-//! Decides who may do what, as Kafka's `StandardAuthorizer` does: ACLs, filters over them, and the decision on one
+//! ACL authorization, equivalent to Kafka's `StandardAuthorizer`: ACLs, ACL filters, and the authorization of an
 //! action.
 //!
-//! Invariants: a denial beats every permission, whatever their patterns are. An action that no ACL speaks of is denied,
-//! unless the node says otherwise. A decision costs a few look-ups, however many ACLs there are.
+//! Invariants: DENY overrides ALLOW, regardless of pattern type. An action that no ACL covers is denied, unless the
+//! node is configured otherwise. Authorization takes a few lookups regardless of the number of ACLs.
 //!
-//! Pure: it does not know connections, metadata or logs.
+//! This crate does no I/O and does not depend on connections, metadata or logs.
 
 mod acl;
 mod decision;

@@ -1,4 +1,4 @@
-//! The rules of Kafka's `StandardAuthorizer`, by name, and the index against a decision that looks at every ACL.
+//! Tests the rules of Kafka's `StandardAuthorizer`, and compares the index with a linear scan of all ACLs.
 
 use crate::{
     Acl, Action, Authorizer, Because, Filter, Operation, Pattern, PatternFilter, Permission, Principal, Resource,
@@ -11,7 +11,7 @@ use types::SeededRng;
 const ALICE: &str = "User:alice";
 const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-/// `allow User:alice READ topic`, `deny User:* ALL topic orders-*`: a star at the end of a longer name is a prefix.
+/// Parses a test ACL such as `deny User:* ALL topic orders-*`. A trailing `*` on a longer name makes it a prefix.
 fn acl(text: &str) -> Acl {
     let words: Vec<&str> = text.split(' ').collect();
     let [permission, principal, operation, kind, name] = words[..] else { panic!("{text}") };
@@ -42,7 +42,7 @@ fn may(authorizer: &Authorizer, principal: &str, operation: Operation, topic: &s
 }
 
 #[test]
-fn s38_a_denial_beats_every_permission() {
+fn s38_deny_overrides_allow() {
     let patterns = ["orders", "ord*", "*"];
     for denied in patterns {
         for allowed in patterns {
@@ -58,7 +58,7 @@ fn s38_a_denial_beats_every_permission() {
 }
 
 #[test]
-fn permissions_imply_a_look_and_denials_imply_nothing() {
+fn allow_implies_describe_and_deny_implies_nothing() {
     for operation in ["READ", "WRITE", "DELETE", "ALTER", "ALL"] {
         let allowed = with(&[&format!("allow {ALICE} {operation} topic orders")]);
         assert!(may(&allowed, ALICE, Operation::Describe, "orders"), "{operation}");
@@ -72,14 +72,14 @@ fn permissions_imply_a_look_and_denials_imply_nothing() {
 }
 
 #[test]
-fn a_star_is_a_wildcard_as_a_literal_name_only() {
+fn star_is_a_wildcard_only_in_literal_patterns() {
     let star = Acl { pattern: Pattern::Prefixed, ..acl("allow User:alice READ topic *") };
     let authorizer = of(&[star], false);
     assert!(!may(&authorizer, ALICE, Operation::Read, "orders") && may(&authorizer, ALICE, Operation::Read, "*s"));
 }
 
 #[test]
-fn s40_everybody_may_only_where_no_acl_speaks_of_the_resource() {
+fn s40_allow_everyone_applies_only_to_resources_without_acls() {
     let acls = [acl("allow User:bob READ topic orders-*")];
     for (everybody, open) in [(false, false), (true, true)] {
         let authorizer = of(&acls, everybody);
@@ -87,16 +87,16 @@ fn s40_everybody_may_only_where_no_acl_speaks_of_the_resource() {
     }
 }
 
-/// Seen in Kafka 4.4.0 with `allow.everyone.if.no.acl.found=true`: one prefixed ACL for somebody else shuts everybody
-/// out of the topics that it covers, and of no others.
+/// Observed in Kafka 4.4.0 with `allow.everyone.if.no.acl.found=true`: a prefixed ACL for one user denies all other
+/// users the topics that it covers, and no other topics.
 #[test]
-fn kafka_4_4_0_an_acl_for_somebody_shuts_everybody_out() {
+fn kafka_4_4_0_acl_for_one_user_denies_all_others() {
     let authorizer = of(&[acl("allow User:bob READ topic orders-*")], true);
     assert!(!may(&authorizer, ALICE, Operation::Read, "orders-1") && may(&authorizer, ALICE, Operation::Read, "order"));
 }
 
 #[test]
-fn s42_super_users_are_exact() {
+fn s42_super_users_must_match_exactly() {
     let authorizer = with(&[]);
     assert!(may(&authorizer, "User:CN=a,O=b", Operation::Write, "t"), "commas are part of a name");
     for other in ["user:admin", "User:Admin", "User:admin ", "Group:admin"] {
@@ -109,7 +109,7 @@ fn s42_super_users_are_exact() {
 }
 
 #[test]
-fn the_host_is_one_of_the_acls() {
+fn client_host_must_match_the_acl() {
     let authorizer = of(&[Acl { host: "10.0.0.0/8".into(), ..acl("allow User:alice READ topic orders") }], false);
     let principal = Principal::parse(ALICE).expect("a principal");
     let decide = |host: &str| {
@@ -121,9 +121,9 @@ fn the_host_is_one_of_the_acls() {
     assert_eq!(decide("11.1.2.3").because, Because::NoneAllows);
 }
 
-/// Seen in Kafka 4.4.0: an ACL for `localhost` is taken and lets nobody in. `thalweg acl` says so.
+/// Observed in Kafka 4.4.0: an ACL for `localhost` is accepted but never matches. `thalweg acl` warns about this.
 #[test]
-fn kafka_4_4_0_an_acl_for_a_name_is_for_no_host() {
+fn kafka_4_4_0_acl_with_host_name_never_matches() {
     let of_host = |host: &str| Acl { host: host.into(), ..acl("allow User:alice READ topic rides") };
     for (host, expected) in [("localhost", true), ("::ffff:127.0.0.1", true), ("127.0.0.1", false), ("*", false)] {
         assert_eq!(of_host(host).is_for_no_host(), expected, "{host}");
@@ -131,7 +131,7 @@ fn kafka_4_4_0_an_acl_for_a_name_is_for_no_host() {
 }
 
 #[test]
-fn an_idempotent_producer_needs_one_topic_that_it_can_write_to() {
+fn idempotent_producer_needs_write_access_to_some_topic() {
     let any = |acls: &[&str]| {
         let principal = Principal::parse(ALICE).expect("a principal");
         with(acls).allows_any(principal, HOST, Operation::Write, ResourceType::Topic)
@@ -145,7 +145,7 @@ fn an_idempotent_producer_needs_one_topic_that_it_can_write_to() {
 }
 
 #[test]
-fn authorized_operations_are_those_of_the_type() {
+fn authorized_operations_depend_on_resource_type() {
     let principal = |text| Principal::parse(text).expect("a principal");
     let authorizer = with(&["allow User:alice ALTER topic orders"]);
     let of = |who, resource| authorizer.operations(principal(who), HOST, resource);
@@ -156,7 +156,7 @@ fn authorized_operations_are_those_of_the_type() {
 }
 
 #[test]
-fn filters_select_as_kafkas_do() {
+fn filters_match_as_in_kafka() {
     let acls: Vec<Acl> = ["orders", "orders-eu", "ord*", "*", "x"]
         .iter()
         .map(|name| acl(&format!("allow {ALICE} READ topic {name}")))
@@ -175,7 +175,7 @@ fn filters_select_as_kafkas_do() {
 }
 
 #[test]
-fn new_acls_are_checked() {
+fn new_acls_are_validated() {
     let sound = acl("allow User:alice READ topic orders");
     assert_eq!(sound.check(), Ok(()));
     let refused = [
@@ -189,7 +189,7 @@ fn new_acls_are_checked() {
     }
 }
 
-/// As `Authorizer::decide`, looking at every ACL.
+/// Reference implementation of `Authorizer::decide` that scans every ACL.
 fn slowly(acls: &[Acl], action: &Action<'_>) -> bool {
     let covers = |acl: &&Acl| {
         acl.kind == action.resource.kind
@@ -208,7 +208,7 @@ fn slowly(acls: &[Acl], action: &Action<'_>) -> bool {
 }
 
 #[test]
-fn the_index_finds_what_a_look_at_every_acl_does() {
+fn index_agrees_with_linear_scan() {
     let mut rng = SeededRng::new(18);
     let mut below = |limit: usize| (rng.next_u64() % limit as u64) as usize;
     let mut allowed = 0;

@@ -1,27 +1,27 @@
-//! Tokens that a client earns by the second and pays with for changes of the cluster (KIP-599). One that has some left
-//! may do a thing of any size, and pays for it later.
+//! Token bucket for the controller mutation quota (KIP-599). A client with any tokens left may make a change of any
+//! size, and is throttled afterward.
 
 use crate::budget::seconds;
 use std::time::Duration;
 use types::Monotonic;
 
-/// A client's tokens.
+/// A client's token bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct Bucket {
     tokens: f64,
     filled: Monotonic,
-    /// When nothing is missing any more, as far as is known.
+    /// The estimated time at which the bucket is full again.
     full_at: Monotonic,
 }
 
 impl Bucket {
-    /// A full one, with what is earned in `span`.
+    /// Creates a full bucket with the tokens earned in `span`.
     #[must_use]
     pub fn full(now: Monotonic, span: Duration, quota: f64) -> Self {
         Self { tokens: quota * span.as_secs_f64(), filled: now, full_at: now }
     }
 
-    /// How long to wait until there are tokens again.
+    /// Refills the bucket and returns how long until its balance is no longer negative.
     pub fn debt(&mut self, now: Monotonic, span: Duration, quota: f64) -> Duration {
         let earned = quota * now.since(self.filled).as_secs_f64();
         let most = quota * span.as_secs_f64();
@@ -31,12 +31,12 @@ impl Bucket {
         if self.tokens >= 0.0 { Duration::ZERO } else { seconds(-self.tokens / quota) }
     }
 
-    /// Pays.
+    /// Removes tokens. The balance may become negative.
     pub fn take(&mut self, amount: f64) {
         self.tokens -= amount;
     }
 
-    /// Whether it is as good as a new one.
+    /// Returns whether the bucket is full, and so equivalent to a new one.
     #[must_use]
     pub fn is_full(&self, now: Monotonic) -> bool {
         now >= self.full_at
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_of_nothing_is_an_endless_wait_until_it_is_another() {
+    fn zero_quota_throttles_until_the_quota_changes() {
         let mut bucket = Bucket::full(at(0), SPAN, 0.0);
         assert_eq!(bucket.debt(at(0), SPAN, 0.0), Duration::ZERO);
         bucket.take(10.0);

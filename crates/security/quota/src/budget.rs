@@ -1,41 +1,41 @@
-//! The bytes or time that a client may spend: its quota, each second.
+//! A client's budget of bytes or request time, refilled at its per-second quota.
 //!
-//! Kafka counts in samples of a second, and forgives all of one when it is eleven seconds old. A client that sends as
-//! fast as it may then has ten seconds' worth at once and nothing for the next ten, again and again. Here every second
-//! has its part. Only a request that is larger than a second's worth may have ten at once, as in Kafka, when the client
-//! has rested before. That is a loan: a sixth of what the client earns goes back until it is paid.
+//! Kafka counts in one-second samples and drops a whole sample once it is eleven seconds old. A client that sends at
+//! full speed then repeatedly gets ten seconds' worth at once and nothing for the next ten. Here the quota is spread
+//! over every second. Only a request larger than one second's worth can use ten at once, as in Kafka, and only if the
+//! client was idle before. That burst is a loan, repaid with one sixth of the client's refill.
 
 use std::time::Duration;
 use types::Monotonic;
 
-/// The most that a client saves up while it is at work: a second's worth.
+/// The most that an active client can accumulate: one second's worth.
 const AT_HAND: Duration = Duration::from_secs(1);
-/// The part of its earnings that pays for a loan: ten seconds' worth are back within a minute.
+/// The fraction of the refill that repays a loan, so that ten seconds' worth is repaid within a minute.
 const REPAID: f64 = 1.0 / 6.0;
 
-/// A client's account, in the unit of its quota.
+/// A client's budget, in the unit of its quota.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
-    /// Below zero it has to wait.
+    /// The available balance. The client is throttled while it is negative.
     at_hand: f64,
-    /// The amount that one large request may borrow. Only a client that rests earns it back.
+    /// The amount that one large request may borrow. Only an idle client regains it.
     credit: f64,
-    /// The amount that was borrowed and is not paid back.
+    /// The amount borrowed and not yet repaid.
     loan: f64,
     filled: Monotonic,
-    /// When nothing is missing any more, as far as is known.
+    /// The estimated time at which the budget is full again.
     full_at: Monotonic,
 }
 
 impl Budget {
-    /// That of a client that has done nothing yet, with what is earned in `span` in all.
+    /// Creates the budget of a new client, whose balance and credit total `span` worth of quota.
     #[must_use]
     pub fn full(now: Monotonic, span: Duration, quota: f64) -> Self {
         let (most, credit) = limits(span, quota);
         Self { at_hand: most, credit, loan: 0.0, filled: now, full_at: now }
     }
 
-    /// Spends an amount, however large it is, and says how long the client has to wait for that.
+    /// Spends an amount of any size and returns the throttle time.
     pub fn spend(&mut self, now: Monotonic, span: Duration, quota: f64, amount: f64) -> Duration {
         let (most, credit_max) = limits(span, quota);
         self.earn(quota * now.since(self.filled).as_secs_f64(), most, credit_max);
@@ -55,7 +55,7 @@ impl Budget {
         let repaid = self.loan.min(earned * REPAID);
         self.loan -= repaid;
         self.at_hand += earned - repaid;
-        // More than fits is earned by resting. It pays the loan, and is then there to be borrowed again.
+        // Surplus comes from idling. It first repays the loan, then restores the credit.
         let spare = (self.at_hand - most).max(0.0);
         self.at_hand -= spare;
         let repaid = self.loan.min(spare);
@@ -63,20 +63,20 @@ impl Budget {
         self.credit = (self.credit + spare - repaid).min(credit_max);
     }
 
-    /// Whether it is as good as a new one.
+    /// Returns whether the budget is full, and so equivalent to a new one.
     #[must_use]
     pub fn is_full(&self, now: Monotonic) -> bool {
         now >= self.full_at
     }
 }
 
-/// The most that a client has at hand, and the most that it can borrow.
+/// Returns the maximum balance and the maximum credit.
 fn limits(span: Duration, quota: f64) -> (f64, f64) {
     let at_hand = AT_HAND.min(span);
     (quota * at_hand.as_secs_f64(), quota * (span - at_hand).as_secs_f64())
 }
 
-/// A time that may be endless.
+/// Converts seconds to a duration, saturating on infinity.
 pub(crate) fn seconds(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
 }
@@ -94,8 +94,8 @@ mod tests {
         Monotonic(0).plus_millis(ms)
     }
 
-    /// Bytes of each second for a client that sends `amount` as soon as it may. It rests from `rests_at` on for
-    /// `rests_ms`.
+    /// Returns the bytes sent in each second by a client that sends `amount` whenever it is not throttled. The client
+    /// idles for `rests_ms` starting at `rests_at`.
     fn sent(amount: f64, rests_at: i64, rests_ms: i64) -> Vec<f64> {
         let (mut budget, mut now_ms, mut sums) = (Budget::full(at(0), SPAN, QUOTA), 0, vec![0.0; 400]);
         while let Some(sum) = sums.get_mut(usize::try_from(now_ms / 1_000).expect("a second")) {
@@ -110,9 +110,9 @@ mod tests {
         sums
     }
 
-    /// Every minute, whenever it begins, has a minute's quota in it, within 5 %.
+    /// Every 60-second window stays within 5% of the quota.
     #[test]
-    fn every_minute_has_a_minutes_quota() {
+    fn throughput_matches_quota_in_every_minute() {
         for amount in [10.0, 300.0, 1_000.0] {
             let sums = sent(amount, i64::MAX, 0);
             for (from, minute) in sums.windows(60).enumerate() {
@@ -123,10 +123,10 @@ mod tests {
         }
     }
 
-    /// Requests of many seconds' worth: the first two come at once, and the first minute has no more than its quota and
-    /// a part of a request.
+    /// With requests of many seconds' worth, the first two pass immediately, and the first minute exceeds the quota by
+    /// at most one request.
     #[test]
-    fn a_loan_is_paid_back_within_a_minute() {
+    fn burst_is_repaid_within_a_minute() {
         for amount in [3_000.0, 5_000.0, 10_000.0] {
             let sum: f64 = sent(amount, i64::MAX, 0)[..60].iter().sum();
             assert!((60_000.0 - amount..=60_000.0 + amount).contains(&sum), "{sum} by {amount}");
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rest_brings_no_more_than_a_minutes_quota() {
+    fn idling_does_not_raise_the_per_minute_throughput() {
         for rest_ms in [3_000, 12_000, 90_000] {
             let sums = sent(100.0, 100_000, rest_ms);
             let most = sums.windows(60).map(|minute| minute.iter().sum::<f64>()).fold(0.0, f64::max);
@@ -142,25 +142,25 @@ mod tests {
         }
     }
 
-    /// Seen in Kafka 4.4.0: with 1,000 bytes a second, one request of 100,122 bytes is told to wait 90,122 ms.
+    /// Observed in Kafka 4.4.0: at 1,000 bytes per second, one request of 100,122 bytes is throttled for 90,122 ms.
     #[test]
-    fn kafka_4_4_0_a_large_request_has_ten_seconds_free() {
+    fn kafka_4_4_0_large_request_gets_a_ten_second_burst() {
         let mut budget = Budget::full(at(0), SPAN, QUOTA);
         assert_eq!(budget.spend(at(0), SPAN, QUOTA, 100_122.0).as_millis(), 90_122);
-        // The credit is there once, and is earned back by resting.
+        // The credit can be used once, and is regained by idling.
         assert_eq!(budget.spend(at(91_000), SPAN, QUOTA, 2_000.0).as_secs(), 10);
         assert!(budget.spend(at(200_000), SPAN, QUOTA, 10_000.0).is_zero());
     }
 
     #[test]
-    fn a_budget_of_nothing_is_an_endless_wait() {
+    fn zero_quota_throttles_indefinitely() {
         let mut budget = Budget::full(at(0), SPAN, 0.0);
         assert_eq!(budget.spend(at(0), SPAN, 0.0, 1.0), Duration::MAX);
         assert_eq!(budget.spend(at(1_000), SPAN, 10.0, 0.0), Duration::ZERO);
     }
 
     #[test]
-    fn it_is_full_again_when_all_is_earned() {
+    fn budget_is_full_again_after_complete_refill() {
         let mut budget = Budget::full(at(0), SPAN, QUOTA);
         assert!(budget.spend(at(0), SPAN, QUOTA, 10_000.0).is_zero());
         assert_eq!(budget.spend(at(0), SPAN, QUOTA, 500.0).as_millis(), 500);

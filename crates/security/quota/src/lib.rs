@@ -1,10 +1,10 @@
-//! Quotas (KIP-13, KIP-55, KIP-124, KIP-599, KIP-612): how much each client may do, and how long it has to wait when it
-//! did more (KIP-219).
+//! Client quotas (KIP-13, KIP-55, KIP-124, KIP-599, KIP-612): per-client rate limits, and the throttle time for
+//! exceeding them (KIP-219).
 //!
-//! Invariants: of several quotas that fit a client, exactly one holds, and Kafka's order decides which. Clients that
-//! share a quota share its count, so that more connections or client ids bring nobody more. Memory has a bound.
+//! Invariants: if several quotas match a client, exactly one applies, chosen by Kafka's precedence order. Clients that
+//! share a quota share its usage, so extra connections or client IDs gain nothing. Memory use is bounded.
 //!
-//! Pure: the caller brings the time and the lock.
+//! This crate does no I/O; the caller provides the time and the locking.
 
 mod bucket;
 mod budget;

@@ -1,4 +1,4 @@
-//! The counts that quotas are compared with, one for all clients that share a quota.
+//! Usage meters that are compared with quotas. Clients that share a quota share one meter.
 
 use crate::bucket::Bucket;
 use crate::budget::Budget;
@@ -8,36 +8,36 @@ use std::collections::HashMap;
 use std::time::Duration;
 use types::Monotonic;
 
-/// So many counts there are at most. Further clients share one: many client ids bring nobody more (S47).
+/// Maximum number of meters. Further clients share a single meter, so using many client IDs gains nothing (S47).
 const METERS_MAX: usize = 50_000;
 
-/// The client that stands for all who found no room.
+/// The key of the overflow meter, shared by all clients beyond the limit.
 const TOO_MANY: Sharing = Sharing { user: None, client_id: None };
 
-/// The counts of a node.
+/// The quota meters of a node.
 #[derive(Debug)]
 pub struct Meters {
     table: Table,
     window: Window,
-    /// For changes of the cluster.
+    /// The window for the controller mutation quota.
     window_of_changes: Window,
     rates: HashMap<(Quota, Sharing), Budget>,
     buckets: HashMap<Sharing, Bucket>,
 }
 
 impl Meters {
-    /// Nothing was counted yet.
+    /// Creates empty meters.
     #[must_use]
     pub fn new(window: Window, window_of_changes: Window) -> Self {
         Self { table: Table::default(), window, window_of_changes, rates: HashMap::new(), buckets: HashMap::new() }
     }
 
-    /// Takes other quotas. The counts stay, so that a change forgives nothing.
+    /// Replaces the quotas. Recorded usage is kept, so a quota change does not reset it.
     pub fn set_table(&mut self, table: Table) {
         self.table = table;
     }
 
-    /// Counts what a client did, and says how long it has to wait for that.
+    /// Records a client's usage and returns its throttle time.
     pub fn record(&mut self, now: Monotonic, quota: Quota, user: &str, client_id: &str, amount: f64) -> Duration {
         let Some(limit) = self.table.of_client(quota, user, client_id) else { return Duration::ZERO };
         let key = (quota, limit.shared_by);
@@ -45,29 +45,29 @@ impl Meters {
             self.rates.retain(|_, budget| !budget.is_full(now));
         }
         let is_full = self.rates.len() >= METERS_MAX && !self.rates.contains_key(&key);
-        // As in Kafka, where the sample that is being filled does not count yet.
+        // As in Kafka, the current sample does not count yet.
         let span = self.window.full().saturating_sub(self.window.sample());
         let budget = self.rates.entry(if is_full { (quota, TOO_MANY) } else { key });
         let budget = budget.or_insert_with(|| Budget::full(now, span, limit.quota));
         let wait = budget.spend(now, span, limit.quota, amount);
-        // The time that a request took is a guess on a busy machine. Kafka keeps nobody waiting for more than the time
-        // of a sample, so that a client with look-ups of half a second never comes down to its quota.
+        // Request time is only an estimate on a busy machine, so the throttle time is capped. Kafka caps it at one
+        // sample, with the result that a client whose lookups take half a second is never held to its quota.
         if quota == Quota::RequestPercentage { wait.min(self.window.full()) } else { wait }
     }
 
-    /// The amount that a client may have in one second; `None` without a limit.
+    /// Returns a client's quota per second, or `None` if it is unlimited.
     #[must_use]
     pub fn each_second(&self, quota: Quota, user: &str, client_id: &str) -> Option<f64> {
         self.table.of_client(quota, user, client_id).map(|limit| limit.quota)
     }
 
-    /// How long a client has to wait before it may change the cluster again. Only then may it
-    /// [`Meters::take_mutations`].
+    /// Returns how long a client must wait before its next controller mutation. Call [`Meters::take_mutations`] only
+    /// when this is zero.
     pub fn mutation_debt(&mut self, now: Monotonic, user: &str, client_id: &str) -> Duration {
         self.bucket(now, user, client_id, |bucket, span, quota| bucket.debt(now, span, quota))
     }
 
-    /// Counts partitions that are made or deleted, and says how long the client has to wait for that.
+    /// Records created or deleted partitions and returns the throttle time.
     pub fn take_mutations(&mut self, now: Monotonic, user: &str, client_id: &str, partitions: f64) -> Duration {
         self.bucket(now, user, client_id, |bucket, span, quota| {
             bucket.debt(now, span, quota);
@@ -121,7 +121,8 @@ mod tests {
         assert!(meters.record(Monotonic(0), Quota::ProducerByteRate, "bob", "one", 6_000.0).is_zero());
     }
 
-    /// Seen in Kafka 4.4.0: `producer_byte_rate=1000`, one request of 100,122 bytes, a throttle time of 90,122 ms.
+    /// Observed in Kafka 4.4.0: with `producer_byte_rate=1000`, one request of 100,122 bytes is throttled for 90,122
+    /// ms.
     #[test]
     fn kafka_4_4_0_one_large_request_is_worth_minutes() {
         let mut meters = meters(&[(EntityKind::User, Some("ann"))]);
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn s47_counts_have_a_bound_and_nobody_gets_around_it() {
+    fn s47_meter_count_is_bounded_and_overflow_is_still_throttled() {
         let mut meters = meters(&[(EntityKind::ClientId, None)]);
         let mut waits = 0;
         for client in 0..METERS_MAX + 10 {

@@ -1,10 +1,10 @@
-//! A rate over the last seconds, in samples, as Kafka's `Rate` counts it.
+//! A sampled rate over a sliding window, equivalent to Kafka's `Rate`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 use types::Monotonic;
 
-/// The time that a rate looks at: so many samples of so many milliseconds, of which the last is being filled.
+/// The window of a rate: a number of fixed-length samples, the last of which is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// `quota.window.num`.
@@ -18,28 +18,28 @@ impl Window {
         i64::from(self.samples) * i64::from(self.sample_ms)
     }
 
-    /// The length of a sample.
+    /// Returns the length of one sample.
     #[must_use]
     pub fn sample(self) -> Duration {
         Duration::from_millis(u64::from(self.sample_ms))
     }
 
-    /// All of it.
+    /// Returns the length of the whole window.
     #[must_use]
     pub fn full(self) -> Duration {
         Duration::from_millis(u64::from(self.samples) * u64::from(self.sample_ms))
     }
 }
 
-/// Amounts of the last seconds.
+/// The amounts recorded within the window.
 #[derive(Clone, Debug, Default)]
 pub struct Rate {
-    /// The start of each sample, and its sum.
+    /// The start time and sum of each sample.
     samples: VecDeque<(Monotonic, f64)>,
 }
 
 impl Rate {
-    /// Counts an amount.
+    /// Records an amount.
     pub fn record(&mut self, now: Monotonic, window: Window, amount: f64) {
         self.forget(now, window);
         match self.samples.back_mut() {
@@ -48,8 +48,8 @@ impl Rate {
         }
     }
 
-    /// How long to wait until the rate is `quota` a second again. Not bounded by the window: a single request may be
-    /// worth minutes.
+    /// Returns how long to wait until the rate drops to `quota` per second. This is not capped at the window length:
+    /// one request can be worth minutes.
     pub fn excess(&mut self, now: Monotonic, window: Window, quota: f64) -> Duration {
         self.forget(now, window);
         let Some((began, _)) = self.samples.front() else { return Duration::ZERO };
@@ -58,7 +58,7 @@ impl Rate {
         Duration::try_from_secs_f64((sum / quota - seconds).max(0.0)).unwrap_or(Duration::MAX)
     }
 
-    /// Whether nothing was counted lately.
+    /// Returns whether nothing was recorded within the window.
     pub fn is_idle(&mut self, now: Monotonic, window: Window) -> bool {
         self.forget(now, window);
         self.samples.is_empty()
@@ -75,8 +75,8 @@ fn age_ms(now: Monotonic, began: Monotonic) -> i64 {
     i64::try_from(now.since(began).as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The time that the sum is divided by: at least all samples but the one that is being filled, else the first request
-/// of a client would look like a flood.
+/// Returns the time by which the sum is divided. It is at least the length of all completed samples; otherwise a
+/// client's first request would look like a spike.
 fn measured_ms(elapsed_ms: i64, window: Window) -> i64 {
     let sample_ms = i64::from(window.sample_ms).max(1);
     let missing = (i64::from(window.samples) - 1 - elapsed_ms / sample_ms).max(0);
@@ -95,7 +95,8 @@ mod tests {
         Monotonic(0).plus_millis(ms)
     }
 
-    /// Seen in Kafka 4.4.0: `producer_byte_rate=1000`, one request of 100,122 bytes, a throttle time of 90,122 ms.
+    /// Observed in Kafka 4.4.0: with `producer_byte_rate=1000`, one request of 100,122 bytes is throttled for 90,122
+    /// ms.
     #[test]
     fn kafka_4_4_0_one_large_request_is_worth_minutes() {
         let mut rate = Rate::default();
@@ -104,9 +105,9 @@ mod tests {
         assert!(rate.is_idle(at(11_000), WINDOW));
     }
 
-    /// A client that waits as it is told keeps its quota over a minute, however large its requests are.
+    /// A client that honors its throttle time stays within its quota over a minute, regardless of request size.
     #[test]
-    fn a_client_that_waits_keeps_its_quota() {
+    fn throttled_client_stays_within_its_quota() {
         for request in [10.0, 700.0, 5_000.0] {
             let (mut rate, mut now_ms, mut sum) = (Rate::default(), 0, 0.0);
             while now_ms < 60_000 {
@@ -115,13 +116,13 @@ mod tests {
                 let wait = rate.excess(at(now_ms), WINDOW, 1_000.0);
                 now_ms += 1 + i64::try_from(wait.as_millis()).expect("a short wait");
             }
-            // The first ten seconds' worth may come at once.
+            // The first ten seconds' worth may be sent as a burst.
             assert!((57_000.0..=75_000.0).contains(&sum), "{sum} bytes in requests of {request}");
         }
     }
 
     #[test]
-    fn a_quota_of_nothing_is_an_endless_wait() {
+    fn zero_quota_throttles_indefinitely() {
         let mut rate = Rate::default();
         assert_eq!(rate.excess(at(0), WINDOW, 0.0), Duration::ZERO);
         rate.record(at(0), WINDOW, 1.0);

@@ -1,24 +1,24 @@
-//! The quotas of a cluster, and which of them holds for a client.
+//! The cluster's quotas, and the lookup of the quota that applies to a client.
 
 use std::collections::BTreeMap;
 
-/// Something that a quota limits. The names are those of Kafka's quota configs.
+/// A quota type. The names match Kafka's quota configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Quota {
-    /// Bytes a second that are produced.
+    /// Bytes produced per second.
     ProducerByteRate,
-    /// Bytes a second that are fetched.
+    /// Bytes fetched per second.
     ConsumerByteRate,
-    /// The time of a thread that requests take, in percent.
+    /// Request handling time, as a percentage of one thread.
     RequestPercentage,
-    /// Partitions a second that are made or deleted.
+    /// Partitions created or deleted per second.
     ControllerMutationRate,
-    /// Connections a second from an address.
+    /// New connections per second from one IP address.
     ConnectionCreationRate,
 }
 
 impl Quota {
-    /// All of them.
+    /// All quota types.
     pub const ALL: [Quota; 5] = [
         Quota::ProducerByteRate,
         Quota::ConsumerByteRate,
@@ -27,7 +27,7 @@ impl Quota {
         Quota::ConnectionCreationRate,
     ];
 
-    /// Its config.
+    /// Returns the config name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -39,35 +39,35 @@ impl Quota {
         }
     }
 
-    /// The quota of a config.
+    /// Returns the quota type for a config name.
     #[must_use]
     pub fn named(name: &str) -> Option<Quota> {
         Quota::ALL.into_iter().find(|quota| quota.name() == name)
     }
 
-    /// Whether it counts whole things: no fraction of a byte a second can be set.
+    /// Returns whether the quota's value must be an integer.
     #[must_use]
     pub const fn is_whole(self) -> bool {
         !matches!(self, Quota::RequestPercentage | Quota::ControllerMutationRate)
     }
 }
 
-/// A kind of entity that quotas are for.
+/// A quota entity type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntityKind {
-    /// A user's name, without its kind.
+    /// A username, without the principal type.
     User,
     /// A client id.
     ClientId,
-    /// An address.
+    /// An IP address.
     Ip,
 }
 
 impl EntityKind {
-    /// All of them.
+    /// All entity types.
     pub const ALL: [EntityKind; 3] = [EntityKind::User, EntityKind::ClientId, EntityKind::Ip];
 
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the entity type.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -77,31 +77,31 @@ impl EntityKind {
         }
     }
 
-    /// The kind of that name.
+    /// Returns the entity type with the given name.
     #[must_use]
     pub fn named(name: &str) -> Option<EntityKind> {
         EntityKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
 
-/// The clients that a quota is for: kinds and names, `None` for all that have no quota of their own.
+/// A quota entity: a name for each entity type, where `None` is the default entity.
 pub type Entity = BTreeMap<EntityKind, Option<String>>;
 
-/// The clients that share a count: those of a user, of a client id, or of both together.
+/// The clients that share a quota: those with the same user, client ID, or both.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sharing {
-    /// The user, where its other clients do not count.
+    /// The user, if the quota is tracked per user.
     pub user: Option<Box<str>>,
-    /// The client id, likewise.
+    /// The client ID, if the quota is tracked per client ID.
     pub client_id: Option<Box<str>>,
 }
 
-/// The quota that holds for a client.
+/// The quota that applies to a client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Limit {
-    /// A second.
+    /// The allowed rate per second.
     pub quota: f64,
-    /// The clients that it holds for together.
+    /// The clients that share this quota.
     pub shared_by: Sharing,
 }
 
@@ -110,20 +110,20 @@ pub struct Limit {
 pub struct Table(BTreeMap<Quota, BTreeMap<Entity, f64>>);
 
 impl Table {
-    /// Sets a quota. Configs that are none of Kafka's hold for nobody.
+    /// Sets a quota. Unknown config names are ignored.
     pub fn set(&mut self, entity: &Entity, config: &str, value: f64) {
         if let Some(quota) = Quota::named(config) {
             self.0.entry(quota).or_default().insert(entity.clone(), value);
         }
     }
 
-    /// Whether anybody has such a quota.
+    /// Returns whether any entity has a quota of this type.
     #[must_use]
     pub fn has(&self, quota: Quota) -> bool {
         self.0.contains_key(&quota)
     }
 
-    /// The quota of a client. Of several the one that names the user most closely holds, and then the client id.
+    /// Returns the quota for a client. The most specific user match wins, then the most specific client ID match.
     #[must_use]
     pub fn of_client(&self, quota: Quota, user: &str, client_id: &str) -> Option<Limit> {
         let all = self.0.get(&quota)?;
@@ -149,7 +149,7 @@ impl Table {
         })
     }
 
-    /// The quota of an address.
+    /// Returns the connection creation rate quota for an IP address.
     #[must_use]
     pub fn of_ip(&self, ip: &str) -> Option<f64> {
         let all = self.0.get(&Quota::ConnectionCreationRate)?;
@@ -167,7 +167,7 @@ mod tests {
         part(EntityKind::User, user).into_iter().chain(part(EntityKind::ClientId, client_id)).collect()
     }
 
-    /// Kafka's order, from the closest to the widest; each has a quota of its own here.
+    /// Kafka's precedence order, from most to least specific.
     const ORDER: [(Option<&str>, Option<&str>); 8] = [
         (Some("ann"), Some("app")),
         (Some("ann"), Some("*")),
@@ -180,7 +180,7 @@ mod tests {
     ];
 
     #[test]
-    fn the_closest_quota_holds() {
+    fn most_specific_quota_applies() {
         for (first, (user, client_id)) in ORDER.iter().enumerate() {
             let mut table = Table::default();
             for (at, (user, client_id)) in ORDER.iter().enumerate().skip(first) {
@@ -193,9 +193,9 @@ mod tests {
         }
     }
 
-    /// Seen in Kafka 4.4.0: the quota of the user holds, and not that of the default user with the client id.
+    /// Observed in Kafka 4.4.0: the user's quota takes precedence over that of the default user with the client ID.
     #[test]
-    fn kafka_4_4_0_the_users_own_quota_comes_first() {
+    fn kafka_4_4_0_user_quota_takes_precedence() {
         let mut table = Table::default();
         table.set(&entity(Some("ann"), None), "consumer_byte_rate", 1.0);
         table.set(&entity(Some("*"), Some("app")), "consumer_byte_rate", 2.0);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_its_own_quota_or_that_of_all() {
+    fn ip_quota_falls_back_to_the_default() {
         let mut table = Table::default();
         assert_eq!(table.of_ip("10.0.0.1"), None);
         table.set(&Entity::from([(EntityKind::Ip, None)]), "connection_creation_rate", 5.0);

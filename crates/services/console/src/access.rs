@@ -1,4 +1,4 @@
-//! Rights: users, ACLs, quotas, and the rule by which somebody may or may not.
+//! Access control page: users, ACLs, quotas, and the rule that allows or denies an operation.
 
 use crate::cluster::or_why_not;
 use crate::query::Query;
@@ -32,7 +32,7 @@ pub(crate) async fn show(service: &Service, desk: &Desk) -> Replied {
     })))
 }
 
-/// The decision that a broker would make.
+/// Returns the authorization result that a broker would reach, with its reason.
 pub(crate) async fn why(desk: &Desk, query: &Query) -> Replied {
     let needed = |name: &'static str| query.get(name).ok_or_else(|| Failure::wrong(format!("`{name}` is missing")));
     let principal = needed("principal")?;

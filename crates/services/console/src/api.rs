@@ -1,7 +1,7 @@
-//! The JSON API: its calls, who may ask, and where each is answered.
+//! The JSON API: endpoint definitions, authentication and routing.
 //!
-//! A request comes with a browser's session or with a name and a password, as `curl -u` sends them. One that changes
-//! something also needs a header that no page of another site can send along.
+//! A request authenticates with a browser session, or with a username and password as sent by `curl -u`. A mutating
+//! request also needs a custom header, which a cross-site page cannot send.
 
 use crate::query::{Query, body};
 use crate::reply::{Failure, JSON, LINES, Replied, ok};
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use std::rc::Rc;
 use tokio::time::Instant;
 
-/// Has to be there, with any value, when a request changes something.
+/// The CSRF protection header. Mutating requests must include it, with any value.
 const OWN_HEADER: &str = "x-thalweg-console";
 
 const fn get(path: &'static str, summary: &'static str) -> Call {
@@ -69,7 +69,7 @@ pub(crate) const CALLS: &[Call] = &[
     get("/api/openapi.json", "Shows this document"),
 ];
 
-/// Calls that only look, although they have a body.
+/// Returns whether a non-GET endpoint leaves the cluster unchanged.
 fn changes_nothing(path: &[&str]) -> bool {
     matches!(path, ["session"] | ["groups", _, "plan"])
 }
@@ -83,7 +83,7 @@ pub(crate) fn document() -> Value {
     describe("Thalweg console", "The API behind the web console. Works with any Kafka cluster.", CALLS, &schemas)
 }
 
-/// Answers a request whose path, without `api`, is `path`.
+/// Handles an API request. `path` excludes the leading `api` segment.
 pub(crate) async fn answer(service: &Rc<Service>, path: &[&str], request: Request) -> Answer {
     let answered = match admit(service, path, &request) {
         Ok(()) => route(service, path, request).await,
@@ -99,7 +99,7 @@ fn admit(service: &Service, path: &[&str], request: &Request) -> Result<(), Fail
         Served::WrongMethod => return Err(Failure::new(405, format!("{} is not served here", request.method))),
         Served::NotFound => return Err(Failure::new(404, "there is no such call: see /api/openapi.json")),
     }
-    // A page of another site could make this machine's browser ask. A login comes back from one, with its state.
+    // Reject cross-site requests. The OIDC callback is exempt: it comes from the provider and is checked by its state.
     if path != ["login", "done"]
         && request.header("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none"))
     {
@@ -210,7 +210,7 @@ async fn log_in(service: &Service, request: &mut Request) -> Replied {
     let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {
         return Err(Failure::wrong("`user` and `password` are required"));
     };
-    // The parsed body is not charged to any budget, so it must not wait for the brokers.
+    // The parsed body is not charged to any memory budget, so drop it before waiting for the brokers.
     drop(body);
     if !service.takes_passwords {
         return Err(Failure::new(422, "this cluster has no listener that supports password authentication"));
@@ -237,7 +237,7 @@ mod tests {
     use super::{CALLS, changes_nothing, document};
 
     #[test]
-    fn every_call_is_described() {
+    fn every_endpoint_is_in_the_openapi_document() {
         let document = document();
         for (method, path) in CALLS.iter().map(schema_formats::openapi::Call::place) {
             let call = &document["paths"][path][method.to_ascii_lowercase()];
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guide_lists_every_call() {
+    fn guide_lists_every_endpoint() {
         let guide = include_str!("../../../../docs/book/console.md");
         for (method, path) in CALLS.iter().map(schema_formats::openapi::Call::place) {
             assert!(guide.contains(&format!("| `{method} {path}` |")), "{method} {path}");
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_no_change() {
+    fn plan_requests_are_read_only() {
         assert!(changes_nothing(&["groups", "g", "plan"]) && changes_nothing(&["session"]));
         assert!(!changes_nothing(&["groups", "g", "offsets"]) && !changes_nothing(&["topics"]));
     }

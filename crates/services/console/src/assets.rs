@@ -1,9 +1,9 @@
-//! The pages' own files, as they are written: nothing is built or fetched. Any address that is no file is a page, and
-//! its script finds out which.
+//! Static assets, served exactly as written, with no build step or external fetches. Any path that is not an asset
+//! returns the application page, whose script does the routing.
 
 use http_server::{Answer, Body, Request, Response};
 
-/// A file of the pages.
+/// An embedded static file.
 struct Asset {
     path: &'static str,
     content_type: &'static str,
@@ -18,7 +18,7 @@ macro_rules! assets {
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const PAGE: &str = "text/html; charset=utf-8";
-/// The page that all others are made from.
+/// The HTML file that is served for every page.
 const SHELL: &str = "index.html";
 
 const ASSETS: &[Asset] = assets! {
@@ -49,7 +49,7 @@ pub(crate) fn answer(request: &Request) -> Answer {
         None => ASSETS.iter().find(|asset| asset.path == SHELL).expect("the asset table contains the main page"),
     };
     let tag = format!("\"{:08x}\"", record::crc32c(asset.text.as_bytes()));
-    // A browser asks each time, and is told that nothing has changed: a new program never meets old scripts.
+    // The browser revalidates on every load, so an upgraded binary never runs with stale scripts.
     let headers = vec![("cache-control", "no-cache".to_owned()), ("etag", tag.clone())];
     let response = match request.header("if-none-match") {
         Some(known) if known == tag => Response { status: 304, content_type: None, body: Body::from(String::new()) },
@@ -66,16 +66,16 @@ pub(crate) fn answer(request: &Request) -> Answer {
 mod tests {
     use super::{ASSETS, SHELL};
 
-    /// A page with all of its files.
+    /// Limits the total size of a page with all of its assets.
     #[test]
-    fn the_pages_are_small() {
+    fn total_asset_size_is_bounded() {
         let bytes: usize = ASSETS.iter().map(|asset| asset.text.len()).sum();
         assert!(bytes <= 150 * 1024, "{bytes} bytes");
     }
 
-    /// The content policy would refuse them.
+    /// The content security policy would block them.
     #[test]
-    fn no_page_has_code_or_styles_inside_or_asks_another_address() {
+    fn assets_have_no_inline_code_or_external_urls() {
         for asset in ASSETS {
             let others = asset.text.replace("http://www.w3.org/", "");
             assert!(!others.contains("http://") && !others.contains("https://"), "{}", asset.path);

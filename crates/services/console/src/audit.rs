@@ -1,4 +1,4 @@
-//! The audit log of the node that the console belongs to, the newest lines first. No other node's is known here.
+//! Reads the audit log of the console's own node, newest lines first. Other nodes' audit logs are not available.
 
 use crate::query::Query;
 use crate::reply::{Failure, Replied, ok};
@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-/// The end of the file is looked at, and no more.
+/// Maximum number of bytes to read from the end of the file.
 const BYTES_MAX: u64 = 4 << 20;
 const LINES: usize = 500;
 
@@ -17,7 +17,7 @@ pub(crate) async fn show(service: &Service, desk: &Desk, query: &Query) -> Repli
     let path = service.settings.audit.as_deref().ok_or_else(|| {
         Failure::new(404, "there is no audit log here: set `thalweg.audit.log` on a node and open that node's console")
     })?;
-    // It tells as much of others as ACLs do.
+    // The audit log reveals as much about other users as the ACLs do.
     if !desk.admin.rights_on_cluster().await?.allow(Operation::Describe) {
         return Err(Failure::new(403, format!("{} is not authorized to DESCRIBE the cluster", desk.user)));
     }
@@ -28,11 +28,11 @@ pub(crate) async fn show(service: &Service, desk: &Desk, query: &Query) -> Repli
     Ok(ok(&json!({"lines": newest(&end, &text, limit)})))
 }
 
-/// The last bytes of a file, from the beginning of a line on.
+/// Reads the tail of a file, starting at a line boundary.
 fn read_end(path: &Path, bytes_max: u64) -> io::Result<String> {
     let mut file = File::open(path)?;
     let from = file.metadata()?.len().saturating_sub(bytes_max);
-    // With the byte before, a line that begins right there is whole.
+    // Include the preceding byte, so that a line starting exactly at `from` is kept.
     file.seek(SeekFrom::Start(from.saturating_sub(1)))?;
     let mut bytes = Vec::new();
     file.take(bytes_max + 1).read_to_end(&mut bytes)?;
@@ -41,7 +41,7 @@ fn read_end(path: &Path, bytes_max: u64) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes[begin..]).into_owned())
 }
 
-/// The lines that have a text, given in small letters. One that is being written is left out.
+/// Returns the newest lines that contain `text`, which must be lowercase. Skips a partially written line.
 fn newest(lines: &str, text: &str, limit: usize) -> Vec<Value> {
     let found = lines.lines().rev().filter(|line| text.is_empty() || line.to_lowercase().contains(text));
     found.filter_map(|line| serde_json::from_str(line).ok()).take(limit).collect()
@@ -53,13 +53,13 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_newest_lines_come_first_and_all_of_them_are_whole() {
+    fn returns_complete_lines_newest_first() {
         let folder = test_util::Scratch::new("audit-log");
         let path = folder.join("audit.log");
         std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"").expect("a file");
         let read = |bytes_max| newest(&read_end(&path, bytes_max).expect("it is there"), "", 10);
         assert_eq!(read(1_000), [json!({"n": 3}), json!({"n": 2}), json!({"n": 1})]);
-        // The last 4 bytes, a line of 8, and one byte more or less.
+        // The 4 trailing bytes plus one 8-byte line, and one byte fewer or more.
         assert_eq!([11, 12, 13].map(|bytes_max| read(bytes_max).len()), [0, 1, 1]);
         assert_eq!(newest("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice", 10), [json!({"user": "Alice"})]);
     }

@@ -1,4 +1,4 @@
-//! The cluster: brokers with their disks, controllers, what is wrong and why, and replicas that move.
+//! Cluster page: brokers and their disks, controllers, health problems with their causes, and reassignments.
 
 use crate::Desk;
 use crate::query::Query;
@@ -7,7 +7,7 @@ use client::plan::{Move, balanced, drained};
 use client::{Admin, BrokerNode, Error, LogDirDescription, QuorumDescription, QuorumReplica};
 use serde_json::{Value, json};
 
-/// Faults that are told one by one.
+/// Maximum number of health problems to list individually.
 const FAULTS_MAX: usize = 200;
 
 pub(crate) async fn show(desk: &Desk) -> Replied {
@@ -37,7 +37,7 @@ pub(crate) async fn show(desk: &Desk) -> Replied {
     })))
 }
 
-/// Where replicas would move to: away from the broker `drain`, or so that all have the same share.
+/// Returns a reassignment plan that either drains the broker `drain` or balances replicas evenly.
 pub(crate) async fn plan(desk: &Desk, query: &Query) -> Replied {
     let (spots, brokers) = desk.admin.places().await?;
     let moves = match query.read::<i32>("drain")? {
@@ -54,7 +54,7 @@ pub(crate) async fn plan(desk: &Desk, query: &Query) -> Replied {
     Ok(ok(&json!({"moves": moves.iter().map(one).collect::<Vec<_>>()})))
 }
 
-/// Gives partitions the replicas `to`; null ends a move that is under way.
+/// Reassigns partitions to the replicas in `to`. A null `to` cancels a reassignment in progress.
 pub(crate) async fn carry_out(desk: &Desk, body: &Value) -> Replied {
     let wrong = || Failure::wrong("`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}");
     let number = |value: &Value| value.as_i64().and_then(|number| i32::try_from(number).ok()).ok_or_else(wrong);
@@ -76,7 +76,8 @@ pub(crate) async fn carry_out(desk: &Desk, body: &Value) -> Replied {
     Ok(ok(&json!({"moved": moves.len()})))
 }
 
-/// A part that may be refused by itself: a user who may not see it is told so in its place.
+/// Returns one section of a response, or its error message in its place, for example if the user is not authorized to
+/// see it.
 pub(crate) fn or_why_not(part: Result<Value, Error>) -> Value {
     part.unwrap_or_else(|error| json!({"why_not": error.to_string()}))
 }
@@ -105,7 +106,7 @@ fn log_dir(dir: &LogDirDescription) -> Value {
 }
 
 fn quorum(found: &QuorumDescription) -> Value {
-    // The leader tells its own time as that of its last fetch.
+    // The leader reports the current time as its own last fetch time.
     let newest = found.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(-1);
     let replica = |replica: &QuorumReplica| {
         let known = replica.last_caught_up_ms > 0 && newest > 0;

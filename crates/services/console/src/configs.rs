@@ -1,4 +1,4 @@
-//! The configs of a topic: what is set, where, and what would hold otherwise.
+//! Topic configs: each value, its source, and the value that would apply without it.
 
 use crate::Desk;
 use crate::reply::{Failure, Replied, ok};
@@ -12,7 +12,7 @@ pub(crate) async fn show(desk: &Desk, topic: &str) -> Replied {
 }
 
 fn config(entry: &ConfigEntry) -> Value {
-    // The nearest place is where the value comes from; the next one would hold without it.
+    // The most specific source provides the value; the next one would apply without it.
     let otherwise = entry.synonyms.iter().find(|synonym| synonym.source != entry.source);
     json!({
         "name": entry.name,
@@ -34,7 +34,7 @@ fn set_by(entry: &ConfigEntry) -> &'static str {
     }
 }
 
-/// Sets configs by their names; null gives one its default.
+/// Sets configs by name. A null value resets a config to its default.
 pub(crate) async fn set(desk: &Desk, topic: &str, body: &Value) -> Replied {
     let changes =
         body.as_object().ok_or_else(|| Failure::wrong("configs must be a JSON object of names and values"))?;

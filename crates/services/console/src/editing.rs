@@ -1,4 +1,4 @@
-//! Keys and values that name a schema, as JSON that people edit and that becomes such bytes again.
+//! Converts schema-encoded keys and values to editable JSON and back.
 
 use schema_formats::avro::Form;
 use schema_formats::data::Reader;
@@ -9,12 +9,12 @@ use serde_json::Value;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Editable {
     pub(crate) text: String,
-    /// Whether it says all that the bytes do. Protobuf's JSON leaves out fields that the schema does not know.
+    /// Whether the JSON is lossless. Protobuf JSON omits fields that are not in the schema.
     pub(crate) is_whole: bool,
 }
 
-/// A part of a record as JSON for an editor; `None` for one that names no schema. `header` is the record's header with
-/// the part's schema, if it has one.
+/// Converts a key or value to editable JSON. Returns `None` if it references no schema. `header` is the record header
+/// that identifies the schema, if there is one.
 pub(crate) fn editable(reader: &mut Reader, bytes: &[u8], header: Option<&[u8]>) -> Option<Editable> {
     let (schema, data) = reader.split(bytes, header).ok()??;
     if let Schema::Json(_) = &*schema {
@@ -23,29 +23,29 @@ pub(crate) fn editable(reader: &mut Reader, bytes: &[u8], header: Option<&[u8]>)
     let exact = schema.decode(&data, Form::Exact).ok()?;
     let becomes_the_same =
         |json: &Value| encode(&schema, &data, json).is_ok_and(|again| is_same(&schema, &data, &again));
-    // Unions are easier to read without the names of their types, where each value fits one of them only.
+    // Unions are easier to read without type names, provided that each value fits only one branch.
     let plain = schema.decode(&data, Form::People).ok().filter(becomes_the_same);
     let is_whole = plain.is_some() || becomes_the_same(&exact);
     Some(Editable { text: plain.unwrap_or(exact).to_string(), is_whole })
 }
 
-/// The bytes for an edited text, in the schema that the original `like` names.
+/// Encodes edited JSON with the schema that the original bytes `like` reference.
 ///
 /// # Errors
-/// Why the text does not fit the schema.
+/// Returns the reason that the text does not match the schema.
 pub(crate) fn rewrite(reader: &mut Reader, text: &str, like: &[u8], header: Option<&[u8]>) -> Result<Vec<u8>, String> {
     let named = reader.split(like, header).map_err(|Invalid(why)| why)?;
     let (schema, data) = named.ok_or("the original record names no schema that is registered")?;
     let json: Value = serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
     let encoded = match &*schema {
-        // The text itself is the data: its numbers keep every digit.
+        // Store the text itself, so that its numbers keep every digit.
         Schema::Json(schema) => schema.validate(&json).map(|()| text.as_bytes().to_vec()),
         _ => encode(&schema, &data, &json),
     };
     let encoded = encoded.map_err(|Invalid(why)| why)?;
     match (header, wire::unframe(like)) {
         (None, Some((id, _))) => Ok(wire::frame(id, &encoded)),
-        // The header names the message, too.
+        // The header also identifies the message type.
         _ => Ok(match (&*schema, wire::take_indexes(&encoded)) {
             (Schema::Protobuf(_), Some((_, message))) => message.to_vec(),
             _ => encoded,
@@ -53,7 +53,7 @@ pub(crate) fn rewrite(reader: &mut Reader, text: &str, like: &[u8], header: Opti
     }
 }
 
-/// Data of the same schema, and in Protobuf of the same message, as `like`.
+/// Encodes `json` with `schema`. For Protobuf, uses the same message type as `like`.
 fn encode(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<u8>, Invalid> {
     match schema {
         Schema::Protobuf(schema) => {
@@ -65,10 +65,10 @@ fn encode(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<u8>, Invalid
     }
 }
 
-/// Whether both say the same. The order of a map's entries says nothing.
+/// Returns whether two encodings hold the same data, ignoring the order of map entries.
 fn is_same(schema: &Schema, one: &[u8], other: &[u8]) -> bool {
     let exact = |data| schema.decode(data, Form::Avro);
-    // Fields that the schema does not know are in no JSON, but they take room.
+    // Unknown fields do not appear in JSON, but they change the encoded length.
     let has_unknown = matches!(schema, Schema::Protobuf(_)) && one.len() != other.len();
     one == other || (!has_unknown && exact(one).is_ok_and(|one| exact(other) == Ok(one)))
 }
@@ -85,7 +85,7 @@ mod tests {
     const AVRO: &str = r#"{"type":"record","name":"R","fields":[{"name":"id","type":"long"},
         {"name":"note","type":["null","string","bytes"]},{"name":"tags","type":{"type":"map","values":"int"}}]}"#;
 
-    /// A reader that knows a schema by the id 7.
+    /// Creates a reader with one schema, registered under ID 7.
     fn reader(kind: SchemaType, text: &str) -> Reader {
         let mut state = State::default();
         let key = json!({"keytype": "SCHEMA", "subject": "s", "version": 1, "magic": 1});
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_edited_changes() {
+    fn editing_changes_only_the_edited_field() {
         let mut reader = reader(SchemaType::Avro, AVRO);
         let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("a schema");
         let record = json!({"id": 9_007_199_254_740_993_i64, "note": "a", "tags": {"x": 1, "y": 2}});
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_union_names_its_type_where_the_value_would_become_another() {
+    fn ambiguous_union_value_includes_its_type_name() {
         let mut reader = reader(SchemaType::Avro, AVRO);
         let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("a schema");
         let record = json!({"id": 1, "note": {"bytes": "a"}, "tags": {}});
@@ -123,10 +123,10 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_a_protobuf_schema_does_not_know_are_told_of() {
+    fn unknown_protobuf_fields_are_reported_as_lossy() {
         let text = "syntax = \"proto3\"; message A { string a = 1; } message B { int64 b = 2; }";
         let mut reader = reader(SchemaType::Protobuf, text);
-        // The second message with b = 5, and the same with a field 9.
+        // The second message with b = 5, then the same message with an unknown field 9.
         let known = wire::frame(7, &[wire::indexes(&[1]), vec![0x10, 5]].concat());
         let unknown = [known.clone(), vec![0x48, 1]].concat();
         assert!(editable(&mut reader, &known, None).expect("a message").is_whole);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_the_same_is_seen() {
+    fn different_data_is_detected() {
         let schema = Schema::parse(SchemaType::Avro, AVRO, &[]).expect("a schema");
         let data = |id: i64| encode(&schema, &[], &json!({"id": id, "note": null, "tags": {}})).expect("it fits");
         assert!(is_same(&schema, &data(1), &data(1)) && !is_same(&schema, &data(1), &data(2)));

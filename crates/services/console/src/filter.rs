@@ -1,7 +1,7 @@
-//! Expressions that choose records: `value.price > 10 and not key contains 'test'`.
+//! Record filter expressions, such as `value.price > 10 and not key contains 'test'`.
 //!
-//! Pure. A value is compared by its digits when both sides are numbers, and as text otherwise. A path into an array
-//! stands for its elements: one that fits is enough.
+//! This module does no I/O. Values are compared as exact decimals if both sides are numbers, and as text otherwise. A
+//! path through an array matches if any element matches.
 
 mod parse;
 
@@ -15,24 +15,24 @@ use std::cmp::Ordering;
 
 pub(crate) use parse::Refused;
 
-/// Headers in their order; names may repeat.
+/// Record headers in order. Names may repeat.
 pub(crate) type Headers = Vec<(String, Option<Vec<u8>>)>;
 
-/// A record as a user may see it.
+/// A record after decoding and masking.
 pub(crate) struct Seen<'a> {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
-    /// Milliseconds since 1970.
+    /// The timestamp, in ms since the Unix epoch.
     pub(crate) timestamp: i64,
-    /// Bytes of its key, value and headers.
+    /// Total size of the key, value and headers, in bytes.
     pub(crate) size: usize,
     pub(crate) key: Option<Cow<'a, [u8]>>,
     pub(crate) value: Option<Cow<'a, [u8]>>,
-    /// Only made when an expression asks for them.
+    /// Builds the headers lazily, only if an expression needs them.
     pub(crate) headers: &'a dyn Fn() -> Headers,
 }
 
-/// An expression that was understood.
+/// A parsed filter expression.
 #[derive(Debug)]
 pub(crate) struct Filter(Expression);
 
@@ -44,7 +44,7 @@ enum Expression {
     Test(Operand, Test),
 }
 
-/// The part of a record that is looked at.
+/// The part of a record that a test applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Operand {
     Key(Vec<Step>),
@@ -66,7 +66,7 @@ enum Test {
     Matches(Regex),
 }
 
-/// The right side of a comparison. It is looked at once here, and not for each record.
+/// The right-hand side of a comparison, parsed once rather than for each record.
 #[derive(Debug)]
 struct Literal {
     text: String,
@@ -85,22 +85,22 @@ enum Compare {
 }
 
 impl Filter {
-    /// Understands an expression.
+    /// Parses an expression.
     pub(crate) fn parse(text: &str) -> Result<Filter, Refused> {
         parse::parse(text).map(Filter)
     }
 
-    /// Records that have a text anywhere.
+    /// Returns a filter that matches records containing `text` anywhere.
     pub(crate) fn containing(text: &str) -> Filter {
         Filter(Expression::Test(Operand::Anywhere, Test::contains(text)))
     }
 
-    /// Records with exactly this key.
+    /// Returns a filter that matches records with exactly this key.
     pub(crate) fn with_key(key: &str) -> Filter {
         Filter(Expression::Test(Operand::Key(Vec::new()), Test::Compare(Compare::Equal, Literal::new(key))))
     }
 
-    /// Records that several filters choose.
+    /// Returns a filter that matches records that all of `filters` match.
     pub(crate) fn all(filters: Vec<Filter>) -> Filter {
         Filter(Expression::All(filters.into_iter().map(|filter| filter.0).collect()))
     }
@@ -109,23 +109,23 @@ impl Filter {
         self.0.holds(record)
     }
 
-    /// A text that stands in each record that is chosen, if there is one.
+    /// Returns a substring that every matching record must contain, if there is one.
     pub(crate) fn needle(&self) -> Option<Needle> {
         self.0.needle()
     }
 }
 
-/// A text that a record must have in its bytes to be chosen. Most bytes of a topic are ruled out by it, at several
-/// times the speed at which records can be read.
+/// A substring that a record's raw bytes must contain for it to match. This prefilter skips most of a topic several
+/// times faster than decoding the records.
 #[derive(Debug)]
 pub(crate) struct Needle {
     finder: Finder<'static>,
-    /// JSON may have it with escapes.
+    /// Whether JSON might contain the substring in escaped form.
     may_be_escaped: bool,
 }
 
 impl Needle {
-    /// Whether no record in these bytes is chosen.
+    /// Returns whether no record in `bytes` can match.
     pub(crate) fn rules_out(&self, bytes: &[u8]) -> bool {
         !(self.may_be_escaped && memchr(b'\\', bytes).is_some()) && self.finder.find(bytes).is_none()
     }
@@ -185,7 +185,7 @@ fn at_path(bytes: Option<&[u8]>, path: &[Step], test: &Test) -> bool {
     let Some(bytes) = bytes else { return test.passes_without() };
     if path.is_empty() {
         return match test {
-            // A number as bytes is compared as what it stands for.
+            // A binary integer is compared by its numeric value.
             Test::Compare(..) => test.passes(plain(bytes).as_bytes()),
             _ => test.passes(bytes),
         };
@@ -201,8 +201,8 @@ fn at_path(bytes: Option<&[u8]>, path: &[Step], test: &Test) -> bool {
     if is_there { passes } else { test.passes_without() }
 }
 
-/// A whole key, value or header as text: a string of JSON without its quotes, an integer of Kafka's serializers by its
-/// digits.
+/// Converts a whole key, value or header to text. JSON strings lose their quotes, and integers from Kafka's serializers
+/// become decimal digits.
 pub(crate) fn plain(bytes: &[u8]) -> Cow<'_, str> {
     match (integer(bytes), bytes) {
         (Some(number), _) => Cow::Owned(number.to_string()),
@@ -211,7 +211,7 @@ pub(crate) fn plain(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// The number in 4 or 8 bytes that are no text.
+/// Decodes 4 or 8 bytes as a big-endian integer, unless they are printable text.
 pub(crate) fn integer(bytes: &[u8]) -> Option<i64> {
     let number = match bytes.len() {
         4 => i32::from_be_bytes(bytes.try_into().ok()?).into(),
@@ -227,11 +227,11 @@ impl Test {
         Test::Contains(Box::new(Finder::new(text).into_owned()))
     }
 
-    /// The text that whole keys, values and headers have in them if they pass.
+    /// Returns a substring that a whole key, value or header must contain to pass this test.
     fn needle(&self) -> Option<Needle> {
         match self {
             Test::Contains(finder) => Some(Needle { finder: (**finder).clone(), may_be_escaped: false }),
-            // A number may be written in other ways, and as bytes.
+            // A number has several textual forms, and may also be binary.
             Test::Compare(Compare::Equal, with) if !with.text.is_empty() && !with.is_number => {
                 Some(Needle { finder: Finder::new(&with.text).into_owned(), may_be_escaped: true })
             }
@@ -255,7 +255,7 @@ impl Test {
         }
     }
 
-    /// For what is not there, or null.
+    /// Returns whether a missing or null value passes.
     fn passes_without(&self) -> bool {
         matches!(self, Test::IsNull | Test::Compare(Compare::NotEqual, _))
     }
@@ -267,7 +267,7 @@ impl Literal {
         Literal { text: text.to_owned(), is_number, integer: text.parse().ok().filter(|_| is_number) }
     }
 
-    /// Whether `text` is less than this, the same, or greater.
+    /// Compares `text` with this literal, and returns the ordering of `text`.
     fn compare(&self, text: &[u8]) -> Ordering {
         let as_numbers = || Some(Number::parse(std::str::from_utf8(text).ok()?)?.compare(&Number::parse(&self.text)?));
         self.is_number.then(as_numbers).flatten().unwrap_or_else(|| text.cmp(self.text.as_bytes()))

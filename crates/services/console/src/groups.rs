@@ -1,4 +1,4 @@
-//! Groups: the list with how far each is behind, and one with its members, offsets and rebalances.
+//! Group pages: the list of groups with their lag, and one group's members, offsets and rebalances.
 
 use crate::lags::read;
 use crate::query::Query;
@@ -44,7 +44,7 @@ pub(crate) async fn show(desk: &Desk, group: &str, query: &Query) -> Replied {
     })))
 }
 
-/// The member that has each partition.
+/// Maps each partition to the member that it is assigned to.
 fn owners(group: &GroupDescription) -> BTreeMap<Place, String> {
     let mut owners = BTreeMap::new();
     for member in &group.members {
@@ -55,7 +55,7 @@ fn owners(group: &GroupDescription) -> BTreeMap<Place, String> {
     owners
 }
 
-/// The last rebalances, the newest first; null where the coordinator keeps none, as Apache Kafka's.
+/// Returns the recent rebalances, newest first, or null if the coordinator keeps no history, as in Apache Kafka.
 fn journal(group: &GroupDescription) -> Result<Value, Failure> {
     let Some(json) = &group.journal else { return Ok(Value::Null) };
     let mut journal = read(json)?;

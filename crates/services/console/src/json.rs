@@ -1,40 +1,40 @@
-//! Places in JSON text, found without building what stands around them.
+//! Finds values in JSON text by path, without parsing the whole document.
 //!
-//! Numbers keep every digit that way, and a search through gigabytes allocates nothing. The text need not be checked
-//! before: the walk ends where it is no JSON any more.
+//! Numbers keep every digit, and searching gigabytes allocates nothing. The text need not be validated first: the scan
+//! stops at the first invalid JSON.
 
 use memchr::memchr2;
 use std::borrow::Cow;
 
-/// An array or object in another one, and so on: deeper ones are not looked into.
+/// Maximum nesting depth. Deeper arrays and objects are not searched.
 const DEPTH_MAX: usize = 128;
 
-/// A step on the way to a value.
+/// One step of a JSON path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Field(String),
     Index(usize),
 }
 
-/// Calls `visit` with the text of each value at `path`. An array on the way that the path does not number stands for
-/// all of its elements.
+/// Calls `visit` with the text of each value at `path`. If the path does not index an array along the way, all of its
+/// elements are searched.
 pub(crate) fn select<'a>(json: &'a [u8], path: &[Step], visit: &mut impl FnMut(&'a [u8])) {
     walk(json, path, visit, DEPTH_MAX);
 }
 
-/// The first value at `path`.
+/// Returns the first value at `path`.
 pub(crate) fn first<'a>(json: &'a [u8], path: &[Step]) -> Option<&'a [u8]> {
     let mut found = None;
     select(json, path, &mut |value| found = found.or(Some(value)));
     found
 }
 
-/// The first value of a field of the outermost object.
+/// Returns the first value of a top-level field.
 pub(crate) fn field<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
     first(json, &[Step::Field(name.to_owned())])
 }
 
-/// A string without its quotes and escapes, anything else as it stands there.
+/// Unquotes and unescapes a JSON string. Returns any other value unchanged.
 pub(crate) fn text(value: &[u8]) -> Cow<'_, str> {
     match value {
         [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => String::from_utf8_lossy(inner),
@@ -71,7 +71,7 @@ fn walk<'a>(json: &'a [u8], path: &[Step], visit: &mut impl FnMut(&'a [u8]), dep
     }
 }
 
-/// Whether a name between quotes is this one, however it is escaped.
+/// Returns whether the raw contents of a quoted key equal `name` after unescaping.
 fn is_name(key: &[u8], name: &str) -> bool {
     match key.contains(&b'\\') {
         false => key == name.as_bytes(),
@@ -85,7 +85,7 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// The next byte that is no space.
+    /// Skips whitespace and returns the next byte.
     fn peek(&mut self) -> Option<u8> {
         while self.text.get(self.at)?.is_ascii_whitespace() {
             self.at += 1;
@@ -97,7 +97,7 @@ impl<'a> Cursor<'a> {
         (self.peek()? == byte).then(|| self.at += 1)
     }
 
-    /// The inside of the string that begins here.
+    /// Consumes a string and returns its raw contents.
     fn string(&mut self) -> Option<&'a [u8]> {
         self.expect(b'"')?;
         let begin = self.at;
@@ -112,7 +112,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The text of the value that begins here.
+    /// Consumes a value and returns its text.
     fn value(&mut self) -> Option<&'a [u8]> {
         let first = self.peek()?;
         let begin = self.at;
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_found_as_they_are_written() {
+    fn values_are_returned_verbatim() {
         let json = r#" {"a" : 1.10, "b":{"a":[1,{"c":"x\"}"},{"c":null}]}, "a":2} "#;
         assert_eq!(found(json, &[name("a")]), ["1.10", "2"], "a name may stand there twice");
         assert_eq!(found(json, &[name("b"), name("a"), name("c")]), [r#""x\"}""#, "null"], "of all elements");
@@ -201,13 +201,13 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_found_however_it_is_escaped() {
+    fn escaped_field_names_match() {
         assert_eq!(field(br#"{"c\u0061rd":7}"#, "card"), Some(&b"7"[..]));
     }
 
-    /// Fields are hidden by this walk, so it has to find each that a reader of JSON does.
+    /// Masking relies on this scan, so it must find every field that a JSON parser finds.
     #[test]
-    fn every_field_that_a_reader_finds_is_found() {
+    fn finds_every_field_that_a_json_parser_finds() {
         fn all(value: &serde_json::Value, path: &mut Vec<Step>, found: &mut Vec<(Vec<Step>, String)>) {
             found.push((path.clone(), value.to_string()));
             if let Some(fields) = value.as_object() {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_text_ends_the_walk() {
+    fn malformed_json_ends_the_scan() {
         for json in ["", "{", r#"{"a"#, r#"{"a":"#, r#"{"a":"\"#, "[1", "{]", r#"{"a" 1}"#, "[,]", "[}]"] {
             assert_eq!(found(json, &[name("a"), name("b")]), [""; 0], "{json}");
         }

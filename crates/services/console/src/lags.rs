@@ -1,7 +1,8 @@
-//! How far groups are behind, by what any broker tells: committed offsets and the ends of logs.
+//! Consumer lag computed from what any broker reports: committed offsets and log start and end offsets.
 //!
-//! A difference of offsets is no count of records: markers of transactions, and what was compacted away, are in it. So
-//! each number here is an "at most", in the same form as the counts of a node that knows better.
+//! An offset difference is not a record count, because it includes transaction markers and compacted records. Every
+//! number here is therefore an upper bound, in the same format as the exact counts from a coordinator that provides
+//! them.
 
 use crate::reply::Failure;
 use crate::{Desk, EARLIEST, LATEST};
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use tokio::time::{Duration, Instant};
 
-/// Where a reader of committed records is in a partition.
+/// The lag of a `read_committed` consumer in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lag {
     records: i64,
@@ -22,14 +23,14 @@ fn lag(committed: i64, begin: i64, end: i64) -> Lag {
     Lag { records: (end - committed.max(begin)).max(0), lost: (begin - committed.max(0)).max(0) }
 }
 
-/// Summaries by the ids of their groups.
+/// Lag summaries by group ID.
 pub(crate) type Lags = BTreeMap<String, Value>;
 
-/// Offsets of many groups are not asked for again sooner.
+/// How long the offset-based lag summaries are cached.
 const HOLD: Duration = Duration::from_secs(15);
 
-/// All groups, and how far each is behind: as its coordinator counts it, or else by offsets. A group that has committed
-/// nothing has no lag.
+/// Returns all groups with their lag, as reported by the coordinator or else computed from offsets. A group without
+/// committed offsets has no lag.
 pub(crate) async fn groups(desk: &Desk) -> Result<Vec<(ListedGroup, Option<Value>)>, Failure> {
     let groups = desk.admin.list_groups_with(&[], &[], true).await?;
     let others: Vec<&ListedGroup> = groups.iter().filter(|group| group.lag.is_none()).collect();
@@ -49,7 +50,7 @@ pub(crate) async fn groups(desk: &Desk) -> Result<Vec<(ListedGroup, Option<Value
     groups.into_iter().map(with_lag).collect()
 }
 
-/// A group's lag: the JSON that its coordinator has `counted`, or else the summary of its offsets.
+/// Returns a group's lag: the coordinator's JSON in `counted` if present, or else the offset-based summary.
 fn summary_of(counted: Option<&str>, by_offsets: Option<&Value>) -> Result<Option<Value>, Failure> {
     match counted {
         Some(json) => crate::lags::read(json).map(Some),
@@ -57,7 +58,7 @@ fn summary_of(counted: Option<&str>, by_offsets: Option<&Value>) -> Result<Optio
     }
 }
 
-/// A summary of each group; null for one that has committed nothing.
+/// Computes a lag summary for each group, or null for a group without committed offsets.
 async fn summaries(desk: &Desk, groups: &[&ListedGroup]) -> Result<Lags, Failure> {
     let mut committed: BTreeMap<&str, BTreeMap<Place, i64>> = BTreeMap::new();
     for group in groups.iter().filter(|group| group.group_type != "share") {
@@ -93,7 +94,8 @@ async fn summaries(desk: &Desk, groups: &[&ListedGroup]) -> Result<Lags, Failure
     Ok(groups.iter().map(of).collect())
 }
 
-/// The lag of a group in each partition, also without a commit. `members` says which member reads a partition.
+/// Returns a group's lag per partition, including partitions without a committed offset. `members` maps partitions to
+/// their assigned members.
 pub(crate) async fn partitions(
     desk: &Desk,
     group: &str,
@@ -139,7 +141,7 @@ fn partition((topic, number): &Place, of: &GroupLag, member: Option<&String>, no
     })
 }
 
-/// JSON that the coordinator has sent.
+/// Parses JSON sent by the coordinator.
 pub(crate) fn read(json: &str) -> Result<Value, Failure> {
     let unreadable = |error| Failure::new(502, format!("the group coordinator's response cannot be read: {error}"));
     serde_json::from_str(json).map_err(unreadable)
@@ -150,14 +152,14 @@ mod tests {
     use super::{Lag, lag, summary_of};
 
     #[test]
-    fn a_lag_that_cannot_be_read_is_an_error_and_not_an_absent_lag() {
+    fn malformed_lag_is_an_error_not_a_missing_lag() {
         assert!(matches!(summary_of(None, None), Ok(None)));
         assert!(matches!(summary_of(Some(r#"{"records": 7}"#), None), Ok(Some(lag)) if lag["records"] == 7));
         assert!(summary_of(Some(r#"{"records""#), None).is_err());
     }
 
     #[test]
-    fn no_group_is_behind_by_less_than_nothing() {
+    fn lag_is_never_negative() {
         assert_eq!(lag(40, 0, 100), Lag { records: 60, lost: 0 });
         assert_eq!(lag(50, 80, 100), Lag { records: 20, lost: 30 });
         assert_eq!(lag(100, 0, 10), Lag { records: 0, lost: 0 });

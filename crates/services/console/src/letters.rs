@@ -1,18 +1,18 @@
-//! Dead letters: records that a program has given up on, with headers that say where they came from.
+//! Dead-letter records: records that an application failed to process, with headers that identify their source.
 //!
-//! Pure. Four families of programs write them: Kafka Connect, Spring, Kafka Streams, and the broker for share groups. A
-//! letter that was sent back and failed again has its headers twice, and the last ones are the newest.
+//! This module does no I/O. Four frameworks write them: Kafka Connect, Spring, Kafka Streams, and the broker for share
+//! groups. A record that was redriven and failed again has duplicate headers, of which the last are the newest.
 
 use crate::filter::Headers;
 
-/// How a family names its headers, after its prefix.
+/// A framework's dead-letter header names, relative to its prefix.
 struct Family {
     name: &'static str,
     prefix: &'static str,
     topic: &'static str,
     partition: &'static str,
     offset: &'static str,
-    /// The time of the record, where the letter has another one.
+    /// The header with the original timestamp, if the dead-letter record has a different one.
     timestamp: Option<&'static str>,
     reason: &'static str,
 }
@@ -57,30 +57,31 @@ const FAMILIES: [Family; 4] = [
 ];
 const SHARE_GROUP: &str = "a share group";
 
-/// Where a dead letter came from.
+/// The source of a dead-letter record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
-    /// The program that gave it up.
+    /// The framework that dead-lettered the record.
     pub(crate) by: &'static str,
     pub(crate) topic: String,
     pub(crate) partition: Option<i32>,
     pub(crate) offset: Option<i64>,
-    /// Its own time, where the letter's is that of the failure.
+    /// Timestamp of the original record, if the dead-letter record carries the time of the failure.
     pub(crate) timestamp: Option<i64>,
-    /// In the words of the program.
+    /// The error message from the framework.
     pub(crate) reason: Option<String>,
 }
 
 impl Origin {
-    /// Whether the letter lacks what only the original record has: a share group's has none of its headers.
+    /// Returns whether a redrive must read the original record. A share group's dead-letter record lacks the original
+    /// headers.
     pub(crate) fn needs_original(&self) -> bool {
         self.by == SHARE_GROUP
     }
 }
 
-/// Where a record came from; `None` when it is no dead letter.
+/// Returns the source of a record, or `None` if it is not a dead-letter record.
 pub(crate) fn origin(headers: &Headers) -> Option<Origin> {
-    // The family whose headers stand last gave it up last.
+    // The framework whose headers come last is the one that dead-lettered it most recently.
     let last = headers.iter().rev().find_map(|(name, _)| family(name))?;
     let value = |name: &str| {
         let name = format!("{}{name}", last.prefix);
@@ -98,7 +99,7 @@ pub(crate) fn origin(headers: &Headers) -> Option<Origin> {
     })
 }
 
-/// The headers that the record had before it failed, in their order.
+/// Returns the record's original headers in order, without the dead-letter headers.
 pub(crate) fn own_headers(headers: &Headers) -> Headers {
     headers.iter().filter(|(name, _)| family(name).is_none()).cloned().collect()
 }
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_of_spring_says_its_place_in_bytes() {
+    fn spring_dead_letter_has_binary_partition_and_offset() {
         let mut letter = headers(&[
             ("trace", b"a"),
             ("kafka_dlt-original-topic", b"old"),
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn others_say_it_as_text() {
+    fn other_frameworks_use_text_headers() {
         for (prefix, by) in [
             ("__connect.errors.", "Kafka Connect"),
             ("__streams.errors.", "Kafka Streams"),
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn other_records_are_no_letters() {
+    fn ordinary_records_are_not_dead_letters() {
         assert_eq!(origin(&headers(&[("topic", b"x")])), None);
         assert_eq!(origin(&headers(&[("__dlq.errors.group", b"g")])), None, "it does not say where it came from");
     }

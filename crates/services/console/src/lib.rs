@@ -1,8 +1,7 @@
-//! A web page of a Kafka cluster, and the JSON API that it asks: both for any cluster, since all of it comes by Kafka's
-//! protocol.
+//! Web console and its JSON API. Both work with any Kafka cluster, because all data comes through the Kafka protocol.
 //!
-//! Each request runs on a client that is logged in as the user who asks, so that the cluster's ACLs say what he sees
-//! and does. Nothing is asked of other machines, and no page shows what it does not know.
+//! Each request runs on a client authenticated as the requesting user, so the cluster's ACLs determine what that user
+//! can see and do. Pages load nothing from other hosts, and never show data that the console does not have.
 
 mod access;
 mod api;
@@ -52,15 +51,15 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 const SERVICE: &str = "thalweg-console";
-/// Somebody waits for a page: after this time he is told why there is none.
+/// Timeout for cluster requests. A user is waiting for the page, and sees an error after this time.
 const PATIENCE: Duration = Duration::from_secs(8);
-/// Schemas that were read are not read again sooner.
+/// How long loaded schemas are cached.
 const SCHEMAS_HOLD: Duration = Duration::from_secs(5);
-/// Kafka's names for the ends of a log.
+/// Kafka's ListOffsets timestamps for the start and end of a log.
 pub(crate) const EARLIEST: i64 = -2;
 pub(crate) const LATEST: i64 = -1;
-/// Sent with every answer. No script and no style comes from elsewhere, no other page may show this one in itself, and
-/// no text becomes a part of the page's code.
+/// Security headers sent with every response. They block external scripts and styles, framing by other pages, and
+/// injection of text as code.
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
@@ -75,20 +74,20 @@ const HEADERS: [(&str, &str); 6] = [
     ("x-frame-options", "DENY"),
 ];
 
-/// The operator's choices for everybody.
+/// Console settings, which apply to all users.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// No user changes anything here, also where his rights allow it.
+    /// Whether to reject all changes, even those that a user's ACLs allow.
     pub is_read_only: bool,
-    /// Fields that nobody sees here.
+    /// Fields that are masked for all users.
     pub masks: Masks,
     /// The audit log of the console's own node.
     pub audit: Option<PathBuf>,
-    /// Answers statements; without it there is no such page.
+    /// The SQL engine. Without one, there is no SQL page.
     pub sql: Option<Arc<dyn Sql>>,
-    /// An identity provider at which users log in. Its tokens have to be good for the brokers.
+    /// The OIDC identity provider for logins. The brokers must accept its tokens.
     pub oidc: Option<Arc<Oidc>>,
-    /// The start of the console's addresses as browsers know them, where that is not what they ask for.
+    /// The console's external base URL, if it differs from the one in requests.
     pub url: Option<String>,
 }
 
@@ -116,39 +115,39 @@ pub async fn serve(
     http_server::serve(listener, move |request| answer(Rc::clone(&service), request)).await
 }
 
-/// All that users share.
+/// State shared by all users.
 pub(crate) struct Service {
     users: Users,
     takes_passwords: bool,
     cluster: Cluster,
-    /// Connected when it is first needed: the page is there before its cluster.
+    /// The console's own client. Connected lazily, so the console can start before the cluster is up.
     own: OnceCell<Client>,
     sessions: RefCell<Sessions>,
-    /// At an identity provider.
+    /// OIDC logins in progress.
     logins: oidc::Logins,
-    /// By the logins of their users.
+    /// Per-user state, keyed by login.
     desks: RefCell<BTreeMap<String, Rc<Desk>>>,
-    /// Schemas of records.
+    /// The decoder for schema-encoded records.
     reader: RefCell<Reader>,
     schemas_read: Cell<Option<Instant>>,
-    /// Whether a record may name one that is known.
+    /// Whether any schemas are known that a record could reference.
     has_schemas: Cell<bool>,
     pub(crate) settings: Settings,
 }
 
-/// The connection of one user, and what is kept for him.
+/// One user's cluster connection and cached state.
 pub(crate) struct Desk {
     user: Rc<User>,
     pub(crate) client: Client,
     pub(crate) admin: Admin,
-    /// Lags by offsets, which cost a request a group.
+    /// Cached offset-based lag, which costs one request per group.
     lags: RefCell<Option<(Instant, Rc<lags::Lags>)>>,
-    /// Made with the first record that he writes.
+    /// Created when the user first produces a record.
     producer: OnceCell<Producer>,
 }
 
 impl Service {
-    /// The service's own client, which has the rights of those who need not log in.
+    /// Returns the console's own client, which has the permissions of users who need not log in.
     async fn own(&self) -> Result<&Client, Failure> {
         let connect = async || {
             let security = self.cluster.security.clone();
@@ -162,7 +161,7 @@ impl Service {
         self.own.get_or_try_init(connect).await.map_err(Failure::from)
     }
 
-    /// The user's desk, which lasts as long as his login.
+    /// Returns the user's connection and cached state, which last as long as the login.
     pub(crate) async fn desk(&self, user: Rc<User>) -> Result<Rc<Desk>, Failure> {
         let name = user.key().to_owned();
         let known = self.desks.borrow().get(&name).filter(|desk| Rc::ptr_eq(&desk.user, &user)).map(Rc::clone);
@@ -174,7 +173,7 @@ impl Service {
             None => self.own().await?.clone(),
         };
         let mut desks = self.desks.borrow_mut();
-        // A user who has not been here for long is remembered by this map alone.
+        // Drop inactive users, which only this map still references.
         desks.retain(|_, desk| Rc::strong_count(&desk.user) > 1);
         let admin = Admin::new(client.clone());
         let desk = Rc::new(Desk { user, client, admin, lags: RefCell::default(), producer: OnceCell::new() });
@@ -182,7 +181,7 @@ impl Service {
         Ok(desk)
     }
 
-    /// Reads the schemas again, unless that was done a moment ago.
+    /// Reloads the schemas, unless they were loaded recently.
     pub(crate) async fn learn_schemas(&self) {
         if self.schemas_read.get().is_some_and(|read| read.elapsed() < SCHEMAS_HOLD) {
             return;
@@ -199,7 +198,7 @@ impl Service {
                 self.has_schemas.set(has_others || state.highest_id(None) > 0);
                 *self.reader.borrow_mut() = Reader::new(state);
             }
-            // Records are shown as bytes then.
+            // Records are then shown as raw bytes.
             Err(failure) => tracing::warn!(why = failure.message(), "failed to load record schemas"),
         }
     }
@@ -207,7 +206,7 @@ impl Service {
 
 impl Desk {
     pub(crate) async fn producer(&self) -> Result<&Producer, Failure> {
-        // Without idempotence: a refused record would leave a gap in the sequence numbers, and end the producer.
+        // Disable idempotence: a rejected record would leave a gap in the sequence numbers and fail the producer.
         let options =
             client::ProducerOptions { linger: Duration::ZERO, idempotent: false, ..client::ProducerOptions::default() };
         Ok(self.producer.get_or_try_init(|| Producer::new(self.client.clone(), options)).await?)

@@ -1,4 +1,4 @@
-//! Logins at an identity provider, as a browser goes through them: to its page, and back with a code.
+//! Browser side of an OIDC login: the redirect to the identity provider, and the callback with the authorization code.
 
 use crate::Service;
 use crate::oidc::{COOKIE, Oidc, RETURN};
@@ -9,7 +9,7 @@ use auth::Credentials;
 use http_server::{Answer, Body, Request, Response};
 use tokio::time::Instant;
 
-/// Answers with the next page; a failure is a sentence, since a person reads it.
+/// Responds with a redirect to the next page. Errors are plain text, because a person reads them.
 pub(crate) async fn answer(service: &Service, path: &[&str], request: &Request) -> Answer {
     let Some(oidc) = &service.settings.oidc else {
         return Response::text(404, "no identity provider is configured: set one with --console-oidc").into();
@@ -19,7 +19,7 @@ pub(crate) async fn answer(service: &Service, path: &[&str], request: &Request) 
         [] => begin(service, oidc, request, &query).await,
         _ => end(service, oidc, request, &query).await,
     };
-    // With 401 a browser would ask for a password in a window of its own.
+    // A 401 would make the browser show its own password dialog.
     let status = |failure: &Failure| if failure.status() == 401 { 403 } else { failure.status() };
     answered.unwrap_or_else(|failure| Response::text(status(&failure), failure.message()).into())
 }
@@ -29,7 +29,7 @@ fn to(page: &str, cookie: (&'static str, String)) -> Answer {
     Answer { response, headers: vec![("location", page.to_owned()), cookie] }
 }
 
-/// The address to come back to, as the provider knows it.
+/// Returns the redirect URI registered with the provider.
 fn back(service: &Service, request: &Request) -> String {
     let base = service.settings.url.clone().unwrap_or_else(|| request.base("localhost"));
     format!("{}{RETURN}", base.trim_end_matches('/'))
@@ -51,7 +51,8 @@ async fn end(service: &Service, oidc: &Oidc, request: &Request, query: &Query) -
     let missing = |name| Failure::wrong(format!("the identity provider's response has no `{name}`"));
     let state = query.get("state").ok_or_else(|| missing("state"))?;
     let code = query.get("code").ok_or_else(|| missing("code"))?;
-    // Else somebody could send a link that logs its reader in as another user, who then sees what he does.
+    // Prevents login CSRF: a link could otherwise log its victim in as an attacker, who then sees the victim's
+    // activity.
     if request.cookie(COOKIE) != Some(state) {
         return Err(Failure::new(403, "this login was started in another browser"));
     }
@@ -62,7 +63,7 @@ async fn end(service: &Service, oidc: &Oidc, request: &Request, query: &Query) -
     Ok(to(&then, cookie(Some(&name), request.is_secure)))
 }
 
-/// Gets a session's next token when the last one is about to end. Where there is none, the user logs in again.
+/// Refreshes a session's token shortly before it expires. Without a refresh token, the user must log in again.
 pub(crate) async fn renew(service: &Service, session: &str) {
     let due = service.sessions.borrow_mut().renewal(Instant::now(), session);
     let (Some(oidc), Some(renewal)) = (&service.settings.oidc, due) else { return };

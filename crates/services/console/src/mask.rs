@@ -1,16 +1,16 @@
-//! Fields that no user sees here, also where his rights allow it.
+//! Masks record fields for all users, regardless of their ACLs.
 //!
-//! Pure. Bytes are hidden before anything else is done with them: before a search compares them, so that no search can
-//! guess them. Bytes that are no JSON are hidden as a whole where a field of it should be.
+//! This module does no I/O. Masking happens before any other processing, including searches, so that a search cannot
+//! guess masked values. If a field must be masked but the data is not JSON, all of it is masked.
 
 use crate::json::{self, Step};
 use std::borrow::Cow;
 use types::ConfigError;
 
-/// Stands for what is hidden, also in JSON.
+/// The placeholder for masked data, which is also valid JSON.
 const HIDDEN: &[u8] = b"\"(hidden)\"";
 
-/// The part of a record that has a field.
+/// The part of a record that a rule masks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     Key(Vec<Step>),
@@ -18,11 +18,11 @@ enum Part {
     Header(String),
 }
 
-/// All rules.
+/// All masking rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Masks(Vec<(String, Part)>);
 
-/// The rules of one topic.
+/// The masking rules for one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TopicMasks {
     key: Vec<Vec<Step>>,
@@ -31,10 +31,10 @@ pub(crate) struct TopicMasks {
 }
 
 impl Masks {
-    /// Adds a rule: `customers:value.email`, `orders-*:key`, `orders:header.user`.
+    /// Adds a rule, such as `customers:value.email`, `orders-*:key` or `orders:header.user`.
     ///
     /// # Errors
-    /// When it is none, with what a rule looks like.
+    /// Returns an error with the expected syntax if the rule is malformed.
     pub fn add(&mut self, rule: &str) -> Result<(), ConfigError> {
         let wrong = || {
             format!(
@@ -56,7 +56,7 @@ impl Masks {
         Ok(())
     }
 
-    /// Whether something of a topic's records is hidden.
+    /// Returns whether any rule applies to the topic.
     #[must_use]
     pub fn hide_some_of(&self, topic: &str) -> bool {
         !self.of(topic).is_empty()
@@ -127,7 +127,7 @@ fn hide<'a>(paths: &[Vec<Step>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]> {
     places.sort_unstable();
     let (mut shown, mut at) = (Vec::with_capacity(bytes.len()), 0);
     for (begin, end) in places {
-        // A field inside of one that is hidden is hidden with it.
+        // A field nested in a masked field is already masked.
         if begin >= at {
             shown.extend_from_slice(&bytes[at..begin]);
             shown.extend_from_slice(HIDDEN);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_hidden_wherever_they_are() {
+    fn fields_are_masked_in_every_position() {
         let of = masks(&["customers:value.card", "cust*:value.who.email", "customers:header.user"]).of("customers");
         let hidden = |json: &str| {
             let shown = of.value(Cow::Owned(json.as_bytes().to_vec()));
@@ -170,14 +170,14 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_value_is_hidden_with_its_fields() {
+    fn masking_a_value_also_masks_its_fields() {
         let of = masks(&["t:value", "t:value.a", "t:key.a.b", "t:key.a"]).of("t");
         assert_eq!(&*of.value(Cow::Borrowed(br#"{"a":1}"#)), br#""(hidden)""#);
         assert_eq!(&*of.key(Cow::Borrowed(br#"{"a":{"b":1}}"#)), br#"{"a":"(hidden)"}"#);
     }
 
     #[test]
-    fn a_rule_that_hides_nothing_is_refused() {
+    fn malformed_rule_is_rejected() {
         for rule in ["", "value.a", ":value", "t:", "t:values.a", "t:header", "t:value.", "t:value..a"] {
             assert!(Masks::default().add(rule).is_err(), "{rule}");
         }

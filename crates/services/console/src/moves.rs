@@ -1,6 +1,6 @@
-//! Offsets of groups that are moved: first a plan that says what would change, then the change that it says.
+//! Group offset resets in two steps: a plan that previews the change, then its execution.
 //!
-//! The plan has the offsets of now as well, so that a second change with these takes the first one back.
+//! The plan includes the current offsets, so a second reset to those offsets undoes the first.
 
 use crate::reply::{self, Failure, Replied, ok};
 use crate::{Desk, EARLIEST, LATEST};
@@ -9,17 +9,17 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
-/// Where offsets are to go.
+/// The target of an offset reset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Target {
     Earliest,
     Latest,
     Offset(i64),
-    /// To the first record of this time or a later one, in milliseconds since 1970.
+    /// The first record at or after this time, in ms since the Unix epoch.
     Time(i64),
-    /// By so many records, back when negative.
+    /// A shift by this many offsets; negative values move backward.
     Shift(i64),
-    /// To where another group is.
+    /// Another group's committed offsets.
     Group(String),
 }
 
@@ -46,24 +46,24 @@ impl Target {
     }
 }
 
-/// A partition with its log's ends, what a group has committed there, and what a target has found.
+/// A partition's log start and end offsets, the group's committed offset, and the offset looked up for the target.
 #[derive(Clone, Copy, Debug)]
 struct At {
     begin: i64,
     end: i64,
     committed: Option<i64>,
-    /// Of the time that is looked for, or of the other group.
+    /// The offset for the target time, or the other group's offset.
     found: Option<i64>,
 }
 
 impl Target {
-    /// The new offset; `None` when there is none to go to.
+    /// Returns the new offset, or `None` if the target has none for this partition.
     fn offset(&self, at: &At) -> Option<i64> {
         let wanted = match self {
             Target::Earliest => at.begin,
             Target::Latest => at.end,
             Target::Offset(offset) => *offset,
-            // A partition without a record of that time or a later one goes to its end.
+            // A partition with no record at or after that time resets to its end.
             Target::Time(_) => at.found.filter(|offset| *offset >= 0).unwrap_or(at.end),
             Target::Shift(by) => at.committed?.saturating_add(*by),
             Target::Group(_) => at.found?,
@@ -104,7 +104,7 @@ pub(crate) async fn plan(desk: &Desk, group: &str, body: &Value) -> Replied {
     Ok(ok(&json!({"moves": places.iter().map(row).collect::<Vec<_>>(), "why_not": why_not})))
 }
 
-/// Whether it is a share group, and why its offsets cannot be moved now.
+/// Returns whether the group is a share group, and the reason that its offsets cannot be reset now, if any.
 async fn state(desk: &Desk, group: &str) -> Result<(bool, Option<String>), Failure> {
     match desk.admin.describe_group(group, false).await {
         Ok(found) => {
@@ -114,7 +114,7 @@ async fn state(desk: &Desk, group: &str) -> Result<(bool, Option<String>), Failu
             });
             Ok((found.group_type == "share", why_not))
         }
-        // It begins with the offsets that are set here.
+        // A new group starts with the offsets that are set here.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok((false, None)),
         Err(error) => Err(error.into()),
     }
@@ -129,7 +129,7 @@ async fn committed(desk: &Desk, group: &str, is_share: bool) -> Result<BTreeMap<
     Ok(offsets.map(|(place, one)| (place, one.offset)).collect())
 }
 
-/// All partitions of these topics, or of those in which the group has committed.
+/// Returns all partitions of `topics`, or of the topics for which the group has committed offsets.
 async fn places(desk: &Desk, topics: &Value, committed: &BTreeMap<Place, i64>) -> Result<BTreeSet<Place>, Failure> {
     let named: BTreeSet<&str> = match topics.as_array() {
         Some(topics) => topics.iter().filter_map(Value::as_str).collect(),
@@ -150,7 +150,7 @@ async fn places(desk: &Desk, topics: &Value, committed: &BTreeMap<Place, i64>) -
     Ok(places)
 }
 
-/// Commits offsets as given; null takes a commit away.
+/// Commits the given offsets. A null offset deletes the committed offset.
 pub(crate) async fn carry_out(desk: &Desk, group: &str, body: &Value) -> Replied {
     let wrong = || Failure::wrong("`offsets` must be a list of {\"topic\": .., \"partition\": .., \"to\": ..}");
     let (mut set, mut removed) = (BTreeMap::new(), Vec::new());
@@ -178,7 +178,7 @@ pub(crate) async fn carry_out(desk: &Desk, group: &str, body: &Value) -> Replied
     if !set.is_empty() {
         let commit = |offset| CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
         let offsets = set.into_iter().map(|(place, offset)| (place, commit(offset))).collect();
-        // A member may have joined since: then the coordinator refuses.
+        // If a member has joined since the check, the coordinator rejects this.
         desk.admin.commit_group_offsets(group, &offsets).await?;
     }
     if !removed.is_empty() {
@@ -193,7 +193,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn offsets_go_where_they_are_sent_and_stay_in_the_log() {
+    fn reset_targets_are_clamped_to_the_log() {
         let at = At { begin: 10, end: 100, committed: Some(50), found: Some(70) };
         let to = |target| Target::read(&target).expect("a target").offset(&at);
         assert_eq!((to(json!("earliest")), to(json!("latest"))), (Some(10), Some(100)));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn other_targets_are_refused() {
+    fn invalid_targets_are_rejected() {
         for to in
             [json!(null), json!("now"), json!({}), json!({"offset": -1}), json!({"offset": 1, "shift": 1}), json!(5)]
         {

@@ -1,8 +1,8 @@
-//! Numbers compared by their digits. As doubles, 9007199254740993 and 9007199254740992 would be the same.
+//! Exact decimal comparison. As doubles, 9007199254740993 and 9007199254740992 would be equal.
 
 use std::cmp::Ordering;
 
-/// A decimal number as it is written.
+/// A decimal number in its textual form.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Number<'a> {
     is_negative: bool,
@@ -12,7 +12,7 @@ pub(crate) struct Number<'a> {
 }
 
 impl<'a> Number<'a> {
-    /// Reads digits with a point and an exponent, as JSON and people write them.
+    /// Parses a decimal number with an optional fraction and exponent.
     pub(crate) fn parse(text: &'a str) -> Option<Number<'a>> {
         let text = text.trim();
         let (is_negative, rest) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
@@ -27,7 +27,7 @@ impl<'a> Number<'a> {
         is_number.then_some(Number { is_negative, whole, fraction, exponent: i64::from(exponent) })
     }
 
-    /// The digits from the first one that is not 0 on, and the power of ten of that one; `None` for zero.
+    /// Returns the power of ten of the first nonzero digit, and the digits from there on. Returns `None` for zero.
     fn significant(&self) -> Option<(i64, impl Iterator<Item = u8>)> {
         let digits = || self.whole.iter().chain(self.fraction).copied();
         let zeros = digits().position(|digit| digit != b'0')?;
@@ -54,7 +54,7 @@ impl<'a> Number<'a> {
     }
 }
 
-/// Digits after the same point; the shorter one goes on with zeros.
+/// Compares two aligned digit sequences, padding the shorter one with zeros.
 fn compare_digits(mut ours: impl Iterator<Item = u8>, mut theirs: impl Iterator<Item = u8>) -> Ordering {
     loop {
         let (our, their) = (ours.next(), theirs.next());
@@ -71,7 +71,7 @@ mod tests {
     use std::cmp::Ordering::{Equal, Greater, Less};
 
     #[test]
-    fn numbers_are_compared_to_their_last_digit() {
+    fn numbers_are_compared_exactly() {
         let compare = |a: &str, b: &str| {
             let (a, b) = (Number::parse(a).expect("a number"), Number::parse(b).expect("a number"));
             assert_eq!(a.compare(&b), b.compare(&a).reverse());
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_no_numbers() {
+    fn non_numeric_text_is_rejected() {
         for text in ["", "-", "1a", ".5", "1e", "1e99999999999", "0x10", "1.2.3", "--1", "NaN"] {
             assert!(Number::parse(text).is_none(), "{text}");
         }

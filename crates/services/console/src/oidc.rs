@@ -1,4 +1,4 @@
-//! Logins at an identity provider: OpenID Connect's authorization code flow with PKCE (RFC 7636).
+//! OIDC login using the authorization code flow with PKCE (RFC 7636).
 //!
 //! ```text
 //! browser                console                       provider
@@ -8,7 +8,7 @@
 //!                          the token                 ->  the brokers, which check it (OAUTHBEARER)
 //! ```
 //!
-//! The console judges no token: whether it is good, and for whom, is up to the brokers, as with any client's.
+//! The console does not validate tokens. The brokers determine their validity and principal, as for any client.
 
 use crate::reply::Failure;
 use auth::{Secret, claimed_user};
@@ -24,35 +24,36 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The page that the provider sends browsers back to.
+/// The callback path that the provider redirects browsers to.
 pub(crate) const RETURN: &str = "/api/login/done";
-/// The cookie with the state of a login. A provider sends a browser back from its own site, so `Strict` would hide it.
+/// The cookie that holds a login's state. The callback is a cross-site redirect, so `SameSite=Strict` would withhold
+/// it.
 pub(crate) const COOKIE: &str = "thalweg-console-login";
-/// People look for their second factor for so long.
+/// Time limit for a login, long enough for users to find their second factor.
 const LOGIN_MAX: Duration = Duration::from_secs(10 * 60);
-/// Logins that have begun: strangers can begin them, too.
+/// Maximum number of pending logins. Unauthenticated clients can start them.
 const BEGUN_MAX: usize = 1_000;
-/// A token's life where the provider does not tell it.
+/// The assumed token lifetime if the provider does not specify one.
 const HOLDS: Duration = Duration::from_secs(5 * 60);
-/// A token is renewed so long before its end, so that no request meets it.
+/// How long before expiry a token is refreshed, so that no request uses an expired one.
 const RENEWED_BEFORE: Duration = Duration::from_secs(30);
 
-/// An identity provider, and who the console is to it.
+/// An identity provider and the console's client registration with it.
 #[derive(Debug)]
 pub struct Oidc {
-    /// The issuer's URL, below which it describes itself.
+    /// The issuer URL, under which the discovery document is published.
     pub issuer: String,
-    /// The id of this console there.
+    /// The console's client ID.
     pub client: String,
-    /// Its secret; empty for a public client.
+    /// The client secret; empty for a public client.
     pub secret: Secret,
-    /// Scopes that it asks for, beside `openid`.
+    /// The scopes to request in addition to `openid`.
     pub scope: String,
-    /// How the provider is reached.
+    /// The TLS client for connections to the provider.
     pub tls: Arc<TlsClient>,
 }
 
-/// The provider's addresses.
+/// The provider's endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Endpoints {
     authorization: String,
@@ -76,23 +77,23 @@ impl Endpoints {
     }
 }
 
-/// A login that waits for its user to come back.
+/// A pending login that is waiting for the callback.
 struct Begun {
     verifier: String,
     nonce: String,
-    /// The page that he wanted.
+    /// The page that the user originally requested.
     then: String,
     at: Instant,
 }
 
-/// A token with which its user logs in to the cluster, and the way to the next one.
+/// A user's token for the cluster, with its refresh token if there is one.
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
     pub(crate) token: Secret,
     pub(crate) renewal: Option<Renewal>,
 }
 
-/// A refresh token: it gets the next token.
+/// A refresh token and the time at which to use it.
 #[derive(Clone, Debug)]
 pub(crate) struct Renewal {
     token: Secret,
@@ -105,16 +106,16 @@ impl Renewal {
     }
 }
 
-/// Logins that are under way.
+/// The logins in progress.
 #[derive(Default)]
 pub(crate) struct Logins {
     endpoints: OnceCell<Endpoints>,
-    /// By their states.
+    /// Pending logins, keyed by their `state` parameter.
     begun: RefCell<HashMap<String, Begun>>,
 }
 
 impl Logins {
-    /// Begins a login. Returns its state, and the provider's page for it.
+    /// Starts a login. Returns its state and the provider's authorization URL.
     pub(crate) async fn begin(&self, oidc: &Oidc, back: &str, then: &str) -> Result<(String, String), Failure> {
         let endpoints = self.endpoints(oidc).await?;
         let (state, nonce, verifier) = (random_text(), random_text(), random_text() + &random_text());
@@ -143,7 +144,8 @@ impl Logins {
         Ok((state, page))
     }
 
-    /// Ends a login with the code that the provider has given. Returns its user's token, and the page that he wanted.
+    /// Completes a login with the provider's authorization code. Returns the user's token and the originally requested
+    /// page.
     pub(crate) async fn end(
         &self,
         oidc: &Oidc,
@@ -161,7 +163,8 @@ impl Logins {
             ("code_verifier", &begun.verifier),
         ]);
         let answer = self.ask(oidc, &body).await?;
-        // It came from the provider itself over TLS, so its signature need not be checked (OpenID Connect, 3.1.3.7).
+        // The ID token came directly from the provider over TLS, so its signature need not be checked (OpenID Connect,
+        // 3.1.3.7).
         let id = answer["id_token"].as_str().unwrap_or_default();
         if claimed_user(id, "nonce").as_deref() != Some(begun.nonce.as_str()) {
             return Err(Failure::new(
@@ -172,7 +175,7 @@ impl Logins {
         Ok((token(&answer, None)?, begun.then))
     }
 
-    /// The next token of somebody who is logged in.
+    /// Exchanges a refresh token for a new token.
     pub(crate) async fn renew(&self, oidc: &Oidc, renewal: &Renewal) -> Result<Token, Failure> {
         let body = form(&[
             ("grant_type", "refresh_token"),
@@ -197,7 +200,7 @@ impl Logins {
 
     async fn ask(&self, oidc: &Oidc, body: &str) -> Result<Value, Failure> {
         let endpoints = self.endpoints(oidc).await?;
-        // RFC 6749, 2.3.1: name and secret are encoded before they are joined.
+        // RFC 6749, section 2.3.1: the client ID and secret are URL-encoded before they are joined.
         let login = format!("{}:{}", encoded(&oidc.client), encoded(oidc.secret.reveal()));
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
         let answer =
@@ -209,8 +212,8 @@ impl Logins {
     }
 }
 
-/// The token for the brokers: the access token if it is one that they can read, and else the user's id token. Some
-/// providers give no new refresh token and let the one of `before` be used again.
+/// Selects the token for the brokers: the access token if it is a JWT, or else the ID token. Some providers issue no
+/// new refresh token, in which case `before` is reused.
 fn token(answer: &Value, before: Option<&Secret>) -> Result<Token, Failure> {
     let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
     let is_readable = |token: &&str| token.split('.').count() == 3;
@@ -223,7 +226,7 @@ fn token(answer: &Value, before: Option<&Secret>) -> Result<Token, Failure> {
     Ok(Token { token: Secret::new(token), renewal })
 }
 
-/// A page of this console: no address that a link brings along leads elsewhere.
+/// Returns `then` if it is a local path, and `/` otherwise, to prevent open redirects.
 fn own_page(then: &str) -> &str {
     let is_own = then.starts_with('/')
         && !then.starts_with("//")
@@ -241,7 +244,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_the_provider_that_was_named_is_asked() {
+    fn discovery_requires_matching_issuer_and_https() {
         let document = |issuer: &str, token: &str| {
             json!({"issuer": issuer, "authorization_endpoint": "https://id.example/a", "token_endpoint": token})
                 .to_string()
@@ -254,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_leads_to_pages_of_the_console_alone() {
+    fn login_redirects_only_to_console_pages() {
         assert_eq!(own_page("/topics/rides?find=a"), "/topics/rides?find=a");
         for other in ["", "//other.example", "/\\other.example", "https://other.example", "/a\r\nb", "topics"] {
             assert_eq!(own_page(other), "/", "{other}");
@@ -262,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_get_a_token_that_they_can_read() {
+    fn id_token_is_used_if_access_token_is_opaque() {
         let of = |answer| token(&answer, None).map(|token| token.token.reveal().to_owned()).map_err(|_| ());
         assert_eq!(of(json!({"access_token": "a.b.c", "id_token": "d.e.f"})), Ok("a.b.c".to_owned()));
         assert_eq!(of(json!({"access_token": "opaque", "id_token": "d.e.f"})), Ok("d.e.f".to_owned()));

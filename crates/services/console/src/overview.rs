@@ -1,4 +1,4 @@
-//! The first page: what needs attention, in sentences that say the next step, and how large everything is.
+//! Overview page: problems that need attention, each with its next step, and the size of the cluster.
 
 use crate::reply::{Replied, ok};
 use crate::{Desk, cluster, lags};
@@ -6,9 +6,9 @@ use client::{Error, Fault, Health};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Below this share of free room a disk is told of.
+/// A disk is reported when its free fraction drops below this.
 const FREE_SHARE_MIN: f64 = 0.1;
-/// Partitions that lack the same thing are told together from so many on.
+/// Maximum number of partitions with the same problem to list individually. More are grouped.
 const TOLD_ALONE_MAX: usize = 3;
 
 pub(crate) async fn show(desk: &Desk) -> Replied {
@@ -16,7 +16,7 @@ pub(crate) async fn show(desk: &Desk) -> Replied {
     if let Err(error) = &health
         && error.is_retriable()
     {
-        // The user is told at once that the cluster does not answer: each further question would wait as long.
+        // Fail immediately if the cluster is unreachable, because every further request would wait just as long.
         return Err(error.clone().into());
     }
     let mut notes = match &health {
@@ -38,7 +38,7 @@ fn note(weight: &str, about: &str, text: String, next: String, page: String) -> 
     json!({"weight": weight, "about": about, "text": text, "next": next, "page": page})
 }
 
-/// The cluster's faults. Many partitions with one cause are one note.
+/// Returns the cluster's health problems. Many partitions with the same cause become one note.
 fn faults(health: &Health) -> Vec<Value> {
     let mut by_cause: BTreeMap<(&str, &str), Vec<&Fault>> = BTreeMap::new();
     health.faults.iter().for_each(|fault| by_cause.entry((&fault.why, &fault.cure)).or_default().push(fault));
@@ -57,12 +57,12 @@ fn faults(health: &Health) -> Vec<Value> {
     notes
 }
 
-/// Disks that need somebody, and how much of the fullest one is used, from 0 to 1.
+/// Returns notes on disks that need attention, and the used fraction of the fullest disk, from 0 to 1.
 async fn disks(desk: &Desk) -> Result<(Vec<Value>, Option<f64>), Error> {
     let (mut notes, mut fullest) = (Vec::new(), None);
     let brokers: Vec<i32> = desk.client.metadata().brokers.keys().copied().collect();
     for broker in brokers {
-        // A broker that does not answer is told of by the cluster's health.
+        // The health check already reports unreachable brokers.
         for dir in desk.admin.describe_log_dirs(broker).await.unwrap_or_default() {
             let about = format!("broker {broker}");
             let page = "/cluster".to_owned();
@@ -84,7 +84,7 @@ async fn disks(desk: &Desk) -> Result<(Vec<Value>, Option<f64>), Error> {
     Ok((notes, fullest))
 }
 
-/// A group that needs somebody: it has records to read and nobody who reads them, or falls behind.
+/// Returns a note if a group needs attention: it has lag and no members, or its lag is growing.
 fn reader(group: &str, state: &str, lag: &Value) -> Option<Value> {
     let records = lag["records"].as_i64().filter(|records| *records > 0)?;
     let page = format!("/groups/{group}");
@@ -106,7 +106,7 @@ fn reader(group: &str, state: &str, lag: &Value) -> Option<Value> {
     })
 }
 
-/// `1,234,567`
+/// Formats a number with thousands separators, as in `1,234,567`.
 fn grouped(number: i64) -> String {
     let digits = number.to_string();
     let first = digits.len() % 3;
@@ -122,7 +122,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn partitions_with_one_cause_are_one_note() {
+    fn partitions_with_the_same_cause_share_one_note() {
         let fault = |number: usize| Fault {
             about: format!("rides-{number}"),
             why: "lacks a replica in sync: broker 3 does not serve".to_owned(),
@@ -141,12 +141,12 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_by_thousands() {
+    fn numbers_have_thousands_separators() {
         assert_eq!([7, 123, 1_234, 123_456, 1_234_567].map(grouped), ["7", "123", "1,234", "123,456", "1,234,567"]);
     }
 
     #[test]
-    fn a_group_is_told_of_when_nobody_reads_for_it() {
+    fn lagging_group_is_reported_if_empty_or_falling_behind() {
         let lag = |records, trend| json!({"records": records, "at_most": false, "trend": {"state": trend, "text": "falls behind by 3 s a minute"}});
         assert_eq!(reader("g", "Empty", &lag(0, "caught_up")), None);
         assert_eq!(reader("g", "Stable", &lag(5, "keeps_up")), None);

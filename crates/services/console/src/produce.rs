@@ -1,6 +1,6 @@
-//! Records written from the console: new ones, edited copies, and dead letters that go back.
+//! Produces records from the console: new records, edited copies, and redriven dead-letter records.
 //!
-//! A part that is not edited keeps its bytes: the original is read again here, and never goes through a browser.
+//! Unedited parts keep their exact bytes, because the original is reread here and never passes through the browser.
 
 use crate::filter::Headers;
 use crate::letters::{self, Origin};
@@ -15,11 +15,11 @@ use schema_formats::wire;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Dead letters that are sent back at once.
+/// Maximum number of dead-letter records in one redrive request.
 const LETTERS_MAX: usize = 5_000;
 const FIELDS: [&str; 6] = ["like", "partition", "timestamp", "key", "value", "headers"];
 
-/// Writes a record.
+/// Produces one record.
 pub(crate) async fn write(service: &Service, desk: &Desk, topic: &str, body: &Value) -> Replied {
     let fields = body.as_object().ok_or_else(|| Failure::wrong("a record must be a JSON object"))?;
     if let Some(unknown) = fields.keys().find(|name| !FIELDS.contains(&name.as_str())) {
@@ -49,8 +49,8 @@ pub(crate) async fn write(service: &Service, desk: &Desk, topic: &str, body: &Va
     Ok(ok(&json!({"partition": written.partition, "offset": reply::integer(written.offset)})))
 }
 
-/// The bytes of a key or a value: as it is given, or else as the original has it. `{"json": ".."}` is written by the
-/// schema that the original names; `schema` is the header in which it may do so.
+/// Returns the bytes of a key or value, from the request or else from the original record. `{"json": ".."}` is encoded
+/// with the original's schema; `schema` is the name of the header that may identify it.
 fn part(
     service: &Service,
     name: &str,
@@ -86,18 +86,18 @@ async fn send(
         headers: &headers,
         timestamp_ms: record.timestamp,
     };
-    // A topic that does not exist is a slip of the pen: the broker would make it.
+    // An unknown topic is probably a typo, and the broker would auto-create it.
     desk.admin.describe_topic(topic).await?;
     Ok(desk.producer().await?.send(topic, &record).await?.wait().await?)
 }
 
-/// The record that another one is like, as `{topic, partition, offset}`.
+/// Reads the original record that `like` identifies as `{topic, partition, offset}`.
 async fn original(service: &Service, desk: &Desk, like: &Value) -> Result<Stored, Failure> {
     let wrong = || Failure::wrong("`like` must identify a record by topic, partition and offset");
     let topic = like["topic"].as_str().ok_or_else(wrong)?;
     let spot = spot(&like["partition"], &like["offset"]).ok_or_else(wrong)?;
     if !service.settings.masks.of(topic).is_empty() {
-        // A copy elsewhere would show what is hidden here.
+        // A copy in another topic would expose the masked fields.
         return Err(Failure::new(403, format!("{topic} has masked fields, so its records cannot be copied")));
     }
     let found = read(desk, topic, &BTreeSet::from([spot])).await?.remove(&spot);
@@ -110,7 +110,7 @@ fn spot(partition: &Value, offset: &Value) -> Option<Spot> {
     Some((partition, offset))
 }
 
-/// `{"text": ".."}`, `{"base64": ".."}`, or null for none: a text `null` is another thing.
+/// Decodes `{"text": ".."}`, `{"base64": ".."}`, or null. Null means no bytes, which differs from the text `null`.
 fn bytes(name: &str, given: &Value) -> Result<Option<Vec<u8>>, Failure> {
     let wrong = || Failure::wrong(format!("`{name}` is null, {{\"text\": ..}} or {{\"base64\": ..}}"));
     match (given, given["text"].as_str(), given["base64"].as_str()) {
@@ -130,7 +130,7 @@ fn headers(given: &Value) -> Result<Headers, Failure> {
     given.as_array().ok_or_else(wrong)?.iter().map(header).collect()
 }
 
-/// Sends dead letters back to where they came from; without `execute` it only says where that is.
+/// Redrives dead-letter records to their source topics. Without `execute`, only reports the destinations.
 pub(crate) async fn redrive(service: &Service, desk: &Desk, topic: &str, body: &Value) -> Replied {
     let wrong = || Failure::wrong("`records` must be a list of {\"partition\": .., \"offset\": ..}");
     let records = body["records"].as_array().ok_or_else(wrong)?;
@@ -162,7 +162,7 @@ pub(crate) async fn redrive(service: &Service, desk: &Desk, topic: &str, body: &
     Ok(ok(&json!({"records": told, "sent": sent})))
 }
 
-/// Where a letter goes, and at which offset it is then.
+/// Redrives one record. Returns the destination topic and partition, and the new offset if it was produced.
 async fn one(
     service: &Service,
     desk: &Desk,
@@ -178,7 +178,7 @@ async fn one(
         return Err(Failure::new(403, why));
     }
     let partitions = desk.admin.describe_topic(&origin.topic).await?.partitions.len();
-    // A topic that has fewer partitions by now lets the key decide.
+    // If the source partition no longer exists, partition by key.
     let is_there = |partition: &i32| usize::try_from(*partition).is_ok_and(|number| number < partitions);
     let partition = origin.partition.filter(is_there);
     let record = restored(desk, letter, &origin).await?;
@@ -189,7 +189,7 @@ async fn one(
     Ok((origin.topic, Some(written.partition), Some(written.offset)))
 }
 
-/// The record as it was before it failed.
+/// Reconstructs the record as it was before it failed.
 async fn restored(desk: &Desk, letter: &Stored, origin: &Origin) -> Result<Stored, Failure> {
     if origin.needs_original() {
         let (Some(partition), Some(offset)) = (origin.partition, origin.offset) else {
@@ -219,7 +219,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_deletion_is_told_apart_from_a_text() {
+    fn tombstone_differs_from_text() {
         let of = |given| bytes("value", &given).expect("bytes");
         assert_eq!(of(json!(null)), None);
         assert_eq!(of(json!({"text": "null"})), Some(b"null".to_vec()));

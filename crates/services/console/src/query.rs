@@ -1,11 +1,11 @@
-//! The part of an address after `?`, and bodies of requests.
+//! Parsing of query strings and request bodies.
 
 use crate::reply::Failure;
 use http_server::Request;
 use serde_json::Value;
 use std::str::FromStr;
 
-/// Names and values in their order; an empty value is none.
+/// Query parameters in order. Parameters with an empty value are dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Query(Vec<(String, String)>);
 
@@ -18,12 +18,12 @@ impl Query {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// The values of a name that may be repeated.
+    /// Returns all values of a repeated parameter.
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// A number, or whatever else is read from text.
+    /// Parses a parameter with `FromStr`.
     pub(crate) fn read<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
         let wrong = |value: &str| Failure::wrong(format!("`{name}` cannot be `{value}`"));
         self.get(name).map(|value| value.parse().map_err(|_| wrong(value))).transpose()
@@ -34,7 +34,7 @@ impl Query {
     }
 }
 
-/// The body of a request as JSON; `null` when it has none.
+/// Parses the request body as JSON. Returns `null` if the body is empty.
 pub(crate) async fn body(request: &mut Request) -> Result<Value, Failure> {
     let bytes = request.body().await?;
     if bytes.is_empty() {

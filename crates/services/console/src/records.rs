@@ -1,4 +1,4 @@
-//! Single records by their places, with all of their bytes.
+//! Reads individual records in full, by partition and offset.
 
 use crate::filter::Headers;
 use crate::reply::{self, Failure, Replied, ok};
@@ -16,7 +16,7 @@ use tokio::time::{Duration, timeout};
 /// A partition and an offset.
 pub(crate) type Spot = (i32, i64);
 
-/// A record apart from the fetch that it came in.
+/// An owned copy of a record, independent of its fetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Stored {
     pub(crate) timestamp: i64,
@@ -43,7 +43,7 @@ pub(crate) fn place(partition: &str, offset: &str) -> Result<Spot, Failure> {
     Ok((partition.parse().map_err(|_| wrong())?, offset.parse().map_err(|_| wrong())?))
 }
 
-/// The records at these places; those that are gone, or never were there, are left out.
+/// Reads the records at the given positions. Deleted or nonexistent records are omitted.
 pub(crate) async fn read(desk: &Desk, topic: &str, spots: &BTreeSet<Spot>) -> Result<BTreeMap<Spot, Stored>, Failure> {
     let mut found = BTreeMap::new();
     visit(desk, topic, spots, &mut |partition, record| {
@@ -53,14 +53,14 @@ pub(crate) async fn read(desk: &Desk, topic: &str, spots: &BTreeSet<Spot>) -> Re
     Ok(found)
 }
 
-/// Calls `see` with each record at these places, one partition after the other.
+/// Calls `see` with each record at the given positions, partition by partition.
 async fn visit(
     desk: &Desk,
     topic: &str,
     spots: &BTreeSet<Spot>,
     see: &mut dyn FnMut(i32, &RecordView<'_>),
 ) -> Result<(), Failure> {
-    // A record that is not there is none that may still come.
+    // Do not wait: a missing record will not arrive later.
     let options = ConsumerOptions {
         max_wait: Duration::ZERO,
         partition_bytes: 256 << 10,
@@ -102,7 +102,7 @@ async fn visit(
     Ok(())
 }
 
-/// Answers with a record, its place, all of its bytes and what they may mean.
+/// Responds with a record's position, its full bytes, and their decoded form.
 pub(crate) async fn show(service: &Service, desk: &Desk, topic: &str, spot: Spot) -> Replied {
     service.learn_schemas().await;
     let lens = Lens { masks: service.settings.masks.of(topic), reader: &service.reader };

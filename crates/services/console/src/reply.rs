@@ -1,4 +1,4 @@
-//! Answers of the API, and why there is none.
+//! API responses and errors.
 
 use client::Error;
 use http_server::{Answer, Body, Response};
@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use types::ErrorCode;
 
 pub(crate) const JSON: &str = "application/json";
-/// A JSON object in each line, as it comes.
+/// Content type for streamed responses, with one JSON object per line.
 pub(crate) const LINES: &str = "application/x-ndjson";
 
-/// The largest integer that every JSON reader keeps: browsers read numbers as doubles.
+/// The largest integer that every JSON parser represents exactly. Browsers parse numbers as doubles.
 const EXACT_MAX: i64 = (1 << 53) - 1;
 
-/// An error: an HTTP status, and a sentence for people.
+/// An API error: an HTTP status and a human-readable message.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     status: u16,
@@ -27,7 +27,7 @@ impl Failure {
         Failure { status, message: message.into() }
     }
 
-    /// The request makes no sense.
+    /// Creates a 400 Bad Request error.
     pub(crate) fn wrong(message: impl Into<String>) -> Failure {
         Failure::new(400, message)
     }
@@ -44,7 +44,7 @@ impl Failure {
         let mut answer = ok(&json!({"error": self.message}));
         answer.response.status = self.status;
         if self.status == 401 {
-            // A browser that knows the way to log in would ask for it in a window of its own.
+            // Use a custom scheme, because a scheme that the browser knows would trigger its own login dialog.
             answer.headers.push(("www-authenticate", "Session realm=\"Kafka\"".to_owned()));
         }
         answer
@@ -85,12 +85,12 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// An answer as JSON.
+/// Creates a 200 response with a JSON body.
 pub(crate) fn ok(json: &Value) -> Answer {
     Response { status: 200, content_type: Some(JSON.to_owned()), body: Body::from(json.to_string()) }.into()
 }
 
-/// An integer as a number where every reader keeps it, and as text where some would not.
+/// Encodes an integer as a JSON number if every parser can represent it exactly, and as a string otherwise.
 pub(crate) fn integer(number: i64) -> Value {
     if (-EXACT_MAX..=EXACT_MAX).contains(&number) { json!(number) } else { json!(number.to_string()) }
 }

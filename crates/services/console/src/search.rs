@@ -1,7 +1,8 @@
-//! Finds records, all of a topic if need be: the newest first, with progress, until the reader goes away.
+//! Record search. Scans up to a whole topic, newest first, and reports progress until it finishes or the client
+//! disconnects.
 //!
-//! A plain look at a topic is a search for the newest records with nothing to compare. The answer is a JSON object in
-//! each line: `record`, `progress`, `trouble`, and `end` as the last one. Reading waits for a slow reader.
+//! Browsing a topic is a search for the newest records without a filter. The response has one JSON object per line:
+//! `record`, `progress`, `trouble`, and finally `end`. A slow client applies backpressure to the scan.
 
 mod download;
 mod wanted;
@@ -23,34 +24,34 @@ use std::rc::Rc;
 use tokio::time::{Duration, Instant, timeout};
 use wanted::Wanted;
 
-/// Progress is told so often.
+/// Interval between progress reports.
 const TELL: Duration = Duration::from_millis(250);
-/// A reader that has gone away is noticed by what is sent to him.
+/// Maximum time without output. A disconnected client is only detected by writing to it.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// A search gives up after this time without any record.
+/// A search fails after this time without receiving any records.
 const STILL_MAX: Duration = Duration::from_secs(30);
 
-/// Bytes of one fetch. Larger ones are hardly faster, and the producers of a broker notice them.
+/// Maximum bytes per fetch. Larger fetches are barely faster, and affect the broker's producers.
 const FETCH_BYTES: i32 = 512 << 10;
 
-/// A partition that is searched.
+/// The search state of one partition.
 struct Place {
     walk: Walk,
     window: Range<i64>,
-    /// Of the window so far.
+    /// Bytes read from the current window so far.
     bytes: u64,
-    /// The earliest time that was seen in it.
+    /// The earliest timestamp seen in the partition.
     earliest: i64,
 }
 
-/// The order of records: their times, partitions and offsets.
+/// The sort key of a record: timestamp, partition and offset.
 type Rank = (i64, i32, i64);
 
-/// The part of a search that is done.
+/// The progress of a search.
 struct Work {
     began: Instant,
     told: Instant,
-    /// Offsets in all partitions.
+    /// Total number of offsets to scan, across all partitions.
     all: i64,
     read: i64,
     bytes: u64,
@@ -68,7 +69,7 @@ impl Work {
     }
 }
 
-/// Begins a search; what cannot be searched is refused at once.
+/// Starts a search. An invalid search is rejected before streaming begins.
 pub(crate) async fn answer(service: &Rc<Service>, desk: Rc<Desk>, topic: &str, query: &Query) -> Replied {
     let wanted = Wanted::read(query)?;
     let ranges = if wanted.follows { Vec::new() } else { wanted.ranges(&desk.client, topic).await? };
@@ -93,9 +94,9 @@ pub(crate) async fn answer(service: &Rc<Service>, desk: Rc<Desk>, topic: &str, q
     Ok(Response { status: 200, content_type: Some(LINES.to_owned()), body }.into())
 }
 
-/// Why a search has not come to its end.
+/// The reason that a search ended early.
 enum Ended {
-    /// The reader has gone away.
+    /// The client disconnected.
     Gone,
     Failed(Failure),
 }
@@ -110,7 +111,7 @@ async fn tell(lines: &Sender, line: &Value) -> Result<(), Ended> {
     lines.send(format!("{line}\n").into()).await.map_err(|_| Ended::Gone)
 }
 
-/// A search at work.
+/// A running search.
 struct Search<'a> {
     topic: &'a str,
     wanted: &'a Wanted,
@@ -121,7 +122,7 @@ struct Search<'a> {
     places: BTreeMap<i32, Place>,
     work: Work,
     newest: Newest,
-    /// The records of a plain look, which is over at once: it has no more of them than are asked for.
+    /// Buffered results of an unfiltered search, which finishes quickly. Holds at most the requested number of records.
     held: BTreeMap<Rank, Value>,
 }
 
@@ -133,7 +134,7 @@ async fn search(
     ranges: Vec<(i32, Range<i64>)>,
     lines: &Sender,
 ) -> Result<(), Ended> {
-    // Only records that are there are asked for: a broker need not wait for others.
+    // Only existing records are fetched, so the broker need not wait for more.
     let options = ConsumerOptions {
         isolation: wanted.isolation,
         max_wait: Duration::ZERO,
@@ -154,7 +155,7 @@ async fn search(
         newest: Newest::new(wanted.limit),
         held: BTreeMap::new(),
     };
-    // Most producers write a key to the partition that it hashes to, so its records are found there, and soon.
+    // Most producers partition by key hash, so search that partition first.
     let likely = wanted.likely_partition(ranges.len());
     let (first, others): (Vec<_>, Vec<_>) = ranges.into_iter().partition(|(one, _)| Some(*one) == likely);
     search.read(first).await?;
@@ -166,7 +167,7 @@ async fn search(
 }
 
 impl Search<'_> {
-    /// Reads these partitions until they have nothing more to give.
+    /// Scans these partitions until they can yield no more results.
     async fn read(&mut self, ranges: Vec<(i32, Range<i64>)>) -> Result<(), Ended> {
         let first = i64::try_from(self.wanted.limit).unwrap_or(i64::MAX);
         for (partition, range) in ranges {
@@ -180,7 +181,8 @@ impl Search<'_> {
             let still =
                 |_| Failure::new(503, format!("no records received from {} for {} s", self.topic, STILL_MAX.as_secs()));
             let polled = timeout(STILL_MAX, self.consumer.poll()).await.map_err(still)??;
-            // The next fetch leaves now, so that the broker works meanwhile. Pages of other users are answered too.
+            // Yield so that the next fetch is sent now and the broker works in parallel, and so that other users'
+            // requests are served.
             tokio::task::yield_now().await;
             for records in polled {
                 self.take(&records).await?;
@@ -232,8 +234,8 @@ impl Search<'_> {
     }
 }
 
-/// Looks for a text in whole batches. Returns the time at which they begin when it is in none of them, and `None` when
-/// the records have to be read one by one: it may be there, or the batches are compressed or damaged.
+/// Scans raw batches for the needle. Returns their earliest base timestamp if none can match. Returns `None` if the
+/// records must be decoded, because the needle may be present or the batches are compressed or corrupt.
 fn pass_over(bytes: &[u8], needle: &Needle) -> Option<i64> {
     if !needle.rules_out(bytes) {
         return None;
@@ -248,7 +250,7 @@ fn pass_over(bytes: &[u8], needle: &Needle) -> Option<i64> {
 }
 
 impl Place {
-    /// The records of the window that are wanted, and what was wrong with others.
+    /// Returns the matching records in the current window, and any decoding error.
     fn take(
         &mut self,
         records: &PartitionRecords,
@@ -273,7 +275,7 @@ impl Place {
         (found, read.err().map(|error| error.to_string()))
     }
 
-    /// Where the next window begins; `None` when the partition has nothing more to give.
+    /// Returns the start of the next window, or `None` if the partition can yield no more results.
     fn next(&mut self, newest: &Newest) -> Option<i64> {
         self.walk.has_read(&self.window, self.bytes);
         if !newest.wants_before(self.earliest) {
@@ -285,7 +287,7 @@ impl Place {
     }
 }
 
-/// Tells records as they are written, for as long as somebody reads them.
+/// Streams new records as they are produced, until the client disconnects.
 async fn follow(
     service: &Service,
     desk: &Desk,
@@ -307,7 +309,7 @@ async fn follow(
     tell(lines, &json!({"following": partitions.len()})).await?;
     loop {
         let Ok(polled) = timeout(SILENCE_MAX, consumer.poll()).await else {
-            // Nothing is written, or nobody answers: the reader must not take one for the other.
+            // Check the cluster, so that the client can distinguish an idle topic from unreachable brokers.
             match desk.admin.describe_topic(topic).await {
                 Ok(_) => tell(lines, &json!({"following": partitions.len()})).await?,
                 Err(error) => tell(lines, &json!({"trouble": error.to_string()})).await?,
@@ -321,14 +323,14 @@ async fn follow(
                 if wanted.chooses(&lens, records.partition, record) {
                     found.push_back(lens.row(records.partition, record));
                 }
-                // A person reads no thousands a second: of one answer the newest are shown.
+                // Nobody can read thousands of records per second, so keep only the newest of each fetch.
                 if found.len() > wanted.limit {
                     found.pop_front();
                 }
                 ControlFlow::Continue(())
             })?;
             if lacks_schema {
-                // Known from the next fetch on.
+                // The new schemas apply from the next fetch on.
                 service.learn_schemas().await;
             }
             for record in found {

@@ -1,8 +1,8 @@
-//! Logins of browsers.
+//! Browser sessions.
 //!
-//! A session holds what its user has shown to be let in, and no right: that is shown to the cluster again each minute
-//! (`schema_registry::Users`), so a password that is changed ends the session. Pure but for the names, which come from
-//! the system's randomness.
+//! A session stores the user's credentials, not permissions. The credentials are revalidated against the cluster every
+//! minute (`schema_registry::Users`), so a password change ends the session. This module does no I/O, except that
+//! session IDs come from the system's random source.
 
 use crate::oidc::{Renewal, Token};
 use auth::Credentials;
@@ -10,25 +10,25 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The cookie that names a session. No script reads it, and no other site has it sent.
+/// The session cookie. Scripts cannot read it, and it is not sent on cross-site requests.
 pub(crate) const COOKIE: &str = "thalweg-console";
-/// A session that is not used for so long has ended.
+/// Idle time after which a session expires.
 const IDLE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 const SESSIONS_MAX: usize = 10_000;
 
-/// All sessions, by their names.
+/// All sessions, keyed by session ID.
 #[derive(Default)]
 pub(crate) struct Sessions(HashMap<String, Session>);
 
 struct Session {
     credentials: Credentials,
     used: Instant,
-    /// Of a token from an identity provider.
+    /// The refresh token, for sessions from an identity provider.
     renewal: Option<Renewal>,
 }
 
 impl Sessions {
-    /// Begins a session; returns its name. The one that was not used for the longest time makes room.
+    /// Creates a session and returns its ID. Evicts the least recently used session if the limit is reached.
     pub(crate) fn begin(&mut self, now: Instant, credentials: Credentials, renewal: Option<Renewal>) -> String {
         self.0.retain(|_, session| now.duration_since(session.used) < IDLE_MAX);
         if self.0.len() >= SESSIONS_MAX {
@@ -40,19 +40,20 @@ impl Sessions {
         name
     }
 
-    /// The credentials of its user.
+    /// Returns the session's credentials and marks it as used.
     pub(crate) fn credentials(&mut self, now: Instant, name: &str) -> Option<Credentials> {
         let session = self.0.get_mut(name).filter(|session| now.duration_since(session.used) < IDLE_MAX)?;
         session.used = now;
         Some(session.credentials.clone())
     }
 
-    /// The renewal of a session's token when it is due. It is handed out once: other requests go on with the old token.
+    /// Takes the session's refresh token if a refresh is due. Only one caller gets it; other requests continue with the
+    /// old token.
     pub(crate) fn renewal(&mut self, now: Instant, name: &str) -> Option<Renewal> {
         self.0.get_mut(name)?.renewal.take_if(|renewal| renewal.is_due(now))
     }
 
-    /// Goes on with the next token.
+    /// Replaces the session's token after a refresh.
     pub(crate) fn renewed(&mut self, name: &str, next: Token) {
         if let Some(session) = self.0.get_mut(name) {
             session.credentials = Credentials::Bearer(next.token);
@@ -65,10 +66,10 @@ impl Sessions {
     }
 }
 
-/// The header that gives a browser its session, or takes it away.
+/// Returns the header that sets the session cookie, or clears it if `name` is `None`.
 pub(crate) fn cookie(name: Option<&str>, is_secure: bool) -> (&'static str, String) {
     let age = if name.is_some() { IDLE_MAX.as_secs() } else { 0 };
-    // Over TLS a browser never sends it in clear text, also when somebody leads it to such a port.
+    // With `Secure`, the browser never sends the cookie in cleartext, even if it is directed to a plaintext port.
     let secure = if is_secure { "; Secure" } else { "" };
     let name = name.unwrap_or_default();
     let value = format!("{COOKIE}={name}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_when_it_is_not_used() {
+    fn idle_session_expires() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
         let name = sessions.begin(now, alice(), None);
         let later = now + IDLE_MAX - Duration::from_secs(1);
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn names_cannot_be_guessed_and_scripts_do_not_see_them() {
+    fn session_ids_are_random_and_cookie_is_http_only() {
         let (mut sessions, now) = (Sessions::default(), Instant::now());
         let mut begin = || sessions.begin(now, alice(), None);
         let (one, other) = (begin(), begin());

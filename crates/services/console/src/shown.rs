@@ -1,4 +1,4 @@
-//! How keys, values and headers look: bytes become text, and nothing of it is read as a number on the way.
+//! Formats keys, values and headers for display. Bytes become text without being parsed as numbers along the way.
 
 use crate::filter::{Headers, Seen, integer};
 use crate::mask::TopicMasks;
@@ -14,17 +14,17 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::fmt::Write;
 
-/// Bytes of a key or a value in a list of records.
+/// Maximum bytes of a key or value in a record list.
 const PREVIEW_BYTES: usize = 600;
-/// Bytes of a value that is shown as a whole.
+/// Maximum bytes of a value in the full record view.
 pub(crate) const WHOLE_BYTES_MAX: usize = 2 << 20;
 
-/// A key, a value or a header as a user may see it.
+/// A key, value or header after decoding and masking.
 #[derive(Clone, Debug)]
 pub(crate) struct Part<'a> {
-    /// As they are in the record, or as text where a schema says what they mean.
+    /// The raw bytes, or the decoded text if the record references a schema.
     pub(crate) bytes: Cow<'a, [u8]>,
-    /// The kind of that schema.
+    /// The type of the schema used for decoding.
     schema: Option<SchemaType>,
 }
 
@@ -33,7 +33,7 @@ impl<'a> Part<'a> {
         Part { bytes, schema: None }
     }
 
-    /// The name of the format that the bytes are likely in.
+    /// Returns the name of the likely data format.
     pub(crate) fn format(&self) -> &'static str {
         match self.schema {
             Some(SchemaType::Avro) => "avro",
@@ -43,7 +43,7 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// The beginning, for a list.
+    /// Returns a truncated preview for record lists.
     pub(crate) fn preview(&self) -> Value {
         self.cut(PREVIEW_BYTES)
     }
@@ -58,7 +58,7 @@ impl<'a> Part<'a> {
         json!({"format": format, "text": text, "bytes": self.bytes.len(), "is_cut": self.bytes.len() > bytes_max})
     }
 
-    /// All of it, with its bytes unless a mask or a schema stands before them.
+    /// Returns the full view, including the `raw` bytes in base64 if they are given.
     pub(crate) fn whole(&self, raw: Option<&[u8]>) -> Value {
         let mut shown = self.cut(WHOLE_BYTES_MAX);
         if let Some(raw) = raw.filter(|raw| raw.len() <= WHOLE_BYTES_MAX) {
@@ -67,7 +67,7 @@ impl<'a> Part<'a> {
         shown
     }
 
-    /// As `thalweg produce` reads it again: a text, or an object with the digits of other bytes.
+    /// Returns the form that `thalweg produce` accepts: a string, or an object with hex digits for binary data.
     pub(crate) fn portable(&self) -> Value {
         match std::str::from_utf8(&self.bytes) {
             Ok(text) => json!(text),
@@ -76,7 +76,7 @@ impl<'a> Part<'a> {
     }
 }
 
-/// The format that bytes without a schema are likely in.
+/// Guesses the format of bytes that have no schema.
 fn guess(bytes: &[u8]) -> &'static str {
     if integer(bytes).is_some() {
         return "integer";
@@ -93,7 +93,7 @@ fn guess(bytes: &[u8]) -> &'static str {
     }
 }
 
-/// The longest beginning that ends between characters.
+/// Returns the longest prefix of at most `bytes_max` bytes that ends on a character boundary.
 fn beginning(bytes: &[u8], bytes_max: usize) -> Cow<'_, str> {
     let mut end = bytes.len().min(bytes_max);
     while end > 0 && end < bytes.len() && bytes[end] & 0xC0 == 0x80 {
@@ -110,7 +110,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The name that people have for such a value, by its fields.
+/// Recognizes well-known payloads, such as Debezium events, by their fields and returns a label.
 pub(crate) fn kind(part: &Part<'_>) -> Option<&'static str> {
     let value = &*part.bytes;
     if value == b"null" && part.schema.is_none() {
@@ -140,7 +140,7 @@ pub(crate) fn kind(part: &Part<'_>) -> Option<&'static str> {
     json::field(&part.bytes, "payload").and(json::field(&part.bytes, "schema")).map(|_| "Connect, with its schema")
 }
 
-/// Reads the records of one topic as users see them: with schemas, and with what is hidden.
+/// Decodes one topic's records for display, applying schemas and masks.
 pub(crate) struct Lens<'a> {
     pub(crate) masks: TopicMasks,
     pub(crate) reader: &'a RefCell<Reader>,
@@ -165,7 +165,7 @@ impl Lens<'_> {
         record.headers().map(seen).collect()
     }
 
-    /// Whether a part names a schema that is not known yet.
+    /// Returns whether the key or value references a schema that is not loaded yet.
     pub(crate) fn lacks_schema(&self, record: &RecordView<'_>) -> bool {
         let lacks = |bytes: Option<&[u8]>, name: &str| {
             let (Some(bytes), header) = (bytes, header(record, name)) else { return false };
@@ -182,7 +182,7 @@ impl Lens<'_> {
         let named = self.reader.borrow_mut().split(bytes, header).ok().flatten();
         let text = named.and_then(|(schema, data)| {
             let text = match &*schema {
-                // The data is JSON already, and keeps its numbers.
+                // The data is already JSON; passing it through preserves its numbers.
                 Schema::Json(_) => data,
                 other => other.decode(&data, Form::People).ok()?.to_string().into_bytes(),
             };
@@ -191,11 +191,11 @@ impl Lens<'_> {
         text.unwrap_or(Part::plain(Cow::Borrowed(bytes)))
     }
 
-    /// Hands the record to a filter.
+    /// Calls `judge` with the decoded and masked record.
     pub(crate) fn look<T>(&self, partition: i32, record: &RecordView<'_>, judge: impl FnOnce(&Seen<'_>) -> T) -> T {
         let is_framed = |part: Option<&[u8]>| part.and_then(wire::unframe).is_some();
         let may_name_schema = is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();
-        // Most records are seen as they are, and a search looks at millions in a second.
+        // Fast path: most records need no decoding, and a search scans millions per second.
         let (key, value) = match may_name_schema || !self.masks.is_empty() {
             true => (self.key(record).map(|part| part.bytes), self.value(record).map(|part| part.bytes)),
             false => (record.key.map(Cow::Borrowed), record.value.map(Cow::Borrowed)),
@@ -204,7 +204,7 @@ impl Lens<'_> {
         judge(&Seen { partition, offset, timestamp, size, key, value, headers: &|| self.headers(record) })
     }
 
-    /// A record in a list.
+    /// Formats a record as a list row.
     pub(crate) fn row(&self, partition: i32, record: &RecordView<'_>) -> Value {
         let (key, value) = (self.key(record), self.value(record));
         json!({
@@ -221,7 +221,7 @@ impl Lens<'_> {
     }
 }
 
-/// The value of the first header of this name.
+/// Returns the value of the first header with this name.
 pub(crate) fn header<'r>(record: &RecordView<'r>, name: &str) -> Option<&'r [u8]> {
     record.headers().find(|(known, _)| known == name).and_then(|(_, value)| value)
 }
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn formats_are_guessed_by_the_bytes() {
+    fn format_is_guessed_from_the_bytes() {
         for (bytes, format) in [
             (&br#"{"a":1}"#[..], "json"),
             (b" [1, 2] ", "json"),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_preview_ends_between_characters() {
+    fn preview_ends_on_a_character_boundary() {
         let text = "\u{eb}".repeat(1_000);
         let shown = part(text.as_bytes()).preview();
         assert_eq!(shown["text"].as_str().map(str::len), Some(600));
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_people_know_is_called_by_its_name() {
+    fn well_known_payloads_are_labeled() {
         for (value, name) in [
             (r#"{"before":null,"after":{"id":1},"source":{},"op":"c"}"#, Some("Debezium: a row was added")),
             (r#"{"schema":{},"payload":{"op":"d","source":{}}}"#, Some("Debezium: a row was deleted")),

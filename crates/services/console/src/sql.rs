@@ -1,4 +1,4 @@
-//! SQL for the users of a console. The program that starts the console brings the language along.
+//! SQL in the console. The binary that starts the console provides the SQL engine.
 
 use crate::Service;
 use crate::mask::Masks;
@@ -11,7 +11,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::pin::Pin;
 
-/// A statement, and who asks.
+/// A SQL statement and the user who submitted it.
 pub struct Asked {
     /// The user, such as `User:alice`.
     pub principal: String,
@@ -19,18 +19,18 @@ pub struct Asked {
     pub credentials: Option<Credentials>,
     /// The user's address.
     pub host: IpAddr,
-    /// The SQL, which changes nothing.
+    /// The read-only SQL statement.
     pub statement: String,
-    /// Topics with fields that nobody sees are not read.
+    /// The masking rules. Topics with masked fields cannot be queried.
     pub masks: Masks,
 }
 
 /// A running statement. The user sees the message of its error.
 pub type Answering = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 
-/// Answers statements, in JSON lines: `{"columns": [..]}`, then `{"row": [..]}` with a text for each column.
+/// Executes statements and streams JSON lines: `{"columns": [..]}`, then `{"row": [..]}` with a string for each column.
 pub trait Sql: Send + Sync + fmt::Debug {
-    /// Begins to answer; ends early when nobody reads any more.
+    /// Starts executing a statement. Stops early if the client disconnects.
     fn answer(&self, asked: Asked, lines: Sender) -> Answering;
 }
 
@@ -54,10 +54,10 @@ pub(crate) fn answer(
                 Ok(()) => json!({"end": {}}),
                 Err(error) => json!({"trouble": error.to_string()}),
             },
-            // A query that follows its topics may have no row to notice it by.
+            // A streaming query may produce no row whose write would reveal the disconnect.
             () = lines.closed() => return,
         };
-        // A reader that has gone away needs no end.
+        // Ignore the error if the client has disconnected.
         drop(lines.send(format!("{last}\n").into()).await);
     });
     Ok(Response { status: 200, content_type: Some(LINES.to_owned()), body }.into())

@@ -1,4 +1,4 @@
-//! Topics: the list of all, figures of some, one with its partitions; made and deleted.
+//! Topic endpoints: list, offsets and sizes, describe, create and delete.
 
 use crate::query::Query;
 use crate::reply::{self, Failure, Replied, ok};
@@ -7,10 +7,10 @@ use client::{Isolation, NewTopic, TopicMetadata};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Topics whose figures are asked for at once.
+/// Maximum number of topics in one request for offset totals.
 const FIGURES_MAX: usize = 500;
 
-/// All topics, as rows without names: there may be ten thousand.
+/// Lists all topics. Rows are arrays without field names, because there may be ten thousand.
 pub(crate) async fn list(desk: &Desk) -> Replied {
     let row = |topic: &TopicMetadata| {
         let lacking = topic.partitions.iter().filter(|one| one.isr.len() < one.replicas.len()).count();
@@ -23,7 +23,7 @@ pub(crate) async fn list(desk: &Desk) -> Replied {
     Ok(ok(&json!({"columns": columns, "topics": topics})))
 }
 
-/// First offsets and ends of topics, added up; null for what no leader can be asked for.
+/// Returns each topic's summed log start and end offsets, or null if a partition has no leader.
 pub(crate) async fn figures(desk: &Desk, query: &Query) -> Replied {
     let wanted: BTreeSet<&str> = query.all("topic").take(FIGURES_MAX).collect();
     let mut metadata = desk.client.metadata();
@@ -44,7 +44,7 @@ pub(crate) async fn figures(desk: &Desk, query: &Query) -> Replied {
     Ok(ok(&json!({"topics": figures.collect::<Map<_, _>>()})))
 }
 
-/// Where partitions begin and end; those without a leader are left out.
+/// Returns the start and end offsets of each partition that has a leader.
 async fn ranges<'t>(
     desk: &Desk,
     topics: &[&'t TopicMetadata],
@@ -57,7 +57,8 @@ async fn ranges<'t>(
     Ok(begins.into_iter().filter_map(|(place, begin)| Some((place, (begin, *ends.get(&place)?)))).collect())
 }
 
-/// Bytes of every topic: one copy, and all of its replicas. Brokers that did not answer are named.
+/// Returns each topic's size in bytes, for one replica and for all replicas. Also lists the brokers that did not
+/// respond.
 pub(crate) async fn sizes(desk: &Desk) -> Replied {
     let brokers: Vec<i32> = desk.client.metadata().brokers.keys().copied().collect();
     let (mut largest, mut all): (BTreeMap<(String, i32), i64>, BTreeMap<String, i64>) = Default::default();
@@ -83,7 +84,7 @@ pub(crate) async fn sizes(desk: &Desk) -> Replied {
     ))
 }
 
-/// A topic with its partitions.
+/// Describes a topic and its partitions.
 pub(crate) async fn show(service: &Service, desk: &Desk, name: &str) -> Replied {
     let topic = desk.admin.describe_topic(name).await?;
     let ranges = ranges(desk, &[&topic]).await?;

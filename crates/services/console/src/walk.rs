@@ -1,31 +1,32 @@
-//! The order in which a search reads offsets, and which of its finds are the newest.
+//! The order in which a search reads offsets, and the tracking of its newest matches.
 //!
-//! Pure. Brokers give records forwards only, so a partition is read from its end in windows, each forwards. A window
-//! begins small, as the newest records are mostly all that is wanted, and grows as long as none are found.
+//! This module does no I/O. Brokers only serve records forward, so a partition is read from its end in windows, each of
+//! which is read forward. The first window is small because usually only the newest records are needed, and windows
+//! grow while the search continues.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// A window grows until it has about so many bytes.
+/// Target size of a window, in bytes.
 const WINDOW_BYTES: u64 = 64 << 20;
-/// And by this factor at most.
+/// Maximum growth factor from one window to the next.
 const GROWTH: i64 = 8;
 
 /// The offsets of a partition that are still to be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Walk {
     left: Range<i64>,
-    /// How many offsets the next window has.
+    /// The number of offsets in the next window.
     window: i64,
 }
 
 impl Walk {
-    /// From the newest offset backwards, beginning with a window of `first`.
+    /// Creates a walk from the newest offset backward, starting with a window of `first` offsets.
     pub(crate) fn backwards(offsets: Range<i64>, first: i64) -> Walk {
         Walk { left: offsets, window: first.max(1) }
     }
 
-    /// The next offsets, to be read from their first to their last.
+    /// Returns the next window, to be read in ascending order.
     pub(crate) fn next(&mut self) -> Option<Range<i64>> {
         if self.left.is_empty() {
             return None;
@@ -36,7 +37,7 @@ impl Walk {
         Some(window)
     }
 
-    /// Learns how large a window was.
+    /// Sizes the next window based on the bytes that the last one contained.
     pub(crate) fn has_read(&mut self, window: &Range<i64>, bytes: u64) {
         let offsets = u64::try_from(window.end - window.start).unwrap_or(0).max(1);
         let fitting = WINDOW_BYTES.saturating_mul(offsets) / bytes.max(1);
@@ -44,7 +45,7 @@ impl Walk {
     }
 }
 
-/// The newest finds so far, by their times.
+/// The newest matches so far, by timestamp.
 #[derive(Debug)]
 pub(crate) struct Newest {
     limit: usize,
@@ -56,7 +57,7 @@ impl Newest {
         Newest { limit, kept: BTreeSet::new() }
     }
 
-    /// Whether a record is one of them.
+    /// Adds a match and returns whether it is among the newest.
     pub(crate) fn takes(&mut self, timestamp: i64, partition: i32, offset: i64) -> bool {
         let one = (timestamp, partition, offset);
         self.kept.insert(one);
@@ -66,7 +67,7 @@ impl Newest {
         true
     }
 
-    /// Whether a partition whose records go on before `timestamp` can still have one of them.
+    /// Returns whether records older than `timestamp` could still be among the newest matches.
     pub(crate) fn wants_before(&self, timestamp: i64) -> bool {
         self.kept.len() < self.limit || self.kept.first().is_some_and(|(oldest, ..)| timestamp > *oldest)
     }
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_of_large_records_shrinks() {
+    fn window_shrinks_for_large_records() {
         let mut walk = Walk::backwards(0..1_000, 50);
         let window = walk.next().expect("there are offsets");
         walk.has_read(&window, 800 << 20);
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_of_all_partitions_are_kept() {
+    fn newest_matches_across_partitions_are_kept() {
         let mut newest = Newest::new(2);
         assert!(newest.takes(10, 0, 0) && newest.wants_before(1));
         assert!(newest.takes(20, 1, 0) && !newest.wants_before(10));

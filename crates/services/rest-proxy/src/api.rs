@@ -1,4 +1,4 @@
-//! The calls of the proxy, for its OpenAPI document; what does not stand here is not served.
+//! The proxy's endpoints and OpenAPI document. Endpoints that are not listed here are not served.
 
 use schema_formats::openapi::{Call, document as describe};
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ pub(crate) const V2: &str = "application/vnd.kafka.v2+json";
 const JSON: &str = "application/json";
 const V2_JSON: &[&str] = &[V2];
 const V3_JSON: &[&str] = &[JSON];
-/// Records whose keys and values stand in one format.
+/// Content types for the v2 embedded formats, in which keys and values share one format.
 const EMBEDDED: &[&str] = &[
     "application/vnd.kafka.binary.v2+json",
     "application/vnd.kafka.json.v2+json",

@@ -1,7 +1,7 @@
-//! v2's consumers: readers that the proxy keeps between requests.
+//! v2 consumer instances, which the proxy keeps between requests.
 //!
-//! One that is not asked for five minutes is forgotten, as is its place in its group. Each request runs to its end,
-//! also when its client has gone away: a member that breaks off while it joins would keep the group waiting.
+//! An instance that is idle for five minutes is dropped, along with its group membership. Every request runs to
+//! completion even if its client disconnects, because a member that abandons a join would stall the group.
 
 use crate::Proxy;
 use crate::entity::{Format, UNREADABLE};
@@ -21,17 +21,17 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-/// A consumer that nobody asks is forgotten after this time.
+/// Idle time after which a consumer instance is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 const CONSUMERS_MAX: usize = 1000;
-/// How long a request for records waits when it does not say.
+/// Default wait time of a request for records.
 const WAIT: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// The records of one answer.
+/// Maximum record bytes in one response.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The records of one fetch, which wait here until they are asked for.
+/// Maximum record bytes in one fetch. They are buffered until the client requests them.
 const FETCH_BYTES_MAX: i32 = 4 * 1024 * 1024;
-/// The settings of a consumer.
+/// The accepted consumer settings.
 const SETTINGS: [&str; 7] = [
     "name",
     "id",
@@ -42,7 +42,7 @@ const SETTINGS: [&str; 7] = [
     "consumer.request.timeout.ms",
 ];
 
-/// A consumer that is asked for.
+/// A request to create a consumer instance.
 pub(crate) struct New {
     name: Option<String>,
     settings: Settings,
@@ -52,7 +52,7 @@ pub(crate) struct New {
 struct Settings {
     format: Format,
     start: Start,
-    /// The next request for records commits those that were handed out before.
+    /// Whether auto-commit is enabled: each request for records commits those returned before.
     commits: bool,
     min_bytes: i32,
     wait: Duration,
@@ -66,7 +66,7 @@ impl New {
             let what = format!("Invalid value {value} for configuration {name}: {rule}");
             Failure::new(42204, format!("Invalid consumer configuration: {what}"))
         };
-        // Numbers and booleans come as text or as themselves.
+        // Numbers and booleans may be given as strings or as JSON values.
         let plain = |name: &str| body.get(name).and_then(crate::reply::text);
         let number = |name: &str, least: i32| match plain(name) {
             None => Ok(None),
@@ -95,7 +95,7 @@ impl New {
     }
 }
 
-/// A request to a consumer.
+/// A request to a consumer instance.
 pub(crate) struct Asked<'a> {
     pub(crate) method: &'a str,
     pub(crate) path: &'a [&'a str],
@@ -107,7 +107,7 @@ pub(crate) struct Asked<'a> {
 #[derive(Default)]
 pub(crate) struct Consumers {
     all: RefCell<BTreeMap<(String, String), Kept>>,
-    /// Those that got their names here.
+    /// Counter for generated instance names.
     named: Cell<u64>,
 }
 
@@ -117,22 +117,22 @@ struct Kept {
 }
 
 enum Reader {
-    /// Nothing yet.
+    /// No subscription or assignment.
     Idle,
-    /// Partitions that the client chose.
+    /// Manually assigned partitions.
     Assigned(Box<Consumer>),
-    /// Not in its group, which the next request for records joins.
+    /// Subscribed but not a group member. The next request for records joins the group.
     Outside(Box<GroupConsumer>, Vec<String>),
-    /// Partitions that the group gives, of these topics.
+    /// A group member subscribed to these topics.
     Member(Box<GroupConsumer>, Vec<String>),
-    /// The group has not given them yet. That may take longer than a request wants to wait, and must not break off.
+    /// Waiting for an assignment. The join can outlast a request's timeout and must not be canceled.
     Joining(JoinHandle<Joined>, Vec<String>),
 }
 
 type Joined = (Box<GroupConsumer>, Result<Polled, client::Error>);
 
 impl Reader {
-    /// Begins to join, if it is a member that has to.
+    /// Starts joining the group if the consumer is subscribed but not a member.
     fn join(&mut self) {
         *self = match std::mem::replace(self, Reader::Idle) {
             Reader::Outside(mut member, topics) => {
@@ -153,7 +153,7 @@ impl Reader {
         }
     }
 
-    /// Waits for news until `deadline`; `None` when there is none.
+    /// Polls until `deadline`. Returns `None` on timeout.
     async fn poll(&mut self, deadline: Instant) -> Result<Option<Polled>, Failure> {
         self.join();
         let (joined, topics) = match self {
@@ -185,7 +185,7 @@ impl Reader {
         Ok(Some(polled?))
     }
 
-    /// Gives up what it reads. A member leaves its group.
+    /// Stops consuming. A group member leaves its group.
     async fn stop(self) -> Result<(), Failure> {
         match self {
             Reader::Outside(member, _) | Reader::Member(member, _) => Ok(member.leave().await?),
@@ -207,15 +207,15 @@ struct Instance {
     group: String,
     settings: Settings,
     reader: Reader,
-    /// The partitions that it reads.
+    /// The assigned partitions.
     places: Vec<Place>,
-    /// Records that were fetched and not handed out.
+    /// Records that were fetched but not yet returned to the client.
     held: VecDeque<Held>,
-    /// The offset after the last record that was handed out, by partition.
+    /// The offset after the last returned record, by partition.
     read: BTreeMap<Place, i64>,
 }
 
-/// A record, whose key and value have the headers that may name their schemas.
+/// A buffered record. Its key and value are each paired with the header that may identify their schema.
 struct Held {
     place: Place,
     offset: i64,
@@ -224,7 +224,7 @@ struct Held {
 }
 
 impl Consumers {
-    /// A member that is dropped leaves its group when its session ends.
+    /// Drops idle instances. A dropped member leaves its group when its session times out.
     fn forget_idle(&self) {
         self.all.borrow_mut().retain(|_, kept| kept.asked_at.elapsed() < IDLE_MAX);
     }
@@ -345,7 +345,7 @@ impl Instance {
                 group: self.group.clone(),
                 topics: topics.clone(),
                 start: self.settings.start,
-                // It is heard of only when it is asked for records.
+                // The member only contacts the group when the client requests records.
                 session_timeout: IDLE_MAX,
                 rebalance_timeout: IDLE_MAX,
                 consumer: self.settings.consumer(),
@@ -395,7 +395,7 @@ impl Instance {
             let what = "The requested embedded data format does not match the deserializer for this consumer instance";
             return Err(Failure::new(40601, what));
         }
-        // As in Confluent's proxy a negative number is none.
+        // As in Confluent's REST Proxy, a negative value means unset.
         let number = |name: &str| -> Result<Option<u64>, Failure> {
             let value = asked.query.split('&').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
             let number = value.map(str::parse::<i64>).transpose();
@@ -438,7 +438,8 @@ impl Instance {
         Ok(())
     }
 
-    /// Answers with held records. One that cannot be read ends an answer, is told of in the next, and is passed over.
+    /// Responds with buffered records. An undecodable record ends the response, is reported as an error in the next
+    /// one, and is then skipped.
     async fn hand_out(&mut self, proxy: &Proxy, bytes_max: usize) -> Result<Reply, Failure> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         while let Some(held) = self.held.pop_front() {
@@ -456,7 +457,7 @@ impl Instance {
                 Err(failure) => {
                     match failure.code() {
                         UNREADABLE => drop(self.read.insert(held.place, held.offset + 1)),
-                        // The schemas are out of reach: it can be read later.
+                        // The schemas are unavailable, so keep the record for a later request.
                         _ => self.held.push_front(held),
                     }
                     return Err(failure);
@@ -475,12 +476,12 @@ impl Instance {
         Ok(json!({"topic": topic, "key": key, "value": value, "partition": partition, "offset": held.offset}))
     }
 
-    /// Commits what was handed out, where the client asked for that.
+    /// Commits the returned records if auto-commit is enabled.
     async fn commit_by_itself(&mut self, proxy: &Proxy) -> Result<(), Failure> {
         if self.settings.commits { self.commit(proxy, &Value::Null).await.map(drop) } else { Ok(()) }
     }
 
-    /// Commits what was handed out, or the given records as read.
+    /// Commits the returned records, or the offsets in `body`, which identify the last consumed records.
     async fn commit(&mut self, proxy: &Proxy, body: &Value) -> Result<Reply, Failure> {
         let read = match body {
             Value::Null => self.read.clone(),

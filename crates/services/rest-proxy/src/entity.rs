@@ -1,4 +1,4 @@
-//! Keys and values between JSON and bytes.
+//! Converts keys and values between JSON and bytes.
 
 use crate::Proxy;
 use crate::reply::Failure;
@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The code of a record that is not in the format of its consumer.
+/// The error code for a record that is not in its consumer's format.
 pub(crate) const UNREADABLE: u32 = 50002;
 
-/// Schemas that were read are not read again sooner for bytes that may be no record of one.
+/// Minimum interval between schema reloads triggered by bytes that may not be schema-encoded at all.
 const SCHEMAS_HOLD: Duration = Duration::from_secs(1);
 
-/// How data stands in JSON.
+/// How record data is embedded in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Binary,
@@ -32,7 +32,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The names of v3, in capitals, and of v2.
+    /// Parses a format name from v3 (uppercase) or v2.
     pub(crate) fn parse(name: &str) -> Option<Format> {
         Some(match name.to_ascii_uppercase().as_str() {
             "BINARY" => Format::Binary,
@@ -55,7 +55,7 @@ impl Format {
         }
     }
 
-    /// Bytes of a format without schema; `null` is no value.
+    /// Encodes data in a schemaless format. JSON `null` yields no bytes.
     pub(crate) fn encode(self, data: &Value) -> Result<Option<Vec<u8>>, Failure> {
         let wrong = |what: &str| Failure::new(400, format!("Bad Request: data={data} is not {what}."));
         Ok(match (self, data) {
@@ -69,7 +69,7 @@ impl Format {
     }
 }
 
-/// A schema that data is written with.
+/// A resolved schema for encoding data.
 #[derive(Clone)]
 pub(crate) struct Known {
     pub(crate) subject: String,
@@ -80,7 +80,7 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// Data with its id before it.
+    /// Encodes data and prefixes it with the schema ID.
     pub(crate) fn encode(&self, data: &Value) -> Result<Option<Vec<u8>>, Failure> {
         if data.is_null() {
             return Ok(None);
@@ -91,12 +91,12 @@ impl Known {
     }
 }
 
-/// How a request says which schema it means.
+/// How a request identifies its schema.
 #[derive(Default)]
 pub(crate) struct Wanted<'a> {
     pub(crate) kind: Option<SchemaType>,
     pub(crate) subject: Option<&'a str>,
-    /// A text, which is registered.
+    /// The schema text to register.
     pub(crate) text: Option<&'a str>,
     pub(crate) id: Option<i32>,
     pub(crate) version: Option<i32>,
@@ -109,7 +109,7 @@ fn known(state: &State, subject: &str, which: WhichVersion) -> Result<Known, Fai
 }
 
 impl Proxy {
-    /// Finds a schema, or registers it. Without any other word it is the subject's latest.
+    /// Looks up or registers a schema. Defaults to the subject's latest version.
     pub(crate) async fn schema(&self, from: IpAddr, subject: &str, wanted: &Wanted<'_>) -> Result<Known, Failure> {
         let schemas = self.schemas().await;
         let subject = wanted.subject.unwrap_or(subject).to_owned();
@@ -128,7 +128,7 @@ impl Proxy {
                 let what = format!("Error when parsing raw schema. format = {}, schema = {text}", kind.name());
                 return Err(Failure::new(42205, format!("Invalid schema: {what}")));
             }
-            // Most of the time it is there already, and nothing has to be written.
+            // The schema is usually registered already, so avoid the write.
             if state.look_up(&subject, &schema, false, false).is_err() {
                 let change = Change::Register { subject: subject.clone(), schema: schema.clone(), normalize: false };
                 let refused = |why: schema_formats::registry::Refusal| {
@@ -152,7 +152,7 @@ impl Proxy {
         known(&state, &subject, wanted.version.map_or(WhichVersion::Latest, WhichVersion::Number))
     }
 
-    /// Bytes of a record as JSON in the format of a consumer.
+    /// Decodes a key or value to JSON in a consumer's format.
     pub(crate) async fn decode(
         &self,
         format: Format,
@@ -171,7 +171,7 @@ impl Proxy {
                 let mut reader = self.known.reader.lock().await;
                 let found = match reader.split(bytes, header) {
                     Ok(Some(found)) => found,
-                    // It may be newer than what is known.
+                    // The schema may be newer than the cached state.
                     Ok(None) | Err(_) => {
                         *reader = Reader::new(self.schemas().await.read().await?);
                         let found = reader.split(bytes, header).map_err(|why| unreadable(why.0))?;
@@ -184,8 +184,8 @@ impl Proxy {
         }
     }
 
-    /// Bytes of a record in whichever format they are, as producing by v3 takes them. `newest` says when the schemas
-    /// were read last: one that is unknown may be newer.
+    /// Decodes a key or value in its detected format, in the form that v3 produce accepts. `newest` is the time of the
+    /// last schema reload; an unknown schema may be newer than that.
     pub(crate) async fn show(
         &self,
         bytes: Option<&[u8]>,

@@ -1,7 +1,7 @@
-//! A topic as server-sent events, for a page that wants to follow it: `new EventSource(".../topics/rides/records")`.
+//! Streams a topic as server-sent events, for use with `new EventSource(".../topics/rides/records")`.
 //!
-//! Each event is a record. Its id says where to go on in every partition, and a browser that has lost the connection
-//! sends the last one that it has seen.
+//! Each event is one record. The event ID holds the resume offset of every partition, and a browser that reconnects
+//! sends the last ID that it received.
 
 use crate::Proxy;
 use crate::reply::{Failure, Reply, number};
@@ -16,10 +16,10 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A page that has gone away is noticed by what is sent to it.
+/// Maximum time without output. A disconnected client is only detected by writing to it.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// Begins to follow; refuses at once what cannot be read.
+/// Starts streaming a topic. Returns an error response immediately if the topic cannot be read.
 pub(crate) async fn follow(proxy: Rc<Proxy>, topic: &str, request: &Request) -> Response {
     match Follower::new(&proxy, topic, request).await {
         Err(failure) => Reply::from(failure).into_response(),
@@ -33,12 +33,12 @@ pub(crate) async fn follow(proxy: Rc<Proxy>, topic: &str, request: &Request) -> 
 
 struct Follower {
     consumer: Consumer,
-    /// The offset that comes next, by partition.
+    /// The next offset, by partition.
     positions: BTreeMap<i32, i64>,
     schemas_read: Option<Instant>,
 }
 
-/// A record that is to be told, apart from the fetch that it came in.
+/// An owned copy of a record that is waiting to be sent.
 struct Held {
     partition: i32,
     offset: i64,
@@ -83,9 +83,9 @@ impl Follower {
         Ok(Follower { consumer, positions: next, schemas_read: None })
     }
 
-    /// Ends with `None` when nobody reads any more.
+    /// Streams events. Returns `None` when the client disconnects.
     async fn run(&mut self, proxy: &Proxy, events: &Sender) -> Option<()> {
-        // The client hears at once that it is connected.
+        // Tell the client immediately that it is connected.
         events.send(": following\n\n".into()).await.ok()?;
         loop {
             match timeout(SILENCE_MAX, self.consumer.poll()).await {
@@ -118,7 +118,7 @@ impl Follower {
             events.send(event(&self.positions, &data).into()).await.ok()?;
         }
         if let Err(error) = read {
-            // The rest of the batch cannot be read, and never will be.
+            // The rest of the batch is permanently unreadable.
             let failure = Failure::from(error).json();
             events.send(format!("event: error\ndata: {failure}\n\n").into()).await.ok()?;
         }
@@ -142,13 +142,13 @@ impl Held {
     }
 }
 
-/// JSON has no line break that would end the event.
+/// Formats an event. Compact JSON contains no line break that would end it early.
 fn event(positions: &BTreeMap<i32, i64>, data: &Value) -> String {
     let id: Vec<String> = positions.iter().map(|(partition, offset)| format!("{partition}:{offset}")).collect();
     format!("id: {}\ndata: {data}\n\n", id.join(","))
 }
 
-/// The positions in an event's id. Whatever else a client sends there says nothing.
+/// Parses the offsets in an event ID, ignoring malformed entries.
 fn positions(id: &str) -> BTreeMap<i32, i64> {
     let pair = |pair: &str| {
         let (partition, offset) = pair.split_once(':')?;
@@ -164,7 +164,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn an_event_says_where_to_go_on() {
+    fn event_id_holds_the_resume_offsets() {
         let next = BTreeMap::from([(0, 7), (2, 0)]);
         let text = event(&next, &json!({"value": "two\nlines"}));
         assert_eq!(text, "id: 0:7,2:0\ndata: {\"value\":\"two\\nlines\"}\n\n");

@@ -1,8 +1,8 @@
-//! Kafka over HTTP, for programs without a client: the calls of Confluent's REST proxy, v2 and v3, with its codes and
-//! content types.
+//! Kafka over HTTP, for applications without a Kafka client. Implements the v2 and v3 APIs of Confluent's REST Proxy,
+//! with the same error codes and content types.
 //!
-//! It is a client like others, of the user who asks: the brokers judge his rights and count his quotas. It keeps only
-//! the consumers that v2 makes.
+//! The proxy connects as the requesting user, so the brokers enforce that user's ACLs and quotas. Its only state is the
+//! v2 consumer instances.
 
 mod api;
 mod consumers;
@@ -40,7 +40,7 @@ pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig
 struct Service {
     users: Users,
     known: Rc<Known>,
-    /// By the logins of their users.
+    /// Per-user proxies, keyed by login.
     proxies: RefCell<BTreeMap<String, Rc<Proxy>>>,
 }
 
@@ -51,7 +51,7 @@ impl Service {
         if let Some(proxy) = proxies.get(&name).filter(|proxy| Rc::ptr_eq(&proxy.user, &user)) {
             return Rc::clone(proxy);
         }
-        // A user who has not been here for long is remembered by this map alone.
+        // Drop inactive users, which only this map still references.
         proxies.retain(|_, proxy| Rc::strong_count(&proxy.user) > 1);
         let client = user.client().unwrap_or(&self.known.client).clone();
         let proxy = Rc::new(Proxy {
@@ -67,12 +67,12 @@ impl Service {
     }
 }
 
-/// The part that is the same for all users.
+/// State shared by all users.
 struct Known {
     client: Client,
-    /// Read with the first record that has a schema.
+    /// Loaded when the first record with a schema is seen.
     schemas: OnceCell<Schemas>,
-    /// Schemas of the records that are read.
+    /// The decoder for schema-encoded records.
     reader: Mutex<Reader>,
     address: String,
 }
@@ -83,14 +83,14 @@ pub(crate) struct Proxy {
     admin: Admin,
     known: Rc<Known>,
     user: Rc<User>,
-    /// Made with the first record.
+    /// Created when the first record is produced.
     producer: OnceCell<Producer>,
     consumers: Consumers,
 }
 
 impl Proxy {
     async fn producer(&self) -> Result<&Producer, Failure> {
-        // Records of many clients share it: one that is refused must not end it, as it does with sequence numbers.
+        // Many clients share this producer. Disable idempotence, so that one rejected record does not fail it.
         let options = ProducerOptions { linger: Duration::ZERO, idempotent: false, ..ProducerOptions::default() };
         Ok(self.producer.get_or_try_init(|| Producer::new(self.client.clone(), options)).await?)
     }
@@ -108,13 +108,13 @@ impl Proxy {
         self.client.metadata().cluster_id.clone().unwrap_or_default()
     }
 
-    /// The address of this proxy as a client knows it.
+    /// Returns the proxy's base URL as seen by the client.
     fn base(&self, request: &Request) -> String {
         request.base(&self.known.address)
     }
 }
 
-/// A request runs to its end, also when its client has gone away: see [`consumers`].
+/// Handles a request to completion, even if its client disconnects; see [`consumers`].
 async fn answer(service: Rc<Service>, mut request: Request) -> Response {
     let user = match schema_registry::user_of(&service.users, &mut request).await {
         Ok(user) => user,

@@ -1,6 +1,7 @@
-//! v3's produce: a stream of JSON objects, each answered by one when its record is appended.
+//! v3 streaming produce: the request is a stream of JSON objects, and each gets a response object once its record is
+//! appended.
 //!
-//! The status is always 200: the fate of a record stands in its own answer.
+//! The HTTP status is always 200. Each record's outcome is in its own response object.
 
 use crate::Proxy;
 use crate::entity::{Format, Known, Wanted};
@@ -15,16 +16,16 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-/// The largest object.
+/// Maximum size of one JSON object, in bytes.
 const OBJECT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Records whose answers are not sent yet.
+/// Maximum number of records with a pending response.
 const WAITING_MAX: usize = 1000;
 /// The attributes of a record.
 const RECORD: [&str; 5] = ["partition_id", "headers", "key", "value", "timestamp"];
 /// The attributes of a key or a value.
 const ENTITY: [&str; 6] = ["type", "data", "subject", "schema", "schema_id", "schema_version"];
 
-/// Answers while the records still come.
+/// Starts streaming responses while the request body is still arriving.
 pub(crate) fn stream(proxy: Rc<Proxy>, topic: String, mut request: Request) -> Response {
     let (answers, body) = Body::in_pieces();
     tokio::task::spawn_local(async move {
@@ -35,7 +36,7 @@ pub(crate) fn stream(proxy: Rc<Proxy>, topic: String, mut request: Request) -> R
     Response { status: 200, content_type: Some(JSON.to_owned()), body }
 }
 
-/// A record that was sent, and what its answer says of it.
+/// A sent record and the fields of its response.
 struct Sent {
     delivery: Result<Delivery, Failure>,
     answer: Map<String, Value>,
@@ -45,14 +46,14 @@ struct Stream<'a> {
     proxy: &'a Proxy,
     from: IpAddr,
     topic: &'a str,
-    /// Schemas by the part of the request that names them.
+    /// Resolved schemas, keyed by the request fields that identify them.
     schemas: BTreeMap<String, Known>,
     waiting: Vec<Sent>,
     answers: Sender,
 }
 
 impl Stream<'_> {
-    /// Ends with the body, and with `None` once the client has gone away.
+    /// Processes the body to its end. Returns `None` if the client disconnects.
     async fn run(&mut self, request: &mut Request) -> Option<()> {
         let mut held: Vec<u8> = Vec::new();
         loop {
@@ -63,7 +64,7 @@ impl Stream<'_> {
             let is_end = chunk.is_none();
             let chunk = chunk.unwrap_or_default();
             held.extend_from_slice(&chunk);
-            // No object ends here: one that comes in many pieces is not read again with each of them.
+            // No object ends in this chunk, so avoid reparsing a large object for each of its chunks.
             if !is_end && !chunk.contains(&b'}') && held.len() < OBJECT_BYTES_MAX {
                 continue;
             }
@@ -133,7 +134,7 @@ impl Stream<'_> {
         Ok(Sent { delivery: delivery.map_err(unknown), answer })
     }
 
-    /// The bytes of the key or the value, and what the answer says of them.
+    /// Encodes the key or value, and adds its description to the response.
     async fn encode(
         &mut self,
         object: &Value,
@@ -157,7 +158,7 @@ impl Stream<'_> {
             Some(format @ (Format::Binary | Format::Text | Format::Json)) => {
                 (format.encode(data)?, json!({"type": format.name()}))
             }
-            // Without any other word it is the latest schema of the topic.
+            // If nothing else is specified, use the topic's latest schema.
             None | Some(Format::Schema(_)) => {
                 let kind = if let Some(Format::Schema(kind)) = format { Some(kind) } else { None };
                 let mut named = entity.clone();
@@ -187,7 +188,7 @@ impl Stream<'_> {
         Ok(bytes)
     }
 
-    /// Answers in the order of the records.
+    /// Sends the pending responses in record order.
     async fn flush(&mut self) -> Option<()> {
         for sent in std::mem::take(&mut self.waiting) {
             let placed = match sent.delivery {
@@ -215,8 +216,8 @@ impl Stream<'_> {
     }
 }
 
-/// The whole objects at the front, how many bytes they take, and the mistake that ends them. An object may still be
-/// cut off where more is to come.
+/// Parses the complete objects at the start of `held`. Returns them, the bytes consumed, and any syntax error. An
+/// incomplete last object is not an error unless `is_end` is set or it is too large.
 fn read(held: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
     let mut objects = serde_json::Deserializer::from_slice(held).into_iter::<Value>();
     let (mut read, mut taken) = (Vec::new(), 0);
@@ -259,7 +260,7 @@ fn headers(object: &Value) -> Result<Headers, Failure> {
 #[expect(clippy::disallowed_methods, reason = "the proxy is an edge: a record without a time gets the present one")]
 pub(crate) fn now() -> prost_types::Timestamp {
     let now = prost_types::Timestamp::from(std::time::SystemTime::now());
-    // Kafka's times end with the millisecond.
+    // Kafka timestamps have millisecond precision.
     prost_types::Timestamp { nanos: now.nanos / 1_000_000 * 1_000_000, ..now }
 }
 
@@ -269,7 +270,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn objects_are_taken_as_soon_as_they_are_whole() {
+    fn objects_are_parsed_as_soon_as_they_are_complete() {
         let held = br#"{"a": 1}{"a": 2} {"a": "#;
         assert_eq!(read(held, false), (vec![json!({"a": 1}), json!({"a": 2})], 16, None));
         let (objects, taken, wrong) = read(held, true);

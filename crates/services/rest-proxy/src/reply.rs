@@ -1,4 +1,4 @@
-//! Answers, and the codes of errors.
+//! Responses and error codes.
 
 use client::Error;
 use http_server::{Body, Response};
@@ -8,11 +8,11 @@ use types::ErrorCode;
 
 pub(crate) const JSON: &str = "application/json";
 
-/// An answer that is ready.
+/// A complete response.
 pub(crate) struct Reply {
     pub(crate) status: u16,
     pub(crate) content_type: &'static str,
-    /// `null` for an answer without a body.
+    /// The body; `null` for a response without one.
     pub(crate) json: Value,
 }
 
@@ -40,7 +40,7 @@ impl From<Failure> for Reply {
     }
 }
 
-/// An error with its code, of which the first three digits are the HTTP status.
+/// An API error. The first three digits of its code are the HTTP status.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure(Refusal);
 
@@ -103,7 +103,7 @@ impl From<Error> for Failure {
     }
 }
 
-/// Refuses what is no object, or has an attribute that is not known and would have no effect.
+/// Rejects JSON that is not an object, or has an unknown field that would otherwise be ignored.
 pub(crate) fn only(json: &Value, known: &[&str]) -> Result<(), Failure> {
     let fields = json.as_object().ok_or_else(|| Failure::new(400, format!("{json} is not an object")))?;
     match fields.keys().find(|name| !known.contains(&name.as_str())) {
@@ -112,7 +112,7 @@ pub(crate) fn only(json: &Value, known: &[&str]) -> Result<(), Failure> {
     }
 }
 
-/// A setting, which may come as text or as a number or boolean.
+/// Converts a setting given as a string, number or boolean to a string.
 pub(crate) fn text(value: &Value) -> Option<String> {
     match value {
         Value::Null => None,
@@ -121,7 +121,7 @@ pub(crate) fn text(value: &Value) -> Option<String> {
     }
 }
 
-/// A number in the query of a request.
+/// Parses a numeric query parameter.
 pub(crate) fn number<T: std::str::FromStr>(name: &str, value: Option<&str>) -> Result<Option<T>, Failure> {
     let number = value.map(str::parse).transpose();
     number.map_err(|_| Failure::new(400, format!("`{name}` is {}, and has to be a number", value.unwrap_or_default())))

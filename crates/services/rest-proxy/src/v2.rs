@@ -1,4 +1,4 @@
-//! v2: topics, records in one request, and consumers. The content type says how records stand in the body.
+//! v2 API: topics, batch produce and consumers. The content type determines how records are embedded in the body.
 
 use crate::Proxy;
 use crate::api::V2;
@@ -19,7 +19,7 @@ const EMBEDDED: [(&str, Format); 5] = [
     ("application/vnd.kafka.jsonschema.v2+json", Format::Schema(SchemaType::Json)),
     ("application/vnd.kafka.protobuf.v2+json", Format::Schema(SchemaType::Protobuf)),
 ];
-/// The attributes of a request that has records.
+/// The fields of a produce request.
 const PRODUCE: [&str; 5] = ["records", "key_schema", "key_schema_id", "value_schema", "value_schema_id"];
 
 /// The attributes of a record.
@@ -34,9 +34,9 @@ struct Call<'a> {
     from: IpAddr,
     method: String,
     query: String,
-    /// Of the records in the body.
+    /// The embedded format of the request body.
     sent: Option<Format>,
-    /// Of the records in the answer, with its content type.
+    /// The content type and embedded format requested for the response.
     wanted: Option<(&'static str, Format)>,
     body: Vec<u8>,
 }
@@ -146,7 +146,7 @@ impl Call<'_> {
         }))
     }
 
-    /// The schema of keys or values, where their format needs one.
+    /// Resolves the key or value schema, if the format needs one.
     async fn schema(&self, body: &Value, topic: &str, part: &str) -> Result<Option<Known>, Failure> {
         let Some(Format::Schema(kind)) = self.sent else { return Ok(None) };
         let mut records = body["records"].as_array().into_iter().flatten();
@@ -177,7 +177,7 @@ impl Call<'_> {
             (None, Format::Schema(_)) => Ok(None),
             (None, format) => format.encode(data),
         };
-        // All are read before the first is sent: a mistake in one sends none.
+        // Encode all records before sending any, so that one invalid record fails the whole request.
         let mut ready = Vec::with_capacity(records.len());
         for record in records {
             only(record, &RECORD)?;

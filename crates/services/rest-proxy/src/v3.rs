@@ -1,4 +1,4 @@
-//! v3: clusters, brokers, topics, configs and partitions as resources, each with its address.
+//! v3 API: clusters, brokers, topics, configs and partitions as REST resources.
 
 mod acls;
 mod groups;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// A request to a resource.
 pub(crate) struct Call<'a> {
     pub(crate) proxy: &'a Proxy,
-    /// The address of this proxy as the client knows it.
+    /// The proxy's base URL as seen by the client.
     pub(crate) base: String,
     pub(crate) method: &'a str,
     pub(crate) query: &'a str,
@@ -45,7 +45,7 @@ impl Call<'_> {
         if self.method == "GET" { Ok(Reply::ok(answer().await?)) } else { Err(Failure::wrong_method()) }
     }
 
-    /// The body, with these attributes and no others.
+    /// Parses the body, rejecting fields that are not in `known`.
     fn json(&self, known: &[&str]) -> Result<Value, Failure> {
         let json = serde_json::from_slice(self.body);
         let json = json.map_err(|error| Failure::new(400, format!("the body is not JSON: {error}")))?;
@@ -53,7 +53,7 @@ impl Call<'_> {
         Ok(json)
     }
 
-    /// The path of the cluster, and of what is in it.
+    /// Returns the cluster's path with `rest` appended.
     fn path(&self, rest: &str) -> String {
         format!("/v3/clusters/{}{rest}", self.proxy.cluster())
     }
@@ -62,7 +62,7 @@ impl Call<'_> {
         json!({"related": format!("{}{}", self.base, self.path(rest))})
     }
 
-    /// A resource: `name` is its place in Confluent's names of resources.
+    /// Builds a resource object. `name` is the suffix of its Confluent resource name (CRN).
     fn resource(&self, kind: &str, path: &str, name: &str, fields: Value) -> Value {
         let cluster = self.proxy.cluster();
         let metadata = json!({"self": format!("{}{}", self.base, self.path(path)), "resource_name": format!("crn:///kafka={cluster}{name}")});
@@ -331,9 +331,9 @@ impl Call<'_> {
 struct Configured {
     resource: ConfigResource,
     kind: &'static str,
-    /// Of the list of them.
+    /// The path of the config list.
     path: String,
-    /// The start of each one's name.
+    /// The resource name prefix of each config.
     name: String,
     field: (&'static str, Value),
 }
@@ -348,7 +348,7 @@ fn topic_configs(name: &str) -> Configured {
     }
 }
 
-/// The configs that are set for all brokers together. A broker's own value goes before them.
+/// Returns the cluster-wide default broker configs. A per-broker value takes precedence.
 fn configs_of_all_brokers() -> Configured {
     Configured {
         resource: ConfigResource::Broker(None),
@@ -359,7 +359,7 @@ fn configs_of_all_brokers() -> Configured {
     }
 }
 
-/// Configs with their new values; `None` for those that go back to the default.
+/// Parses config changes. `None` resets a config to its default.
 fn changes(list: Option<&Value>) -> Result<BTreeMap<String, Option<String>>, Failure> {
     let change = |change: &Value| {
         only(change, &["name", "value", "operation"])?;
@@ -379,7 +379,7 @@ fn changes(list: Option<&Value>) -> Result<BTreeMap<String, Option<String>>, Fai
     }
 }
 
-/// A number that may be left out.
+/// Parses an optional numeric field.
 fn number<T: TryFrom<i64>>(body: &Value, name: &str) -> Result<Option<T>, Failure> {
     let Some(value) = body.get(name).filter(|value| !value.is_null()) else { return Ok(None) };
     let number = value.as_i64().and_then(|number| T::try_from(number).ok());

@@ -1,9 +1,9 @@
-//! Measures what schemas cost a node and a registry:
-//! `time cargo run --release --example schema_cost -p thalweg-schema-formats -- check 100000000`.
+//! Benchmarks schema handling in a broker and in the registry: `time cargo run --release --example schema_cost -p
+//! thalweg-schema-formats -- check 100000000`.
 //!
-//! `check` looks at the schema ids of so many records of 100 bytes, as a broker does for a topic with
-//! `confluent.value.schema.validation`; `check-lz4` and `check-zstd` do so in compressed batches. `load` takes so many
-//! schemas in, as from `_schemas`; `look-up` answers so many requests for a schema by its id, of 10,000.
+//! `check` validates the schema IDs of that many 100-byte records, as a broker does for a topic with
+//! `confluent.value.schema.validation`; `check-lz4` and `check-zstd` use compressed batches. `load` replays that many
+//! schemas, as from `_schemas`. `look-up` serves that many lookups by ID among 10,000 schemas.
 
 use record::{BatchBuilder, BatchOptions, BatchView, Codec, Compression, NewRecord, Scratch};
 use std::ops::ControlFlow;
@@ -12,7 +12,7 @@ use thalweg_schema_formats::rest::{Outcome, Request, respond};
 use thalweg_schema_formats::{judge, wire};
 use types::Timestamp;
 
-/// Records of a batch.
+/// Records per batch.
 const BATCH: usize = 1_000;
 const SCHEMAS: usize = 10_000;
 
@@ -50,7 +50,7 @@ fn main() {
 
 type Records = Vec<(String, Option<String>)>;
 
-/// So many subjects with a schema each, and the records that say so.
+/// Registers `count` subjects with one schema each. Returns the state and the resulting records.
 fn registered(count: usize) -> (State, Records) {
     let (mut state, mut records) = (State::default(), Records::new());
     for number in 0..count {

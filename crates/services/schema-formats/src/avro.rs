@@ -1,8 +1,9 @@
-//! Avro: schemas, their compatibility, and data in its binary encoding.
+//! Avro schemas, compatibility checks and binary encoding.
 //!
-//! The crate apache-avro reads 25 of the 85 pairs of schemas in `testdata/avro-pairs.jsonl` unlike Avro's Java library:
-//! it takes a default where an alias names the written field, or one of two types by structure instead of by name. It
-//! does not keep the attributes that make up a registered text either. So the model is our own.
+//! This is a custom implementation because the `apache-avro` crate disagrees with Avro's Java library on 25 of the 85
+//! schema pairs in `testdata/avro-pairs.jsonl`: it uses a default where an alias names the written field, or picks
+//! between two types by structure instead of by name. It also drops attributes that are part of a registered schema's
+//! text.
 
 mod compatibility;
 mod decimal;
@@ -19,19 +20,20 @@ pub(crate) use compatibility::differences;
 use serde_json::{Map, Value as Json};
 pub use value::{Form, Value};
 
-/// Values may be nested so deep. Each level of a recursive type takes a byte, so that data alone could fill any stack.
+/// Maximum nesting depth of values. Each level of a recursive type takes only one byte, so data alone could overflow
+/// the stack.
 const DEPTH_MAX: usize = 100;
 
-/// A schema, with the named types of it and of all that it refers to.
+/// An Avro schema, with its own named types and those of its references.
 #[derive(Clone, Debug)]
 pub struct Schema {
     names: Vec<Named>,
-    /// The first so many named types come from references.
+    /// The number of leading entries in `names` that come from references.
     imported: usize,
     root: Node,
 }
 
-/// A type in its place, with the attributes that Avro gives no meaning.
+/// A use of a type, with its custom attributes.
 #[derive(Clone, Debug)]
 struct Node {
     kind: Kind,
@@ -51,7 +53,7 @@ enum Kind {
     Array(Box<Node>),
     Map(Box<Node>),
     Union(Vec<Node>),
-    /// By its place in [`Schema::names`], so that a type may contain itself.
+    /// An index into [`Schema::names`], which allows recursive types.
     Named(usize),
 }
 
@@ -91,7 +93,7 @@ struct Name {
 }
 
 impl Name {
-    /// A name as it is written inside a namespace: one with dots brings its own.
+    /// Parses a name within the namespace `space`. A dotted name specifies its own namespace.
     fn new(text: &str, space: Option<&str>) -> Name {
         match text.rsplit_once('.') {
             Some((space, name)) => Name { space: some(space), name: name.to_owned() },
@@ -112,64 +114,64 @@ fn some(text: &str) -> Option<String> {
 }
 
 impl Schema {
-    /// Parses a schema. The types of `imports` may be used by their names.
+    /// Parses a schema. It may refer to the types in `imports` by name.
     ///
     /// # Errors
-    /// When the text is no Avro schema.
+    /// Returns an error if the text is not a valid Avro schema.
     pub fn parse(text: &str, imports: &[Import]) -> Result<Schema, Invalid> {
         parse::parse(text, imports)
     }
 
-    /// The schema as Avro's Java library prints it, which is how registries keep it.
+    /// Returns the schema as Avro's Java library prints it, which is the form that registries store.
     #[must_use]
     pub fn text(&self) -> String {
         print::print(self, print::Style::Kept)
     }
 
-    /// The same with attributes of no meaning in the order of their names.
+    /// Returns the schema text with custom attributes sorted by name.
     #[must_use]
     pub fn normalized(&self) -> String {
         print::print(self, print::Style::Normalized)
     }
 
-    /// The same with the types of all references written out where they are used first.
+    /// Returns the schema text with each referenced type inlined at its first use.
     #[must_use]
     pub fn resolved(&self) -> String {
         print::print(self, print::Style::Resolved)
     }
 
-    /// Reads one value that was written under this schema.
+    /// Decodes one value that was written with this schema.
     ///
     /// # Errors
-    /// When the bytes are not one.
+    /// Returns an error if the bytes are not exactly one valid value.
     pub fn decode(&self, bytes: &[u8]) -> Result<Value, Invalid> {
         decode::decode(self, bytes)
     }
 
-    /// Turns a value that `writer` wrote into one of this schema: fields by name or alias, defaults for those that were
-    /// not written, numbers as the wider type.
+    /// Resolves a value written with `writer` to this schema. Matches fields by name or alias, fills in defaults for
+    /// missing fields, and promotes numbers.
     ///
     /// # Errors
-    /// When this schema has no place for the value.
+    /// Returns an error if this schema cannot represent the value.
     pub fn resolve(&self, writer: &Schema, value: Value) -> Result<Value, Invalid> {
         resolve::resolve(self, writer, value)
     }
 
-    /// Writes JSON as Avro. In each form the value of a union may be bare or not.
+    /// Encodes JSON as Avro. In every form, a union value may be bare or tagged with its type.
     ///
     /// # Errors
-    /// When it does not fit the schema.
+    /// Returns an error if the JSON does not match the schema.
     pub fn encode(&self, json: &Json, form: Form) -> Result<Vec<u8>, Invalid> {
         encode::encode(self, json, form)
     }
 
-    /// A value as JSON.
+    /// Converts a value to JSON.
     #[must_use]
     pub fn to_json(&self, value: &Value, form: Form) -> Json {
         value::to_json(self, &self.root, value, form)
     }
 
-    /// Whether the whole schema is `bytes`: such records hold the bytes without their length.
+    /// Returns whether the whole schema is `bytes`. Such records hold the bytes without a length prefix.
     #[must_use]
     pub fn is_plain_bytes(&self) -> bool {
         matches!(self.root.kind, Kind::Bytes)
@@ -177,7 +179,7 @@ impl Schema {
 }
 
 impl Node {
-    /// The type's name in error messages and in the JSON of unions.
+    /// Returns the type name used in error messages and as the JSON tag of a union branch.
     fn name(&self, schema: &Schema) -> String {
         match &self.kind {
             Kind::Null => "null".to_owned(),

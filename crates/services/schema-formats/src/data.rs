@@ -1,4 +1,4 @@
-//! Records and JSON: what a value says, by the schema that it names; and a value that names its schema.
+//! Converts between record data and JSON, using the schema that the data references.
 
 use crate::avro::Form;
 use crate::parsing::Invalid;
@@ -9,14 +9,14 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// So many parsed schemas are kept at once.
+/// Maximum number of cached parsed schemas.
 const KNOWN_MAX: usize = 1000;
 
 impl Schema {
-    /// Reads data without any id before it. Protobuf data begins with the place of its message.
+    /// Decodes data that has no schema ID prefix. Protobuf data starts with its message indexes.
     ///
     /// # Errors
-    /// When it was not written with this schema.
+    /// Returns an error if the data was not written with this schema.
     pub fn decode(&self, data: &[u8], form: Form) -> Result<Json, Invalid> {
         match self {
             Schema::Avro(schema) if schema.is_plain_bytes() => {
@@ -34,10 +34,10 @@ impl Schema {
         }
     }
 
-    /// Writes JSON as data of this schema. In Protobuf it is the first message.
+    /// Encodes JSON with this schema. Protobuf uses the first message type.
     ///
     /// # Errors
-    /// When it does not fit.
+    /// Returns an error if the JSON does not match the schema.
     pub fn encode(&self, json: &Json, form: Form) -> Result<Vec<u8>, Invalid> {
         match self {
             Schema::Avro(schema) if schema.is_plain_bytes() => {
@@ -66,7 +66,7 @@ impl Schema {
 /// A schema, and data that was written with it.
 pub type Named = (Arc<Schema>, Vec<u8>);
 
-/// Reads records whose schemas a registry has. Each schema is parsed once.
+/// Decodes records using a registry's schemas. Parsed schemas are cached.
 #[derive(Default)]
 pub struct Reader {
     state: State,
@@ -74,24 +74,24 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// With the schemas of a registry.
+    /// Creates a reader over a registry's state.
     #[must_use]
     pub fn new(state: State) -> Reader {
         Reader { state, known: BTreeMap::new() }
     }
 
-    /// The schema that a key or a value names, before its data or in a header, and its data. `None` for bytes that
-    /// name none.
+    /// Splits a key or value into its schema and payload. The schema is identified by an ID prefix or by a header.
+    /// Returns `None` if the bytes reference no schema.
     ///
     /// # Errors
-    /// When the schema that they name cannot be had.
+    /// Returns an error if the referenced schema is unavailable.
     pub fn split(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<Option<Named>, Invalid> {
         if let Some((guid, place)) = header.and_then(wire::unframe_header) {
             let id = self.id_of(guid).ok_or_else(|| Invalid(format!("no schema {guid} is registered")))?;
             return Ok(Some((self.schema(id)?, [place, bytes].concat())));
         }
         match wire::unframe(bytes) {
-            // Other bytes may begin with a zero too.
+            // Plain data can also start with a zero byte, so require a known ID.
             Some((id, data)) if self.state.by_id(id, None).is_ok() => Ok(Some((self.schema(id)?, data.to_vec()))),
             _ => Ok(None),
         }
@@ -120,9 +120,9 @@ mod tests {
     use crate::avro::Form;
     use crate::{Schema, SchemaType};
 
-    /// The last digit of such a number was another one after each reading.
+    /// Regression test: the last digit of such a number used to change on each round trip.
     #[test]
-    fn numbers_are_read_to_their_last_digit() {
+    fn long_numbers_are_stable_across_round_trips() {
         let schema = Schema::parse(SchemaType::Json, "{}", &[]).expect("a schema");
         let text = format!("[1{}.5]", "6".repeat(128));
         let read = schema.decode(text.as_bytes(), Form::People).expect("JSON");

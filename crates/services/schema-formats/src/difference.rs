@@ -1,6 +1,6 @@
-//! The reasons why two schemas are incompatible, each with its place.
+//! Incompatibilities between two schemas, each with its path.
 
-/// How the two sides of a comparison are called in a sentence: one of them is the new schema, the other the old one.
+/// The labels for the reader and writer in messages. One is the new schema and the other is the old one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
     /// The schema that data is read with.
@@ -19,17 +19,17 @@ impl Roles {
 /// One reason why a reader's schema cannot read all that a writer's schema allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The reason's name in Confluent's registry, such as `TYPE_MISMATCH`.
+    /// The error type used by Confluent Schema Registry, such as `TYPE_MISMATCH`.
     pub reason: &'static str,
-    /// Its place in the schema.
+    /// The path within the schema.
     pub path: String,
-    /// The reason as a sentence that names the place.
+    /// A human-readable description that includes the path.
     pub description: String,
-    /// The two values that do not fit, where that helps.
+    /// The mismatched values, where useful.
     pub detail: Option<String>,
 }
 
-/// As Confluent's registry writes it: some tools search this text for the reason's name.
+/// Uses Confluent Schema Registry's format, because some tools search this text for the error type.
 impl std::fmt::Display for Difference {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.detail {

@@ -1,8 +1,8 @@
-//! JSON Schema: its text, what it refers to, and the compatibility of two versions.
+//! JSON Schema: parsing, references, and compatibility between versions.
 //!
-//! Comparing schemas is our own: no library does it. The rules are those that Confluent documents for its registry,
-//! which differ from pure logic in one place: a property that is added to an object of open content is refused, since
-//! old data may hold anything under that name.
+//! The compatibility check is custom, because no library provides one. It follows the rules that Confluent documents
+//! for its registry, including this one: adding a property to an object with an open content model is incompatible,
+//! since old data may have any value under that name.
 
 mod compatibility;
 mod shape;
@@ -16,7 +16,7 @@ use serde_json::Value as Json;
 /// A schema, with the documents that it refers to.
 #[derive(Clone, Debug)]
 pub struct Schema {
-    /// The schema itself first.
+    /// The documents, starting with the schema itself.
     documents: Vec<Document>,
 }
 
@@ -28,10 +28,10 @@ struct Document {
 }
 
 impl Schema {
-    /// Parses a schema. `$ref` finds the documents of `imports` by their names.
+    /// Parses a schema. `$ref` resolves the documents in `imports` by name.
     ///
     /// # Errors
-    /// When the text is no JSON Schema, or refers to a document that is not there.
+    /// Returns an error if the text is not a valid JSON Schema or refers to a missing document.
     pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Invalid> {
         let document = |name: &str, source: &str| {
             let json =
@@ -47,22 +47,22 @@ impl Schema {
         Ok(schema)
     }
 
-    /// The text without spaces. The order of attributes stays.
+    /// Returns the text without whitespace, preserving attribute order.
     #[must_use]
     pub fn text(&self) -> String {
         self.print(false)
     }
 
-    /// The text with attributes in the order of their names.
+    /// Returns the text with attributes sorted by name.
     #[must_use]
     pub fn normalized(&self) -> String {
         self.print(true)
     }
 
-    /// Checks a value.
+    /// Validates a value.
     ///
     /// # Errors
-    /// With the place in the value, when it is not valid.
+    /// Returns an error with the path of the invalid part.
     pub fn validate(&self, value: &Json) -> Result<(), Invalid> {
         validate::validate(self, value).map_err(Invalid)
     }

@@ -1,14 +1,14 @@
-//! Whether a record names a schema of its topic: the id before the data is looked at, or the guid in a header, and not
-//! the data itself.
+//! Schema ID validation: checks that a record references a schema of its topic's subject. Only the ID prefix or the
+//! GUID header is checked, not the data.
 
 use crate::registry::{State, context_of};
 use crate::wire;
 use record::RecordView;
 
-/// Says of a record why it is refused; `None` for one that names a schema of its topic.
+/// A validator that returns why a record is rejected, or `None` if it references a schema of its topic.
 pub type Judge = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
 
-/// For records of a topic whose keys, or values, have to name a schema.
+/// Creates a validator for a topic whose keys, values or both must reference a schema.
 #[must_use]
 pub fn judge(state: State, topic: &str, (keys, values): (bool, bool)) -> Judge {
     let part = |is_wanted: bool, purpose: &'static str, header: &'static str| {
@@ -22,12 +22,12 @@ pub fn judge(state: State, topic: &str, (keys, values): (bool, bool)) -> Judge {
     })
 }
 
-/// Keys, or values.
+/// Validation state for either keys or values.
 struct Part {
     purpose: &'static str,
     header: &'static str,
     subject: String,
-    /// The id that was looked up last: records that come together mostly have one.
+    /// The last valid ID. Records in a batch usually share one.
     good: Option<i32>,
 }
 
@@ -81,7 +81,7 @@ mod tests {
     /// Key, value and headers of a record.
     type Parts<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, &'a [Header<'a>]);
 
-    /// The judge's words on records.
+    /// Returns the validator's message for each record; empty if the record is accepted.
     fn said(parts: (bool, bool), records: &[Parts<'_>]) -> Vec<String> {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for (key, value, headers) in records {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_has_to_name_a_schema_of_its_subject() {
+    fn record_must_reference_a_schema_of_its_subject() {
         let (own, other) = (wire::frame(1, b"x"), wire::frame(2, b"x"));
         let guid = registered().by_id(1, None).expect("registered").guid.0.to_be_bytes();
         let in_header = [&[1], &guid[..]].concat();
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_have_schemas_of_their_own() {
+    fn keys_are_validated_against_their_own_subject() {
         let (key, value) = (wire::frame(2, b"x"), wire::frame(1, b"x"));
         let records: [Parts<'_>; 3] =
             [(Some(&key), Some(b"any"), &[]), (Some(&value), Some(&value), &[]), (None, Some(&value), &[])];

@@ -1,8 +1,8 @@
-//! Schemas of records in Avro, JSON Schema and Protobuf, and the state of a registry that keeps them.
+//! Record schemas in Avro, JSON Schema and Protobuf, and the state of a schema registry.
 //!
-//! Pure. A schema is parsed, printed as Confluent's registry keeps it, and compared with another one. The registry is a
-//! fold over the records of its `_schemas` topic, and each change of it is a function from that state to the records to
-//! be written. Nothing here knows HTTP, a topic's leader or a clock.
+//! This crate does no I/O. It parses schemas, prints them as Confluent Schema Registry stores them, and checks their
+//! compatibility. The registry state is built by replaying the `_schemas` topic, and each change is a function from
+//! that state to the records to write. Nothing here depends on HTTP, partition leadership or a clock.
 
 pub mod avro;
 pub mod data;

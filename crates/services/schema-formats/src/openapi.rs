@@ -1,49 +1,49 @@
-//! A REST API described by a table of its calls: as an OpenAPI document, and as the list of what is served, so that
-//! neither has anything that the other lacks.
+//! Describes a REST API as a table of endpoints. The table drives both the OpenAPI document and routing, so the two
+//! cannot diverge.
 
 use serde_json::{Map, Value as Json, json};
 
-/// A call of an API.
+/// An API endpoint.
 #[derive(Clone, Copy, Debug)]
 pub struct Call {
     method: &'static str,
-    /// With names in braces.
+    /// The path template, with parameter names in braces.
     path: &'static str,
     summary: &'static str,
-    /// Each as `name`, or `name:boolean` and the like.
+    /// The query parameters, each as `name` or with a type, such as `name:boolean`.
     query: &'static [&'static str],
-    /// The schema of the body, and the content types that it may have.
+    /// The request body's schema and accepted content types.
     body: Option<(&'static str, &'static [&'static str])>,
-    /// The schema of the answer; none for an answer without a body.
+    /// The response's schema and content types; `None` if it has no body.
     answer: Option<(&'static str, &'static [&'static str])>,
 }
 
 impl Call {
-    /// A call without parameters, body and answer.
+    /// Creates an endpoint with no query parameters, request body or response body.
     #[must_use]
     pub const fn new(method: &'static str, path: &'static str, summary: &'static str) -> Call {
         Call { method, path, summary, query: &[], body: None, answer: None }
     }
 
-    /// With parameters after `?`, such as `deleted:boolean`.
+    /// Sets the query parameters, such as `deleted:boolean`.
     #[must_use]
     pub const fn query(self, query: &'static [&'static str]) -> Call {
         Call { query, ..self }
     }
 
-    /// With a body of a schema, in these content types.
+    /// Sets the request body's schema and content types.
     #[must_use]
     pub const fn body(self, schema: &'static str, types: &'static [&'static str]) -> Call {
         Call { body: Some((schema, types)), ..self }
     }
 
-    /// With an answer of a schema, in these content types.
+    /// Sets the response's schema and content types.
     #[must_use]
     pub const fn answer(self, schema: &'static str, types: &'static [&'static str]) -> Call {
         Call { answer: Some((schema, types)), ..self }
     }
 
-    /// Its method and path.
+    /// Returns the method and path.
     #[must_use]
     pub fn place(&self) -> (&'static str, &'static str) {
         (self.method, self.path)
@@ -86,25 +86,25 @@ impl Call {
         call
     }
 
-    /// Such as `get_subjects_subject_versions`.
+    /// Returns the operation ID, such as `get_subjects_subject_versions`.
     fn id(&self) -> String {
         let words = self.path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
         std::iter::once(self.method.to_ascii_lowercase()).chain(words.map(str::to_owned)).collect::<Vec<_>>().join("_")
     }
 }
 
-/// Whether a call is served.
+/// The result of an endpoint lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Served {
-    /// It is.
+    /// The endpoint exists.
     Yes,
-    /// The path has other methods.
+    /// The path exists, but not with this method.
     WrongMethod,
     /// There is no such path.
     NotFound,
 }
 
-/// Looks a call up.
+/// Looks up an endpoint by method and path.
 #[must_use]
 pub fn served(calls: &[Call], method: &str, path: &[&str]) -> Served {
     let mut served = Served::NotFound;
@@ -117,7 +117,7 @@ pub fn served(calls: &[Call], method: &str, path: &[&str]) -> Served {
     served
 }
 
-/// The OpenAPI document of an API. `schemas` are those that its calls name; one of them is `Error`.
+/// Builds an API's OpenAPI document. `schemas` holds the schemas that the endpoints refer to, and must include `Error`.
 #[must_use]
 pub fn document(title: &str, description: &str, calls: &[Call], schemas: &Json) -> Json {
     let mut paths = Map::new();
@@ -151,7 +151,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_call_is_found_by_its_path_and_method() {
+    fn endpoint_is_found_by_path_and_method() {
         assert_eq!(served(&CALLS, "GET", &["things", "7"]), Served::Yes);
         assert_eq!(served(&CALLS, "PUT", &["things", "7"]), Served::WrongMethod);
         assert_eq!(served(&CALLS, "GET", &["things"]), Served::NotFound);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_of_one_path_stand_together() {
+    fn endpoints_with_the_same_path_are_grouped() {
         let document = document("Things", "", &CALLS, &json!({"Thing": {}, "Error": {}}));
         let one = &document["paths"]["/things/{id}"];
         assert_eq!(one["get"]["operationId"], "get_things_id");

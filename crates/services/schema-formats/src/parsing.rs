@@ -9,7 +9,7 @@ pub struct Import {
     pub text: String,
 }
 
-/// The reason why a text is no schema.
+/// The reason that a schema or value is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(pub String);

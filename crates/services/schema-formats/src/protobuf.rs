@@ -1,7 +1,7 @@
-//! Protocol Buffers: schemas as text, their compatibility, and messages as JSON.
+//! Protocol Buffers: schema parsing and printing, compatibility, and conversion of messages to JSON.
 //!
-//! protox-parse reads the text, prost-reflect resolves names and reads messages. The text that is kept, and the rules
-//! of compatibility, are our own.
+//! `protox-parse` parses the text, and `prost-reflect` resolves names and decodes messages. The stored text format and
+//! the compatibility rules are implemented here.
 
 mod compatibility;
 mod describe;
@@ -17,25 +17,25 @@ use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescr
 use prost_types::FileDescriptorProto;
 use serde_json::Value as Json;
 
-/// The schema's own file among those that it imports.
+/// The file name of the schema itself in the descriptor pool.
 const OWN: &str = "default";
 
 /// A schema, with all that it imports.
 #[derive(Clone, Debug)]
 pub struct Schema {
-    /// As it was written: names are not resolved.
+    /// The file as written, with unresolved names.
     file: FileDescriptorProto,
     own: FileDescriptor,
 }
 
 impl Schema {
-    /// Parses a schema: text, or a FileDescriptorProto in base64, as Confluent's Python client sends it.
+    /// Parses a schema from text, or from a base64 FileDescriptorProto as sent by Confluent's Python client.
     ///
-    /// An import that is not among `imports` is no error where its types are known all the same: Confluent's registry
-    /// takes a reference by any name.
+    /// An import that is missing from `imports` is not an error if its types are known anyway, because Confluent Schema
+    /// Registry accepts a reference under any name.
     ///
     /// # Errors
-    /// When the text is no Protobuf schema, or a type is not defined.
+    /// Returns an error if the text is not a valid Protobuf schema or a type is undefined.
     pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Invalid> {
         let file = read(source, OWN)?;
         let mut pool = DescriptorPool::global();
@@ -49,35 +49,36 @@ impl Schema {
         Ok(Schema { file, own })
     }
 
-    /// The text as Confluent's registry keeps it.
+    /// Returns the text as Confluent Schema Registry stores it.
     #[must_use]
     pub fn text(&self) -> String {
         print::print(&self.file)
     }
 
-    /// The text with fields in the order of their numbers, imports and options by name, and types by their full names.
+    /// Returns the text with fields sorted by number, imports and options sorted by name, and fully qualified type
+    /// names.
     #[must_use]
     pub fn normalized(&self) -> String {
         print::print(&describe::normalized(&self.file, self.own.file_descriptor_proto()))
     }
 
-    /// The FileDescriptorProto in base64, which Confluent's clients ask for with `format=serialized`.
+    /// Returns the base64 FileDescriptorProto, which Confluent's clients request with `format=serialized`.
     #[must_use]
     pub fn serialized(&self) -> String {
         let described = describe::described(&self.file, self.own.file_descriptor_proto());
         STANDARD.encode(described.encode_to_vec())
     }
 
-    /// The message at this place: the index of a top-level message, then of messages inside it.
+    /// Returns the message at `indexes`: the index of a top-level message, followed by those of nested messages.
     #[must_use]
     pub fn message(&self, indexes: &[usize]) -> Option<MessageDescriptor> {
         let (first, rest) = indexes.split_first()?;
         let top = self.own.messages().nth(*first)?;
-        // The entries of a map are messages of the descriptor, which no text shows.
+        // Skip map entry messages, which exist in the descriptor but not in the text.
         rest.iter().try_fold(top, |message, index| message.child_messages().filter(|m| !m.is_map_entry()).nth(*index))
     }
 
-    /// The place of the message with this name, with or without its package.
+    /// Returns the indexes of the message with this name, with or without its package.
     #[must_use]
     pub fn indexes(&self, name: &str) -> Option<Vec<usize>> {
         let messages = self.own.messages().enumerate().map(|(index, message)| (vec![index], message));
@@ -95,10 +96,10 @@ impl Schema {
         None
     }
 
-    /// A message as JSON.
+    /// Decodes a message to JSON.
     ///
     /// # Errors
-    /// When there is no message at this place, or the bytes are not one.
+    /// Returns an error if there is no message at `indexes` or the bytes are malformed.
     pub fn decode(&self, indexes: &[usize], bytes: &[u8]) -> Result<Json, Invalid> {
         let message = self.message_at(indexes)?;
         let message = DynamicMessage::decode(message, bytes).map_err(|error| Invalid(error.to_string()))?;
@@ -108,10 +109,10 @@ impl Schema {
             .map_err(|error| Invalid(error.to_string()))
     }
 
-    /// A message from JSON.
+    /// Encodes a message from JSON.
     ///
     /// # Errors
-    /// When there is no message at this place, or the JSON does not fit.
+    /// Returns an error if there is no message at `indexes` or the JSON does not match it.
     pub fn encode(&self, indexes: &[usize], json: &Json) -> Result<Vec<u8>, Invalid> {
         let message = self.message_at(indexes)?;
         let message = DynamicMessage::deserialize(message, json).map_err(|error| Invalid(error.to_string()))?;
@@ -131,7 +132,7 @@ fn read(source: &str, name: &str) -> Result<FileDescriptorProto, Invalid> {
     protox_parse::parse(name, source).map_err(|error| Invalid(format!("{error}{}", place(&error, source))))
 }
 
-/// Line and column of an error, as compilers tell them.
+/// Formats an error's line and column, as compilers do.
 fn place(error: &protox_parse::ParseError, source: &str) -> String {
     let Some(offset) = error.span().map(|span| span.start).filter(|offset| source.is_char_boundary(*offset)) else {
         return String::new();
@@ -142,7 +143,7 @@ fn place(error: &protox_parse::ParseError, source: &str) -> String {
     format!(" at {line}:{column}")
 }
 
-/// Adds a file to the pool. It sees all earlier ones, whatever it imports by name.
+/// Adds a file to the pool. It can use all earlier files, regardless of the names that it imports.
 fn add(pool: &mut DescriptorPool, mut file: FileDescriptorProto, earlier: &[String]) -> Result<(), Invalid> {
     let wanted = std::mem::take(&mut file.dependency);
     for path in wanted.iter().chain(earlier) {

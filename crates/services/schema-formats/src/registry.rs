@@ -1,8 +1,8 @@
-//! The state of a schema registry: a fold over the records of Confluent's `_schemas` topic, and what each request
-//! changes.
+//! Schema registry state, built by replaying Confluent's `_schemas` topic, and the changes that requests make to it.
 //!
-//! [`State::apply`] is the only mutation. [`State::decide`] answers a change with the records that make it, and the
-//! reply for the time when they are written. All of it is pure, so any node that has read the topic decides alike.
+//! [`State::apply`] is the only mutation. [`State::decide`] returns the records that implement a change, and the
+//! response to send once they are written. Both are pure, so every node that has read the topic reaches the same
+//! decision.
 
 mod associations;
 mod compatibility;
@@ -32,101 +32,101 @@ pub use view::{Format, Named, Selection};
 
 use serde_json::{Map, Value as Json};
 
-/// A request that changes something.
+/// A mutating request.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// Registers a schema, or finds it.
+    /// Registers a schema, or returns the existing registration.
     Register {
         /// The subject.
         subject: String,
         /// The schema.
         schema: NewSchema,
-        /// Whether it is normalised first.
+        /// Whether to normalize the schema first.
         normalize: bool,
     },
     /// Deletes a version.
     DeleteVersion {
         /// The subject.
         subject: String,
-        /// Which one.
+        /// The version to delete.
         version: WhichVersion,
-        /// Whether one that was deleted before goes for good.
+        /// Whether to permanently delete a soft-deleted version.
         permanent: bool,
     },
     /// Deletes all versions of a subject.
     DeleteSubject {
         /// The subject.
         subject: String,
-        /// Whether those that were deleted before go for good.
+        /// Whether to permanently delete the soft-deleted versions.
         permanent: bool,
     },
-    /// Sets configs of a subject, of a context, or of all with `None`.
+    /// Sets the configs of a subject or context, or the global configs.
     SetConfig {
-        /// Where.
+        /// The subject or context; `None` for the global level.
         subject: Option<String>,
         /// The configs as the REST API names them.
         config: Map<String, Json>,
     },
-    /// Goes back to the configs of the level above.
+    /// Deletes the configs, so that those of the enclosing level apply.
     DeleteConfig {
-        /// Where.
+        /// The subject or context; `None` for the global level.
         subject: Option<String>,
     },
     /// Sets the mode.
     SetMode {
-        /// Where.
+        /// The subject or context; `None` for the global level.
         subject: Option<String>,
-        /// Its name.
+        /// The mode name.
         mode: String,
-        /// Whether IMPORT may be set where there are schemas.
+        /// Whether to allow IMPORT mode even if schemas exist.
         force: bool,
     },
-    /// Goes back to the mode of the level above.
+    /// Deletes the mode, so that the mode of the enclosing level applies.
     DeleteMode {
-        /// Where.
+        /// The subject or context; `None` for the global level.
         subject: Option<String>,
     },
-    /// Forgets a context that has no subjects.
+    /// Deletes a context that has no subjects.
     DeleteContext {
-        /// Its name, such as `.team`.
+        /// The context name, such as `.team`.
         context: String,
     },
-    /// Names the subjects of a topic.
+    /// Associates subjects with a topic.
     Associate(NewAssociation),
-    /// Takes that back.
+    /// Removes a resource's associations.
     Dissociate {
         /// The id of the topic.
         resource: String,
-        /// Only this type of resource.
+        /// The resource type to match, if any.
         resource_type: Option<String>,
-        /// Only these associations, `key` or `value`; all when there are none.
+        /// The association types to remove, `key` or `value`; all if empty.
         kinds: Vec<String>,
     },
-    /// Adds tags to a schema, or removes them, as a new version.
+    /// Adds or removes a schema's tags, creating a new version.
     Tag {
         /// The subject.
         subject: String,
-        /// Which version is tagged.
+        /// The version to tag.
         version: WhichVersion,
-        /// `tagsToAdd` and `tagsToRemove` as the REST API has them.
+        /// `tagsToAdd` and `tagsToRemove`, in the REST API's format.
         tags: Map<String, Json>,
     },
 }
 
-/// The records that make a change, and its reply once they are written.
+/// The records that implement a change, and the response to send once they are written.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision {
-    /// To be written together; none when nothing changes.
+    /// The records to write together; empty if nothing changes.
     pub records: Vec<Record>,
-    /// The answer of the REST API; `null` for an answer without a body.
+    /// The REST response body; `null` for no body.
     pub reply: Json,
 }
 
 impl State {
-    /// Decides on a change.
+    /// Validates a change and returns its records and response.
     ///
     /// # Errors
-    /// When it is refused.
+    /// Returns an error if the change is rejected.
     pub fn decide(&self, change: &Change) -> Result<Decision, Refusal> {
         match change {
             Change::Register { subject, schema, normalize } => self.register(subject, schema, *normalize),

@@ -1,7 +1,7 @@
-//! The REST API of Confluent's schema registry: a request becomes an answer, or a change that has to be written first.
+//! The Confluent Schema Registry REST API. A request yields either a response or a change that must be written first.
 //!
-//! Pure: all who have read the topic answer alike. A path of a context, `/contexts/.team/..`, means the same path with
-//! the subjects of that context.
+//! This module does no I/O, so all nodes that have read the topic respond alike. A path under `/contexts/.team/..` is
+//! the same endpoint applied to that context's subjects.
 
 mod api;
 mod request;
@@ -18,26 +18,26 @@ pub use rights::{Needed, Of};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 
-/// The fate of a request.
+/// The outcome of routing a request.
 #[derive(Debug)]
 pub enum Outcome {
-    /// It is answered.
+    /// The response is ready.
     Answer(Response),
-    /// Something changes. The reply goes through [`Pending::finish`] once that is written.
+    /// The request makes a change. Once it is written, pass the result to [`Pending::finish`].
     Change(Change, Pending),
 }
 
-/// An answer that waits for a change.
+/// A response that is waiting for its change to be written.
 #[derive(Debug)]
 pub struct Pending {
     content_type: &'static str,
-    /// The schema as a client sent it in base64. It gets the same back: Confluent's Python client takes the answer's
-    /// text for what it sent.
+    /// The schema, if the client sent it in base64. It is echoed back, because Confluent's Python client treats the
+    /// response's text as what it sent.
     sent: Option<String>,
 }
 
 impl Pending {
-    /// The answer, with what the change came to.
+    /// Builds the response from the result of the change.
     #[must_use]
     pub fn finish(self, changed: Result<Json, Refusal>) -> Response {
         match changed {
@@ -53,7 +53,7 @@ impl Pending {
     }
 }
 
-/// Answers a request from a state. `cluster` is the id of the Kafka cluster.
+/// Handles a request against a registry state. `cluster` is the Kafka cluster ID.
 #[must_use]
 pub fn respond(state: &State, cluster: &str, request: &Request<'_>) -> Outcome {
     let asked = match Asked::read(request) {
@@ -109,7 +109,7 @@ enum Failure {
     Refused(Refusal),
     /// There is no such path.
     NotFound,
-    /// The path has other methods.
+    /// The path exists, but not with this method.
     WrongMethod,
 }
 
@@ -162,7 +162,7 @@ impl Router<'_> {
         }
     }
 
-    /// A subject of the path, in the context that the path names.
+    /// Qualifies a subject with the context in the path.
     fn named(&self, subject: &str) -> String {
         in_context(self.context.unwrap_or_default(), subject)
     }
@@ -244,7 +244,7 @@ impl Router<'_> {
         let (state, asked) = (self.state, self.asked);
         match path {
             [] => self.only("GET", || match asked.query("ruleType") {
-                // No schema has rules here.
+                // Rules are not supported, so no schema has any.
                 Some(_) => Ok(json!([])),
                 None => Ok(state.schemas_json(&self.selection()?)),
             }),
@@ -367,12 +367,12 @@ impl Router<'_> {
     }
 }
 
-/// The level of settings that a path names; the default context is that of all.
+/// Returns the config level that a path names. The default context is the global level.
 fn level(subject: &Option<String>) -> Option<&str> {
     subject.as_deref().filter(|subject| !subject.is_empty())
 }
 
-/// The content type of answers when a client takes any.
+/// The response content type for clients that accept any.
 pub const CONTENT_TYPE: &str = V1;
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub enum SchemaType {
 }
 
 impl SchemaType {
-    /// As the registry calls it.
+    /// Returns the name that the registry uses.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -26,29 +26,29 @@ impl SchemaType {
         }
     }
 
-    /// The format of this name, in capitals.
+    /// Parses an uppercase schema type name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<SchemaType> {
         [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf].into_iter().find(|kind| kind.name() == name)
     }
 }
 
-/// A schema with all that it refers to.
+/// A parsed schema, including its references.
 #[derive(Clone, Debug)]
 pub enum Schema {
-    /// In Avro.
+    /// An Avro schema.
     Avro(avro::Schema),
-    /// In JSON Schema.
+    /// A JSON Schema.
     Json(json::Schema),
-    /// In Protobuf.
+    /// A Protobuf schema.
     Protobuf(Box<protobuf::Schema>),
 }
 
 impl Schema {
-    /// Parses a schema. `imports` hold all that it refers to, directly or not, each after those that it needs itself.
+    /// Parses a schema. `imports` holds its direct and transitive references, in dependency order.
     ///
     /// # Errors
-    /// When the text is no schema of this format, or refers to something that is not there.
+    /// Returns an error if the text is not a valid schema of this type, or a reference is missing.
     pub fn parse(kind: SchemaType, text: &str, imports: &[Import]) -> Result<Schema, Invalid> {
         Ok(match kind {
             SchemaType::Avro => Schema::Avro(avro::Schema::parse(text, imports)?),
@@ -57,7 +57,7 @@ impl Schema {
         })
     }
 
-    /// Its format.
+    /// Returns the schema type.
     #[must_use]
     pub fn kind(&self) -> SchemaType {
         match self {
@@ -67,8 +67,8 @@ impl Schema {
         }
     }
 
-    /// The text that the registry keeps: one text for all spellings that differ by spaces, and in Avro and Protobuf
-    /// also by the order of attributes.
+    /// Returns the text that the registry stores. It is independent of whitespace and, for Avro and Protobuf, of
+    /// attribute order.
     #[must_use]
     pub fn text(&self) -> String {
         match self {
@@ -78,7 +78,7 @@ impl Schema {
         }
     }
 
-    /// The text under `normalize=true`: the order of whatever has no meaning is made the same too.
+    /// Returns the text for `normalize=true`, which also sorts everything whose order is insignificant.
     #[must_use]
     pub fn normalized(&self) -> String {
         match self {
@@ -88,8 +88,8 @@ impl Schema {
         }
     }
 
-    /// The reasons why this schema cannot read all that `writer` allows; none when it can. `None` for schemas of two
-    /// formats.
+    /// Returns the reasons that this schema cannot read everything that `writer` allows; empty if it can. Returns
+    /// `None` if the schema types differ.
     #[must_use]
     pub fn differences(&self, writer: &Schema, roles: Roles) -> Option<Vec<Difference>> {
         match (self, writer) {

@@ -1,9 +1,9 @@
-//! JSON as Confluent's registry keeps it, since a schema is found again by its text; and the text of addresses.
+//! JSON serialization that matches Confluent Schema Registry, which looks up schemas by their text, and URL encoding.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use serde_json::Value as Json;
 
-/// Writes JSON without spaces and with Java's numbers.
+/// Writes JSON without whitespace, formatting numbers as Java does.
 pub(crate) fn json(out: &mut String, value: &Json, is_sorted: bool) {
     match value {
         Json::Number(number) if number.is_f64() => out.push_str(&java_double(number.as_f64().unwrap_or_default())),
@@ -33,7 +33,7 @@ pub(crate) fn json(out: &mut String, value: &Json, is_sorted: bool) {
     }
 }
 
-/// A number as Java prints it: `1.0`, `0.001`, `1.0E-4`, `1.0E7`.
+/// Formats a double as Java does: `1.0`, `0.001`, `1.0E-4`, `1.0E7`.
 fn java_double(number: f64) -> String {
     let size = number.abs();
     if size == 0.0 || (1e-3..1e7).contains(&size) {
@@ -61,7 +61,7 @@ pub fn encoded(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn numbers_are_written_as_java_writes_them() {
+    fn doubles_are_formatted_as_in_java() {
         for (number, text) in
             [(1.0, "1.0"), (-0.5, "-0.5"), (0.001, "0.001"), (1e-4, "1.0E-4"), (1e7, "1.0E7"), (1.25e39, "1.25E39")]
         {

@@ -1,4 +1,4 @@
-//! How a record tells its schema: an id before the value, or a guid in a header.
+//! The wire format that identifies a record's schema: an ID prefix, or a GUID in a header.
 
 use crate::registry::Guid;
 
@@ -7,7 +7,7 @@ pub const VALUE_HEADER: &str = "__value_schema_id";
 /// The header with the guid of a key's schema.
 pub const KEY_HEADER: &str = "__key_schema_id";
 
-/// The id that stands before a value, and the value: a zero byte, four bytes of id, and the data.
+/// Splits framed data into its schema ID and payload. The frame is a zero byte followed by a four-byte ID.
 #[must_use]
 pub fn unframe(bytes: &[u8]) -> Option<(i32, &[u8])> {
     let (head, data) = bytes.split_first_chunk::<5>()?;
@@ -15,13 +15,13 @@ pub fn unframe(bytes: &[u8]) -> Option<(i32, &[u8])> {
     Some((i32::from_be_bytes(id), data))
 }
 
-/// Puts an id before a value.
+/// Prefixes data with a schema ID.
 #[must_use]
 pub fn frame(id: i32, data: &[u8]) -> Vec<u8> {
     [&[0], id.to_be_bytes().as_slice(), data].concat()
 }
 
-/// The guid in a header, and what follows it: the place of a Protobuf message.
+/// Splits a header value into its GUID and the Protobuf message indexes that follow.
 #[must_use]
 pub fn unframe_header(bytes: &[u8]) -> Option<(Guid, &[u8])> {
     let (head, rest) = bytes.split_first_chunk::<17>()?;
@@ -29,8 +29,8 @@ pub fn unframe_header(bytes: &[u8]) -> Option<(Guid, &[u8])> {
     Some((Guid(u128::from_be_bytes(guid)), rest))
 }
 
-/// Takes the place of a Protobuf message from the front: the number of indexes and the indexes, as zigzag varints. One
-/// zero stands for the first message.
+/// Reads Protobuf message indexes: a count followed by the indexes, all as zigzag varints. A single zero means the
+/// first message.
 #[must_use]
 pub fn take_indexes(bytes: &[u8]) -> Option<(Vec<usize>, &[u8])> {
     let (count, mut rest) = take_varint(bytes)?;
@@ -38,7 +38,7 @@ pub fn take_indexes(bytes: &[u8]) -> Option<(Vec<usize>, &[u8])> {
         return Some((vec![0], rest));
     }
     let mut indexes = Vec::new();
-    // Each index takes a byte, so a count that is a lie ends with the bytes.
+    // Each index takes at least one byte, so a bogus count fails at the end of the input.
     for _ in 0..count {
         let (index, after) = take_varint(rest)?;
         indexes.push(index);
@@ -47,7 +47,7 @@ pub fn take_indexes(bytes: &[u8]) -> Option<(Vec<usize>, &[u8])> {
     Some((indexes, rest))
 }
 
-/// Writes the place of a Protobuf message.
+/// Encodes Protobuf message indexes.
 #[must_use]
 pub fn indexes(indexes: &[usize]) -> Vec<u8> {
     let mut out = Vec::new();
@@ -83,7 +83,7 @@ mod tests {
     use super::{frame, indexes, take_indexes, unframe};
 
     #[test]
-    fn messages_are_placed_as_confluents_clients_place_them() {
+    fn message_indexes_match_confluent_clients() {
         for (place, bytes) in [
             (&[0][..], &[0][..]),
             (&[1], &[2, 2]),
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_stands_before_the_value() {
+    fn schema_id_prefix_round_trips() {
         assert_eq!(frame(5, &[10]), [0, 0, 0, 0, 5, 10]);
         assert_eq!(unframe(&[0, 0, 0, 0, 5, 10]), Some((5, &[10][..])));
         assert_eq!(unframe(&[0, 0, 0, 5]), None);

@@ -1,16 +1,18 @@
-//! Answers to look-ups by id, which every client asks for again and again: they are kept until the schemas change.
+//! Caches responses to lookups by ID, which clients repeat constantly. The cache is cleared whenever the schemas
+//! change.
 
 use bytes::Bytes;
 use http_server::{Body, Request, Response};
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-/// The path of look-ups.
+/// The path prefix of lookups by ID.
 const LOOK_UPS: &str = "/schemas/ids/";
-/// Bytes of answers that are kept, with what they are found by. Beyond it all are forgotten.
+/// Maximum size of cached keys and responses, in bytes. The cache is cleared when it is exceeded.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The answers, for requests in the service's own name: what others may see is asked each time.
+/// The response cache. Used only for requests with the service's own permissions; other users are authorized on every
+/// request.
 #[derive(Default)]
 pub(crate) struct Answers(RefCell<Known>);
 
@@ -21,7 +23,7 @@ struct Known {
 }
 
 impl Answers {
-    /// The text that a request is found by, if its answer is one that is kept. The answer depends on nothing else.
+    /// Returns the cache key of a cacheable request. The response depends on nothing else in the request.
     pub(crate) fn key(request: &Request) -> Option<String> {
         let is_look_up = request.method == "GET" && request.path.starts_with(LOOK_UPS);
         is_look_up.then(|| [&request.path, "?", &request.query, " ", request.accept().unwrap_or_default()].concat())
@@ -57,7 +59,7 @@ mod tests {
     use http_server::{Body, Response};
 
     #[test]
-    fn answers_are_kept_within_their_bytes_and_until_something_changes() {
+    fn cache_is_bounded_and_cleared_on_change() {
         let answers = Answers::default();
         let answer = |status, bytes: usize| Response { status, ..Response::text(200, &"x".repeat(bytes)) };
         answers.keep("missing".to_owned(), &answer(404, 1));

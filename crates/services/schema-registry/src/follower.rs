@@ -1,5 +1,5 @@
-//! A copy of a cluster's schemas for those who cannot wait for them, such as a broker that looks at each record. A
-//! thread of its own keeps it up to date, from the first question on.
+//! A local cache of a cluster's schemas, for callers that cannot wait, such as a broker that validates each record. A
+//! dedicated thread, started on first use, keeps it up to date.
 
 use crate::topic::Topic;
 use crate::topic::writer::PATIENCE;
@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 
-/// Requests that may wait at a time until the newest changes are read.
+/// Maximum number of requests waiting for the cache to catch up.
 const ASKING_MAX: usize = 1_000;
 
 type Reply = oneshot::Sender<Result<(), Refusal>>;
 
-/// The copy.
+/// The schema cache.
 pub struct Follower {
     cluster: Cluster,
     running: OnceLock<Running>,
@@ -24,12 +24,12 @@ pub struct Follower {
 
 struct Running {
     state: Arc<Mutex<State>>,
-    /// The thread ends with it.
+    /// The request queue. Dropping it stops the thread.
     asks: mpsc::Sender<Reply>,
 }
 
 impl Follower {
-    /// Of a cluster that nobody asks about yet.
+    /// Creates the cache. It does not connect until first use.
     #[must_use]
     pub fn new(cluster: Cluster) -> Follower {
         Follower { cluster, running: OnceLock::new() }
@@ -42,27 +42,27 @@ impl Follower {
             let copy = Arc::clone(&state);
             let started = std::thread::Builder::new().name("schemas".to_owned()).spawn(|| run(cluster, copy, asked));
             if let Err(error) = started {
-                // Each question is answered with that.
+                // Every request will then fail with an error.
                 tracing::error!(%error, "failed to spawn the schema reader thread");
             }
             Running { state, asks }
         })
     }
 
-    /// For records of a topic whose keys, or values, have to name a schema.
+    /// Returns a validator for a topic whose keys, values or both must reference a schema.
     pub fn judge(&self, topic: &str, parts: (bool, bool)) -> Judge {
         let state = self.running().state.lock().unwrap_or_else(PoisonError::into_inner).clone();
         judge(state, topic, parts)
     }
 
-    /// All schemas as they are now. It keeps the calling thread for as long as the cluster takes to tell.
+    /// Returns the current schemas, blocking the calling thread until the cache has caught up.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// Returns an error if the schemas cannot be read.
     pub fn read(&self) -> Result<State, String> {
         let (asks, (reply, answer)) = (&self.running().asks, oneshot::channel());
         asks.try_send(reply).map_err(|_| "too many pending schema reads".to_owned())?;
-        // The caller may belong to a runtime, where waiting so is refused.
+        // Wait on another thread, because the caller may be in an async runtime, which forbids blocking.
         let waited = std::thread::scope(|scope| scope.spawn(|| answer.blocking_recv()).join());
         match waited {
             Ok(Ok(read)) => read.map_err(|refusal| refusal.message)?,
@@ -71,13 +71,13 @@ impl Follower {
         Ok(self.running().state.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
-    /// Waits until all that was registered before is known.
+    /// Waits until the cache has every schema that was registered before this call.
     pub fn catch_up(&self) -> impl Future<Output = Result<(), String>> + 'static {
         let asks = self.running().asks.clone();
         async move {
             let (reply, answer) = oneshot::channel();
             let asked = async {
-                // A thread that has ended drops the question, which the answer tells.
+                // If the thread has exited, the request is dropped and the receiver reports it.
                 drop(asks.send(reply).await);
                 answer.await
             };
@@ -109,7 +109,7 @@ async fn follow(cluster: Cluster, copy: Arc<Mutex<State>>, mut asked: mpsc::Rece
                 waiting.extend(std::iter::from_fn(|| asked.try_recv().ok()));
                 let read = async { topic.wait_until_read().await?; topic.catch_up().await }.await;
                 publish(&topic);
-                // Some may have given up.
+                // Some callers may have timed out.
                 waiting.into_iter().for_each(|reply| drop(reply.send(read.clone())));
             }
             moved = positions.changed() => match moved {

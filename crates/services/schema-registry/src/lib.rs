@@ -1,8 +1,9 @@
-//! The schema registry beside any Kafka cluster: `_schemas` is its only state.
+//! A schema registry for any Kafka cluster. The `_schemas` topic is its only state.
 //!
-//! Every registry that reads the topic answers; there is no leader among them. One that writes takes over a
-//! transactional id first, which ends the writes of all others, and then reads the topic to its end. So each decision
-//! knows all earlier ones, and an id is given once whatever fails. Decisions themselves are made in `schemas`.
+//! There is no leader: every registry that reads the topic serves requests. Before writing, a registry takes over a
+//! transactional ID, which fences all other writers, and then reads the topic to its end. Each decision therefore sees
+//! all earlier ones, and an ID is assigned only once despite failures. The decisions themselves are made in the
+//! `schema-formats` crate.
 
 mod answers;
 mod follower;
@@ -26,48 +27,49 @@ use topic::Topic;
 pub use topic::load;
 pub use users::{Anonymous, Audit, AuthConfig, Decided, Logins, User, Users, user_of};
 
-/// The pause before a cluster that is not there is tried again.
+/// Backoff between attempts to connect to the cluster.
 const RETRY: Duration = Duration::from_millis(250);
 
 /// A cluster, and how to connect to it.
 #[derive(Clone)]
 pub struct Cluster {
-    /// Addresses of its nodes.
+    /// The bootstrap servers.
     pub bootstrap: String,
-    /// `None` for a connection in plaintext without a user.
+    /// TLS and SASL settings; `None` for unauthenticated plaintext.
     pub security: Option<Arc<ClientSecurity>>,
 }
 
-/// The schemas of a cluster, to be changed by a program that is no registry itself. Must live inside a `LocalSet`.
+/// Read and write access to a cluster's schemas, for applications other than the registry. Must be used inside a
+/// `LocalSet`.
 pub struct Schemas(Rc<Topic>);
 
 impl Schemas {
-    /// Over this client.
+    /// Opens the schemas using this client.
     #[must_use]
     pub fn open(client: Client) -> Schemas {
         Schemas(Topic::open(client))
     }
 
-    /// All schemas as they are now.
+    /// Returns the current schemas.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// Returns an error if the `_schemas` topic cannot be read.
     pub async fn read(&self) -> Result<State, Refusal> {
         self.0.wait_until_read().await?;
         self.0.catch_up().await?;
         Ok(self.0.state())
     }
 
-    /// Makes a change as a registry does.
+    /// Applies a change in the same way as a registry.
     ///
     /// # Errors
-    /// When it is refused, or cannot be written.
+    /// Returns an error if the change is rejected or cannot be written.
     pub async fn change(&self, change: Change) -> Result<Json, Refusal> {
         self.0.wait_until_read().await?;
         self.0.change(change).await
     }
 
-    /// Makes changes in their order, many in one transaction. One that is refused holds up no other.
+    /// Applies changes in order, batching many into one transaction. A rejected change does not affect the others.
     pub async fn change_all(&self, changes: Vec<Change>) -> Vec<Result<Json, Refusal>> {
         let mut waiting = Vec::with_capacity(changes.len());
         for change in changes {
@@ -89,7 +91,7 @@ pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig
     http_server::serve(listener, move |request| answer(Rc::clone(&topic), Rc::clone(&users), request)).await
 }
 
-/// Connects to a cluster, which may come up later.
+/// Connects to a cluster, retrying until it is available.
 pub async fn connect(cluster: Cluster, client_id: &str) -> Client {
     connect_with(
         cluster,
@@ -98,7 +100,8 @@ pub async fn connect(cluster: Cluster, client_id: &str) -> Client {
     .await
 }
 
-/// The same, over connections that behave as `channel` says; their protection is the cluster's.
+/// Connects with custom `channel` options, retrying until the cluster is available. The security settings come from
+/// `cluster`.
 pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) -> Client {
     let Cluster { bootstrap, security } = cluster;
     let channel = network::ChannelOptions { security, ..channel };
@@ -123,7 +126,7 @@ async fn answer(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Res
         Ok(user) => user,
         Err(response) => return response,
     };
-    // A user without a client has the service's rights.
+    // A user without a client has the service's permissions.
     let key = Answers::key(&request).filter(|_| user.client().is_none());
     if let Some(known) = key.as_deref().and_then(|key| topic.answers.find(key)) {
         return known;
@@ -147,7 +150,7 @@ async fn answer(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Res
     let body = http_server::Body::from(response.body);
     let response = Response { status: response.status, content_type: response.content_type.map(str::to_owned), body };
     if let Some(key) = key {
-        // Such an answer waits for nothing once it was looked up, so the schemas are still the same.
+        // There is no await between the lookup and this point, so the schemas are unchanged.
         topic.answers.keep(key, &response);
     }
     response
@@ -178,7 +181,7 @@ async fn answer_from(
     match outcome {
         Outcome::Answer(response) => Ok(response),
         Outcome::Change(change, pending) => {
-            // Most producers register a schema that is there: nothing has to be written for them.
+            // Most producers register a schema that already exists, which needs no write.
             let known = topic.state().decide(&change).ok().filter(|decision| decision.records.is_empty());
             let is_registration = matches!(change, Change::Register { .. });
             match known.filter(|_| is_registration) {

@@ -1,4 +1,4 @@
-//! `_schemas`: made when it is missing, and read for as long as the registry runs.
+//! The `_schemas` topic: created if it is missing, and consumed for as long as the registry runs.
 
 pub(crate) mod writer;
 
@@ -14,22 +14,22 @@ use std::rc::Rc;
 use tokio::sync::{mpsc, oneshot, watch};
 use types::Timestamp;
 
-/// Confluent's name for it, so that either registry goes on where the other one ended.
+/// The topic name that Confluent uses, so that either registry can continue from the other's data.
 pub(crate) const TOPIC: &str = "_schemas";
-/// Changes that wait to be written.
+/// Maximum number of changes waiting to be written.
 const CHANGES_MAX: usize = 1024;
 
-/// Reads all schemas of a cluster once; none where there is no registry yet.
+/// Reads a cluster's schemas once. Returns an empty state if the topic does not exist.
 ///
 /// # Errors
-/// When the topic cannot be read.
+/// Returns an error if the topic cannot be read.
 pub async fn load(client: &Client) -> Result<State, Error> {
     let mut state = State::default();
     read_state(client, TOPIC, &mut |records| apply(records, &mut state).map(drop)).await?;
     Ok(state)
 }
 
-/// Takes committed records in; returns their offsets.
+/// Applies committed records and returns their offsets.
 fn apply(records: &PartitionRecords, state: &mut State) -> Result<BTreeSet<i64>, Error> {
     let mut committed = BTreeSet::new();
     records.for_each(&mut |record| {
@@ -42,7 +42,7 @@ fn apply(records: &PartitionRecords, state: &mut State) -> Result<BTreeSet<i64>,
     Ok(committed)
 }
 
-/// The answer to a change that waits in the queue.
+/// The pending response to a queued change.
 pub(crate) type Answer = oneshot::Receiver<Result<Json, Refusal>>;
 
 pub(crate) async fn answered(answer: Answer) -> Result<Json, Refusal> {
@@ -52,13 +52,13 @@ pub(crate) async fn answered(answer: Answer) -> Result<Json, Refusal> {
 pub(crate) struct Topic {
     log: StateTopic,
     state: RefCell<State>,
-    /// Of this very state.
+    /// Cached responses for the current state.
     pub(crate) answers: Answers,
     changes: mpsc::Sender<Ask>,
 }
 
 impl Topic {
-    /// Begins to read the topic, and to write what is asked for.
+    /// Starts the tasks that consume the topic and write changes.
     pub(crate) fn open(client: Client) -> Rc<Topic> {
         let (changes, asks) = mpsc::channel(CHANGES_MAX);
         let topic = Rc::new(Topic {
@@ -81,48 +81,48 @@ impl Topic {
         self.client().metadata().cluster_id.clone().unwrap_or_default()
     }
 
-    /// The state as far as it was read. A clone costs nothing.
+    /// Returns a cheap clone of the state read so far.
     pub(crate) fn state(&self) -> State {
         self.state.borrow().clone()
     }
 
-    /// Changes with the state.
+    /// Returns a receiver of the read position, which is notified as the state changes.
     pub(crate) fn positions(&self) -> watch::Receiver<i64> {
         self.log.positions()
     }
 
-    /// Whether the record at this offset was committed.
+    /// Returns whether the record at this offset was committed.
     pub(crate) fn has(&self, offset: i64) -> bool {
         self.log.has(offset)
     }
 
-    /// Waits until the topic was read to its end once.
+    /// Waits until the initial read of the topic is complete.
     pub(crate) async fn wait_until_read(&self) -> Result<(), Refusal> {
         self.wait_for(0).await
     }
 
-    /// Waits until all before `end` is in the state.
+    /// Waits until all records before `end` are applied.
     pub(crate) async fn wait_for(&self, end: i64) -> Result<(), Refusal> {
         let late = || Refusal::new(50003, format!("{TOPIC} cannot be read: check the registry's log and try again"));
         self.log.wait_for(end, PATIENCE).await.then_some(()).ok_or_else(late)
     }
 
-    /// Waits until all that any registry has written is in the state.
+    /// Waits until everything that any registry has written is applied.
     pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
         let end = self.log.end().await;
         let end = end.map_err(|error| Refusal::new(50003, format!("{TOPIC} cannot be read: {error}")))?;
         self.wait_for(end).await
     }
 
-    /// Decides on a change, and has it written.
+    /// Submits a change and waits for its result.
     pub(crate) async fn change(&self, change: Change) -> Result<Json, Refusal> {
         answered(self.ask(change).await).await
     }
 
-    /// Puts a change into the queue of the writer.
+    /// Queues a change for the writer.
     pub(crate) async fn ask(&self, change: Change) -> Answer {
         let (reply, answer) = oneshot::channel();
-        // A writer that is gone drops the sender with the change, which the answer tells.
+        // If the writer has exited, the change is dropped and the receiver reports it.
         drop(self.changes.send(Ask { change, reply }).await);
         answer
     }
@@ -143,8 +143,8 @@ impl Fold for Topic {
     }
 }
 
-/// Notes the ids of records that a registry wrote and never committed. Confluent's registry reads those too, and would
-/// take another schema with one of their ids for a mistake.
+/// Reserves the IDs in records that were written but never committed. Confluent Schema Registry reads those records
+/// too, and would treat another schema with the same ID as an error.
 fn reserve(records: &PartitionRecords, committed: &BTreeSet<i64>, state: &mut State) {
     let mut scratch = Vec::new();
     for batch in record::Batches::new(records.bytes()).map_while(Result::ok) {

@@ -1,5 +1,5 @@
-//! The users of an HTTP service. A name and a password, or a token, are those with which somebody logs in to the
-//! cluster, and his rights there are his rights here: the cluster is asked, so that nothing has to be set twice.
+//! Authentication and authorization for HTTP services. Users log in with their Kafka password or token, and have the
+//! same permissions as in the cluster. The cluster is queried for both, so nothing has to be configured twice.
 
 use crate::Cluster;
 use auth::{Credentials, claimed_user};
@@ -18,27 +18,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After this time a password is shown to the cluster again: it may have changed.
+/// How long verified credentials are cached. After that they are revalidated, in case the password has changed.
 const PASSWORD_HOLDS: Duration = Duration::from_secs(60);
-/// After this time the cluster is asked again what a user may do.
+/// How long a user's permissions are cached.
 const RIGHTS_HOLD: Duration = Duration::from_secs(5);
-/// So many users are remembered, and so many rights of each.
+/// Maximum number of cached users.
 const USERS_MAX: usize = 1_000;
 const RIGHTS_MAX: usize = 10_000;
-/// Letters of a token that tell it from others.
+/// The number of trailing token characters used to distinguish tokens.
 const TAIL: usize = 16;
 
 /// How a service authenticates its users, and how it connects to the cluster for them.
 #[derive(Clone)]
 pub struct AuthConfig {
-    /// The rights of requests without a user name.
+    /// The permissions of requests without credentials.
     pub anonymous: Anonymous,
-    /// How names, passwords and tokens are checked. Without it, they are ignored.
+    /// How credentials are verified. If `None`, they are ignored.
     pub logins: Option<Logins>,
     /// The node's own connection, for a service that a node has started. With it, requests are authorized for the
     /// user's real address. Without it, the brokers see the address of the service.
     pub node: Option<Cluster>,
-    /// Is told of each decision on a user's rights.
+    /// Callback for each authorization decision.
     pub audit: Option<Audit>,
 }
 
@@ -50,50 +50,50 @@ impl AuthConfig {
     }
 }
 
-/// Requests without a name.
+/// How requests without credentials are treated.
 #[derive(Clone)]
 pub enum Anonymous {
-    /// They are refused.
+    /// Reject them.
     Refused,
-    /// They have the rights of a client that does not log in.
+    /// Give them the permissions of an unauthenticated client.
     Client(Cluster),
-    /// They have the rights of the service itself.
+    /// Give them the service's own permissions.
     Trusted,
 }
 
-/// Where users log in.
+/// The SASL listener that verifies users' credentials.
 #[derive(Clone)]
 pub struct Logins {
-    /// The addresses of that listener.
+    /// The listener's addresses.
     pub bootstrap: String,
-    /// Its mechanisms. A login tries those that fit in turn.
+    /// The listener's mechanisms. A login tries each one that matches its credentials.
     pub ways: Vec<UserLogin>,
-    /// The claim of a token that names its user.
+    /// The token claim that holds the username.
     pub subject_claim: String,
 }
 
 impl Logins {
-    /// Whether people can log in, who have passwords and no tokens.
+    /// Returns whether any mechanism accepts a password, which is what human users have.
     #[must_use]
     pub fn take_passwords(&self) -> bool {
         self.ways.iter().any(UserLogin::is_by_password)
     }
 
-    /// The user's name as he says it.
+    /// Returns the claimed, unverified username.
     fn name(&self, credentials: &Credentials) -> String {
         match credentials {
             Credentials::Password { user, .. } => user.clone(),
-            // The cluster refuses a token that cannot be read.
+            // The cluster rejects a malformed token.
             Credentials::Bearer(token) => claimed_user(token.reveal(), &self.subject_claim).unwrap_or_default(),
         }
     }
 
-    /// Tells logins apart: two tokens that say the same name may be good for different users.
+    /// Returns a key that identifies a login. Two tokens that claim the same name may belong to different users.
     fn key(&self, credentials: &Credentials) -> String {
         match credentials {
             Credentials::Password { user, .. } => user.clone(),
             Credentials::Bearer(token) => {
-                // The end of its signature, with which nobody can do anything.
+                // Use only the end of the signature, which is useless to an attacker.
                 let token = token.reveal();
                 format!(
                     "{} {}",
@@ -105,32 +105,32 @@ impl Logins {
     }
 }
 
-/// Hears what was decided.
+/// A callback that receives authorization decisions.
 pub type Audit = Arc<dyn Fn(&Decided<'_>) + Send + Sync>;
 
-/// A decision on what a user wants to do.
+/// An authorization decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Decided<'a> {
     /// The service's name in the audit log.
     pub api: &'static str,
     /// The user's principal, such as `User:alice`.
     pub principal: &'a str,
-    /// Where he is.
+    /// The client's address.
     pub from: IpAddr,
-    /// The operation that he wants.
+    /// The requested operation.
     pub operation: Operation,
-    /// To what.
+    /// The target resource.
     pub resource: Resource<'a>,
-    /// Whether he may.
+    /// Whether the operation was allowed.
     pub is_allowed: bool,
 }
 
-/// The users of a service that have logged in.
+/// The authenticated users of a service.
 pub struct Users {
     service: &'static str,
     api: &'static str,
     auth_config: AuthConfig,
-    /// By [`User::key`].
+    /// Cached users, keyed by [`User::key`].
     known: RefCell<BTreeMap<String, Known>>,
 }
 
@@ -228,7 +228,7 @@ impl Users {
         Ok(User { principal, account, key, client, rights: RefCell::default(), api: self.api, audit })
     }
 
-    /// Logs in to the cluster once, and says how it was done.
+    /// Verifies credentials by logging in to the cluster. Returns the connection settings that worked.
     async fn show(&self, logins: &Logins, credentials: &Credentials) -> Result<Cluster, Refusal> {
         let unavailable = |why: String| Refusal::new(50302, format!("authentication is currently unavailable: {why}"));
         let is_password = matches!(credentials, Credentials::Password { .. });
@@ -255,13 +255,13 @@ impl Users {
     }
 }
 
-/// Somebody who may do something.
+/// An authenticated or anonymous user.
 pub struct User {
     principal: String,
     /// The name that the memory of requests is charged to. `None` for an anonymous user.
     account: Option<Arc<str>>,
     key: String,
-    /// `None` for one who may do what the service may.
+    /// The user's client; `None` if the user has the service's permissions.
     client: Option<Client>,
     rights: RefCell<BTreeMap<Of, (Rights, Instant)>>,
     api: &'static str,
@@ -283,13 +283,14 @@ impl User {
         request.set_authenticated(self.account.clone())
     }
 
-    /// Tells his login from all others that are known.
+    /// Returns the key that uniquely identifies this login.
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// His connection to the cluster, on which his rights and quotas hold. `None` for one who has the service's.
+    /// Returns the user's own cluster connection, on which the user's ACLs and quotas apply. `None` if the user has the
+    /// service's permissions.
     #[must_use]
     pub fn client(&self) -> Option<&Client> {
         self.client.as_ref()

@@ -19,7 +19,7 @@ pub struct Endpoint {
 /// The permissions of a request without credentials.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AnonymousAccess {
-    /// Nothing.
+    /// No access.
     Rejected,
     /// The permissions of an unauthenticated client of the plaintext listener at this address.
     Listener(String),
@@ -33,7 +33,7 @@ pub enum AnonymousAccess {
 pub struct LoginAccess {
     /// The listener.
     pub endpoint: Endpoint,
-    /// The names of its SASL mechanisms.
+    /// The names of the listener's SASL mechanisms.
     pub mechanisms: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The child's side: receives its configuration and sockets, and calls the node.
+//! The child process side: receives its configuration and sockets, and makes calls to the node.
 
 use crate::access::AccessError;
 use crate::limits::{exit_with_parent, limit_memory};
@@ -22,7 +22,7 @@ pub enum AttachError {
     /// Standard input is not the node's socket, or the node has exited.
     #[error("failed to reach the node, which must start this process: {0}")]
     Link(#[from] io::Error),
-    /// The two executables are of different releases.
+    /// The two executables are from different releases.
     #[error("the node runs version {0} and this executable is version {VERSION}: restart the node")]
     Version(String),
     /// The certificate could not be loaded.
@@ -32,9 +32,9 @@ pub enum AttachError {
 
 /// A process that a [`crate::Supervisor`] has started.
 pub struct Child {
-    /// Its configuration.
+    /// The child's configuration.
     pub launch: Launch,
-    /// Its connection to the node.
+    /// The child's connection to the node.
     pub node: Arc<NodeLink>,
     limits: Limits,
     sockets: Vec<(Port, OwnedFd, bool)>,
@@ -108,7 +108,7 @@ impl NodeLink {
         self.call(&Call::Ready)
     }
 
-    /// Calls the node. Exits the process if the node has gone, because no decision is safe without it.
+    /// Calls the node. Exits the process if the node is gone, because no authorization decision is safe without it.
     fn call<T: DeserializeOwned>(&self, call: &Call) -> T {
         let mut socket = self.0.lock();
         send(socket.get_ref(), call).and_then(|()| receive(&mut socket)).unwrap_or_else(|_| std::process::exit(1))
@@ -140,7 +140,8 @@ impl NodeApi for NodeLink {
     }
 }
 
-/// The longest string in Kafka's protocol. Users choose names, and a longer one must not exceed the size of a call.
+/// Maximum name length, which is the longest string in Kafka's protocol. Names are user input, and must not push a call
+/// over its size limit.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
 
 fn is_valid_name(name: &str) -> bool {

@@ -44,7 +44,7 @@ pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
     std::thread::Builder::new().name("memory-limit".to_owned()).spawn(watch).map(drop)
 }
 
-/// Returns the resident memory of a process that no file backs. `process` is a PID or `self`.
+/// Returns a process's anonymous (not file-backed) resident memory. `process` is a PID or `self`.
 pub(crate) fn anonymous_bytes(process: impl std::fmt::Display) -> io::Result<usize> {
     let statm = std::fs::read_to_string(format!("/proc/{process}/statm"))?;
     let pages = |field| statm.split(' ').nth(field).and_then(|pages| pages.parse::<usize>().ok());

@@ -1,4 +1,4 @@
-//! The messages between a node and its child processes. Both sides must be of the same release.
+//! Messages between a node and its child processes. Both sides must be from the same release.
 
 use crate::access::ClusterAccess;
 use auth::{ScramCredential, ScramHash};
@@ -33,7 +33,7 @@ pub enum Port {
 pub struct Launch {
     /// How the child reaches the cluster.
     pub access: ClusterAccess,
-    /// The configs of its services, by their names in `server.properties`. May contain secrets.
+    /// The configs of the child's services, keyed by their names in `server.properties`. May contain secrets.
     pub settings: BTreeMap<String, String>,
     /// The anonymous memory at which the child exits, in bytes.
     pub memory_bytes_max: usize,
@@ -41,7 +41,8 @@ pub struct Launch {
     pub connections_per_address: usize,
     /// Whether the node keeps an audit log.
     pub is_audited: bool,
-    /// The seed of SCRAM salts for unknown users. It outlives a restart, which would otherwise reveal who exists.
+    /// The seed of SCRAM salts for unknown users. It survives a restart of the child; otherwise changing salts would
+    /// reveal which users exist.
     pub salt_seed: String,
 }
 

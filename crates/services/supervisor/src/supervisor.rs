@@ -28,9 +28,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use telemetry::ServiceStatus;
 
-/// The pause before the first restart. It doubles with each further failure.
+/// The backoff before the first restart. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// The longest pause. A child that has run for this long starts again from [`BACKOFF_MIN`].
+/// The maximum backoff. After a child has run this long, the backoff resets to [`BACKOFF_MIN`].
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// How long a child may take to stop. SQL queries commit in this time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,17 +39,17 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A child process to run.
 pub struct ProcessSpec {
-    /// Its name in logs and metrics.
+    /// The process name in logs and metrics.
     pub name: &'static str,
     /// The executable, which must call [`crate::Child::attach`].
     pub program: PathBuf,
-    /// Its arguments.
+    /// The command-line arguments.
     pub args: Vec<OsString>,
-    /// The ports that it serves.
+    /// The ports that the process serves.
     pub listeners: Vec<(Port, Listener)>,
-    /// Returns its current configuration.
+    /// Returns the current configuration of the process.
     pub launch: Box<dyn Fn() -> Launch + Send>,
-    /// Handles its calls. `None` denies every authorization.
+    /// Handles calls from the process. `None` denies every authorization request.
     pub node: Option<Arc<dyn NodeApi>>,
 }
 
@@ -67,7 +67,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// The child until it is reaped, so that its PID cannot be reused while it may get a signal.
+    /// The child process, kept until it is reaped so that its PID cannot be reused while it may still be signaled.
     child: Option<Child>,
     is_up: bool,
     is_stopping: bool,
@@ -164,7 +164,7 @@ impl Shared {
         socket.set_write_timeout(Some(STOP_TIMEOUT))?;
         let mut command = Command::new(&spec.program);
         command.args(&spec.args).stdin(OwnedFd::from(childs_socket)).stdout(Stdio::null());
-        // Ctrl-C and systemd address the node, which stops its children before it stops serving them.
+        // Ctrl-C and systemd must reach only the node, which stops its children before it stops serving them.
         command.process_group(0).env_remove("NOTIFY_SOCKET");
         {
             let mut state = self.state.lock();

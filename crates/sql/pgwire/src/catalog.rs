@@ -1,17 +1,18 @@
-//! The tables that Postgres describes itself with, as far as tools read them.
-// tidy: table, because the columns of each system table stand here once
+//! Postgres system catalogs, to the extent that client tools read them.
+// tidy: table, because each system table's columns are listed here once
 
 use crate::datum::Datum;
 use crate::types::{ALL, Kind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The number of `pg_class` itself.
+/// The OID of `pg_class` itself.
 pub(crate) const PG_CLASS: i64 = 1259;
 
-/// Schema, name and columns. Numbers: `i` is an `int4`, `h` an `int2`, `l` an `int8`, `f` a `float4`, `o` an `oid`,
-/// `x` an `xid`. Texts: `n` is a `name`, `t` a `text`, `v` a `varchar`, `c` a `"char"`, `e` a `pg_node_tree`. `b` is a
-/// `bool`, `p` a `regproc`, `z` a `timestamptz`. Others are written out.
+/// Each system table's name and columns, with abbreviated types. Numbers: `i` is `int4`, `h` is `int2`, `l` is `int8`,
+/// `f` is `float4`, `o` is `oid`, `x` is `xid`. Strings: `n` is `name`, `t` is `text`, `v` is `varchar`, `c` is
+/// `"char"`, `e` is `pg_node_tree`. Also, `b` is `bool`, `p` is `regproc` and `z` is `timestamptz`. Other types are
+/// spelled out.
 const TABLES: &[(&str, &str)] = &[
     (
         "pg_class",
@@ -171,7 +172,7 @@ const TABLES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Settings that clients ask for, and what they are.
+/// The settings that clients query, with their values.
 pub(crate) const SETTINGS: &[(&str, &str)] = &[
     ("application_name", ""),
     ("bytea_output", "hex"),
@@ -198,38 +199,38 @@ pub(crate) const SETTINGS: &[(&str, &str)] = &[
     ("transaction_read_only", "off"),
 ];
 
-/// The value of a setting, as clients are told.
+/// Returns the value of a setting as reported to clients.
 #[must_use]
 pub fn setting(name: &str) -> Option<&'static str> {
     SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
 }
 
-/// The numbers of schemas, of the one user and of the one database.
+/// OIDs of the schemas, the only user and the only database.
 pub(crate) const PG_CATALOG: i64 = 11;
 pub(crate) const PUBLIC: i64 = 2200;
 const INFORMATION_SCHEMA: i64 = 13_000;
 const OWNER: i64 = 10;
 const DATABASE: i64 = 16_383;
-/// Numbers of users' objects begin here.
+/// The first OID of user objects.
 const FIRST: i64 = 16_384;
-/// The one user.
+/// The name of the only user.
 pub(crate) const USER: &str = "thalweg";
 
-/// A table or view of users.
+/// A user table or view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Relation {
-    /// Its name.
+    /// The relation name.
     pub name: String,
-    /// Its columns; the key's stand first.
+    /// The columns, with key columns first.
     pub columns: Vec<(String, Kind)>,
-    /// How many columns the key has that tells rows apart; 0 where none does.
+    /// The number of primary key columns; 0 if there is no key.
     pub keys: usize,
-    /// The statement that makes it, where it is a view.
+    /// The defining statement, if the relation is a view.
     pub view: Option<String>,
 }
 
 impl Relation {
-    /// The same name has the same number always: clients remember it.
+    /// Returns the relation's OID. It is derived from the name, because clients cache it.
     fn oid(&self) -> i64 {
         oid_of(&self.name)
     }
@@ -251,7 +252,7 @@ pub(crate) struct Table {
     pub(crate) rows: Vec<Vec<Datum>>,
 }
 
-/// The relations of a server, and its tables about them.
+/// A server's user relations, and the system tables that describe them.
 #[derive(Debug)]
 pub struct Catalog {
     pub(crate) relations: Vec<Relation>,
@@ -281,7 +282,7 @@ fn kind_of(short: &str) -> Kind {
 }
 
 impl Table {
-    /// Adds a row. Columns that are not named have the value that means nothing for their type.
+    /// Adds a row. Unlisted columns get their type's empty value.
     fn add(&mut self, values: &[(&str, Datum)]) {
         let value = |(name, of): &(String, Kind)| match values.iter().find(|(known, _)| known == name) {
             Some((_, value)) => value.clone(),
@@ -307,7 +308,7 @@ fn text(text: &str) -> Datum {
 }
 
 impl Catalog {
-    /// Describes these relations.
+    /// Creates a catalog that describes these relations.
     #[must_use]
     pub fn new(relations: Vec<Relation>, database: &str, version: &str) -> Catalog {
         let table = |(name, columns): &(&'static str, &str)| {
@@ -326,13 +327,13 @@ impl Catalog {
         Catalog { relations, database: database.to_owned(), version: version.to_owned(), tables }
     }
 
-    /// The name of the relation that a scan reads.
+    /// Returns the name of the relation that a scan reads.
     #[must_use]
     pub fn name_of(&self, scan: &crate::Scan) -> &str {
         &self.relations[scan.relation].name
     }
 
-    /// A system table by its name, with or without its schema.
+    /// Looks up a system table by name, with or without its schema.
     pub(crate) fn table(&self, schema: Option<&str>, name: &str) -> Option<Arc<Table>> {
         match schema {
             Some("information_schema") => self.tables.get(format!("information_schema.{name}").as_str()).cloned(),
@@ -341,13 +342,13 @@ impl Catalog {
         }
     }
 
-    /// A user's relation.
+    /// Looks up a user relation and returns its index.
     pub(crate) fn relation(&self, schema: Option<&str>, name: &str) -> Option<usize> {
         let is_here = schema.is_none_or(|schema| schema == "public");
         self.relations.iter().position(|relation| is_here && relation.name == name)
     }
 
-    /// Number and name of an object that is given by one of them.
+    /// Resolves an object given by OID or by name to both.
     pub(crate) fn named(&self, value: &Datum, of: Kind) -> Option<Datum> {
         let (table, name, number) = match of {
             Kind::REGCLASS => ("pg_class", "relname", "oid"),
@@ -389,7 +390,7 @@ impl Catalog {
                     if of == Kind::REGTYPE { Kind(u32::try_from(oid).ok()?).name() } else { row[name].to_text() };
                 Some(Datum::Named(oid, name.into()))
             }
-            // A number that is nobody's is shown as it is.
+            // An unknown OID is displayed as a number.
             (None, Datum::Int(0)) => Some(Datum::Named(0, "-".into())),
             (None, Datum::Int(number)) => Some(Datum::Named(*number, number.to_string().into())),
             (None, _) => None,
@@ -401,7 +402,7 @@ fn text_of_name(name: &str) -> Datum {
     Datum::text(name)
 }
 
-/// Fills the tables.
+/// Populates the system tables.
 struct Fill<'a> {
     tables: &'a mut BTreeMap<&'static str, Table>,
     database: &'a str,
@@ -597,7 +598,7 @@ impl Fill<'_> {
         self.add("information_schema.columns", &[table, &own, &precision].concat());
     }
 
-    /// The primary key of a table.
+    /// Adds the rows that describe a table's primary key.
     fn key(&mut self, relation: &Relation, index: &str) {
         let (oid, index_oid) = (relation.oid(), oid_of(index));
         let places: Arc<[Datum]> = (1..=relation.keys as i64).map(Datum::Int).collect();
@@ -653,13 +654,13 @@ impl Fill<'_> {
     }
 }
 
-/// The rows of a user's relation that a query needs.
+/// The rows of a user relation that a query needs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scan {
-    /// The relation, by its place in the catalogue.
+    /// The relation's index in the catalog.
     pub relation: usize,
-    /// Conditions that hold for all rows that count: a column's place, an operator such as `<=`, and a value.
+    /// Pushed-down conditions that every relevant row satisfies: a column index, an operator such as `<=`, and a value.
     pub conditions: Vec<(usize, &'static str, Datum)>,
-    /// So many rows are enough.
+    /// The maximum number of rows needed.
     pub limit: Option<usize>,
 }

@@ -1,4 +1,4 @@
-//! Values, and their forms as text and as bytes.
+//! SQL values and their Postgres text and binary formats.
 
 use crate::types::Kind;
 use std::cmp::Ordering;
@@ -7,48 +7,48 @@ use std::sync::Arc;
 /// A value of any type.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Datum {
-    /// None.
+    /// SQL `NULL`.
     #[default]
     Null,
     /// True or false.
     Bool(bool),
-    /// A whole number of any size.
+    /// An integer of any of the integer types.
     Int(i64),
     /// A floating-point number.
     Float(f64),
-    /// Digits without a point, and how many of them stand after it.
+    /// A decimal, as its unscaled value and scale.
     Numeric(i128, u32),
     /// Text.
     Text(Arc<str>),
     /// Bytes.
     Bytes(Arc<[u8]>),
-    /// Days since 1970.
+    /// Days since the Unix epoch.
     Date(i32),
     /// Microseconds since midnight.
     Time(i64),
-    /// Microseconds since 1970.
+    /// Microseconds since the Unix epoch.
     Timestamp(i64),
-    /// Values of one type.
+    /// An array.
     Array(Arc<[Datum]>),
-    /// Named values.
+    /// A record with named fields.
     Record(Arc<[(&'static str, Datum)]>),
-    /// An object's number and name.
+    /// An object's OID and name.
     Named(i64, Arc<str>),
 }
 
-/// Days from 1970 to 2000, where Postgres begins to count.
+/// Days from the Unix epoch to the Postgres epoch, 2000-01-01.
 const EPOCH: i32 = 10_957;
 const DAY: i64 = 86_400_000_000;
-/// The most digits after the decimal point.
+/// Maximum number of digits after the decimal point.
 pub(crate) const SCALE_MAX: u32 = 1000;
 
 impl Datum {
-    /// Text.
+    /// Creates a text value.
     pub fn text(text: impl Into<Arc<str>>) -> Datum {
         Datum::Text(text.into())
     }
 
-    /// A decimal number as it is written; `None` for what is none, or has too many digits.
+    /// Parses a decimal number. Returns `None` if it is malformed or has too many digits.
     #[must_use]
     pub fn numeric(text: &str) -> Option<Datum> {
         let (sign, digits) = text.strip_prefix('-').map_or((1, text.trim_start_matches('+')), |digits| (-1, digits));
@@ -62,13 +62,13 @@ impl Datum {
             .map(|all| Datum::Numeric(sign * all, fraction.len() as u32))
     }
 
-    /// The value in another type; `None` where it has no place in it.
+    /// Casts the value to another type. Returns `None` if that type cannot represent it.
     #[must_use]
     pub fn converted(&self, to: Kind) -> Option<Datum> {
         self.cast(to)
     }
 
-    /// How long its text is, or its bytes are.
+    /// Returns the length in bytes of a text or binary value, and 0 for other values.
     #[must_use]
     pub fn text_bytes(&self) -> usize {
         match self {
@@ -78,7 +78,7 @@ impl Datum {
         }
     }
 
-    /// Returns the memory that the value takes if it shares none, in bytes.
+    /// Returns the value's memory use in bytes, assuming that nothing is shared.
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<Datum>()
             + match self {
@@ -88,7 +88,7 @@ impl Datum {
             }
     }
 
-    /// As SQL writes it.
+    /// Formats the value as a SQL literal.
     #[must_use]
     pub fn literal(&self) -> String {
         match self {
@@ -120,7 +120,7 @@ impl Datum {
         }
     }
 
-    /// The order of two values; `None` where there is none, as beside `NULL`.
+    /// Compares two values. Returns `None` if they are incomparable, for example if one is `NULL`.
     pub(crate) fn compare(&self, other: &Datum) -> Option<Ordering> {
         Some(match (self, other) {
             (Datum::Null, _) | (_, Datum::Null) => return None,
@@ -146,7 +146,7 @@ impl Datum {
         })
     }
 
-    /// The value of another type; `None` where it has no place in it.
+    /// Casts the value to another type. Returns `None` if that type cannot represent it.
     pub(crate) fn cast(&self, to: Kind) -> Option<Datum> {
         if let (Some(item), Datum::Array(items)) = (to.item(), self) {
             return items
@@ -177,7 +177,7 @@ impl Datum {
         })
     }
 
-    /// As clients read it.
+    /// Formats the value in Postgres text format.
     pub(crate) fn to_text(&self) -> String {
         match self {
             Datum::Null => String::new(),
@@ -208,7 +208,7 @@ impl Datum {
         }
     }
 
-    /// In Postgres' binary form of a type.
+    /// Encodes the value in the Postgres binary format of a type.
     pub(crate) fn to_bytes(&self, of: Kind) -> Vec<u8> {
         if let (Some(item), Datum::Array(items)) = (of.item(), self) {
             return array_bytes(items, item);
@@ -233,7 +233,7 @@ impl Datum {
     }
 }
 
-/// An order over all values, `NULL` last.
+/// Compares any two values, with `NULL` last.
 pub(crate) fn order(a: &Datum, b: &Datum) -> Ordering {
     match (a.is_null(), b.is_null()) {
         (false, false) => a.compare(b).unwrap_or(Ordering::Equal),
@@ -248,7 +248,7 @@ fn digits_of(unscaled: i128, scale: u32) -> String {
     format!("{}{whole}{dot}{fraction}", if unscaled < 0 { "-" } else { "" })
 }
 
-/// An item of an array, in quotes where it needs some.
+/// Quotes an array element if necessary.
 fn quoted(text: &str) -> String {
     let is_plain = !text.is_empty()
         && !text.eq_ignore_ascii_case("null")
@@ -256,7 +256,7 @@ fn quoted(text: &str) -> String {
     if is_plain { text.to_owned() } else { format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")) }
 }
 
-/// The value of a type that a text stands for.
+/// Parses text as a value of the given type.
 pub(crate) fn read(text: &str, of: Kind) -> Option<Datum> {
     if let Some(item) = of.item() {
         let items = if matches!(of, Kind::INT2VECTOR | Kind::OIDVECTOR) {
@@ -291,7 +291,7 @@ pub(crate) fn read(text: &str, of: Kind) -> Option<Datum> {
     })
 }
 
-/// The items of `{a,"b c",NULL}`; those of arrays in it are not taken apart.
+/// Splits an array literal such as `{a,"b c",NULL}` into elements. Nested arrays are not parsed.
 fn array_items(text: &str) -> Option<Vec<Option<String>>> {
     let inner = text.trim().strip_prefix('{')?.strip_suffix('}')?;
     let (mut items, mut item, mut is_quoted, mut was_quoted) = (Vec::new(), String::new(), false, false);
@@ -330,7 +330,7 @@ fn read_date(text: &str) -> Option<i32> {
     i32::try_from(era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468).ok()
 }
 
-/// `12:30:05.25`, in microseconds.
+/// Parses a time such as `12:30:05.25` into microseconds.
 fn read_time(text: &str) -> Option<i64> {
     let (clock, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut parts = clock.split(':').map(|part| part.parse::<u16>().ok().map(i64::from));
@@ -355,7 +355,7 @@ fn read_timestamp(text: &str) -> Option<i64> {
     Some(i64::from(read_date(day)?) * DAY + read_time(clock.trim())? - minutes * 60_000_000)
 }
 
-/// A day in the Gregorian calendar, by Howard Hinnant's `civil_from_days`.
+/// Formats a Gregorian date, using Howard Hinnant's `civil_from_days`.
 fn date(days: i64) -> String {
     let shifted = days + 719_468;
     let (era, day) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
@@ -391,7 +391,7 @@ fn array_bytes(items: &[Datum], of: Kind) -> Vec<u8> {
     bytes
 }
 
-/// A number in groups of four digits.
+/// Encodes a decimal as a binary `numeric`, in groups of four digits.
 fn numeric_bytes(digits: &str) -> Vec<u8> {
     let (is_negative, digits) = digits.strip_prefix('-').map_or((false, digits), |digits| (true, digits));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -415,7 +415,7 @@ fn numeric_bytes(digits: &str) -> Vec<u8> {
     head.iter().chain(&groups).flat_map(|number| number.to_be_bytes()).collect()
 }
 
-/// The digits of a number in groups of four; `None` for what is not a finite one.
+/// Decodes a binary `numeric` to decimal text. Returns `None` if it is malformed or not finite.
 fn digits(value: &[u8]) -> Option<String> {
     let words: Vec<i16> =
         value.chunks(2).map(|two| two.try_into().map(i16::from_be_bytes).ok()).collect::<Option<_>>()?;
@@ -434,7 +434,7 @@ fn digits(value: &[u8]) -> Option<String> {
     Some(format!("{sign}{:0>1}{dot}{}", whole.trim_start_matches('0'), &fraction[..scale]))
 }
 
-/// A parameter in the binary form of its type, as text.
+/// Converts a parameter from binary format to text.
 fn from_bytes(value: &[u8], of: Kind) -> Option<String> {
     let int = || match value.len() {
         2 => Some(i64::from(i16::from_be_bytes(value.try_into().ok()?))),
@@ -471,7 +471,7 @@ fn array_from_bytes(value: &[u8], item: Kind) -> Option<String> {
         return Some("{}".to_owned());
     }
     let (count, mut at, mut items) = (usize::try_from(word(12)?).ok()?, 20, Vec::new());
-    // A binary numeric can stand for thousands of digits.
+    // A short binary `numeric` can expand to thousands of digits.
     let mut bytes_left = crate::MESSAGE_BYTES_MAX;
     for _ in 0..count {
         let length = word(at)?;
@@ -488,7 +488,7 @@ fn array_from_bytes(value: &[u8], item: Kind) -> Option<String> {
     Some(format!("{{{}}}", items.join(",")))
 }
 
-/// A parameter as SQL writes it; `None` for a binary form that is not known.
+/// Formats a parameter as a SQL literal. Returns `None` for an unsupported binary format.
 pub(crate) fn literal(value: Option<&[u8]>, kind: u32, is_binary: bool) -> Option<String> {
     let Some(value) = value else { return Some("NULL".to_owned()) };
     let of = Kind(kind);
@@ -501,7 +501,7 @@ pub(crate) fn literal(value: Option<&[u8]>, kind: u32, is_binary: bool) -> Optio
     Some(if is_number && is_plain { text } else { format!("'{}'", text.replace('\'', "''")) })
 }
 
-/// Some value of a type, for a statement whose columns are asked for before its parameters are known.
+/// Returns a placeholder literal of a type, for describing a statement's columns before its parameters are bound.
 pub(crate) fn example(kind: u32) -> String {
     match Kind(kind) {
         Kind::BOOL => "TRUE",
@@ -519,7 +519,7 @@ mod tests {
     use crate::types::Kind;
 
     #[test]
-    fn forms_of_values() {
+    fn text_and_binary_formats_round_trip() {
         assert_eq!([0, 11_016, -1].map(date), ["1970-01-01", "2000-02-29", "1969-12-31"]);
         assert_eq!(time(3_600_050_000), "01:00:00.05");
         assert_eq!(numeric_bytes("-12345.67"), [0, 3, 0, 1, 0x40, 0, 0, 2, 0, 1, 0x09, 0x29, 0x1a, 0x2c]);
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_as_sql() {
+    fn parameters_become_sql_literals() {
         assert_eq!(literal(Some(b"it's"), 25, false).as_deref(), Some("'it''s'"));
         assert_eq!(literal(Some(&[0, 0, 0, 7]), 23, true).as_deref(), Some("7"));
         assert_eq!(literal(Some(b"1; DROP"), 23, false).as_deref(), Some("'1; DROP'"));

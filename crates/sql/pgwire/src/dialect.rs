@@ -1,7 +1,8 @@
-//! Queries in Postgres' dialect over tables in memory: its catalogue, and rows that the owner has read for a query.
+//! Executes Postgres-dialect queries over in-memory tables: the system catalogs, and the rows that the caller has read
+//! for a query.
 //!
-//! A query is compiled once: names are found and types known before there is any row. The result are closures over an
-//! [`Env`], the row at hand with those of the queries around it.
+//! A query is compiled once, resolving names and types before any row is seen. The result is a tree of closures over an
+//! [`Env`], which holds the current row and the rows of enclosing queries.
 
 mod expr;
 mod functions;
@@ -23,13 +24,13 @@ use sqlparser::tokenizer::Tokenizer;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// Why a query is not answered.
+/// A query error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
-    /// Postgres' code for it.
+    /// The SQLSTATE code.
     pub code: &'static str,
-    /// A sentence.
+    /// The error message.
     pub message: String,
 }
 
@@ -39,16 +40,16 @@ pub(crate) fn refuse<T>(code: &'static str, message: impl Into<String>) -> Resul
     Err(Refusal { code, message: message.into() })
 }
 
-/// Something that Postgres has and this has not.
+/// Returns the error for a Postgres feature that is not supported.
 pub(crate) fn unsupported<T>(what: impl Into<String>) -> Result<T> {
     refuse("0A000", what)
 }
 
-/// All rows of the user's relations that a query reads, in the order of its scans.
+/// The data for one query execution, including the rows of each scan in order.
 pub(crate) struct Data<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) scans: Vec<Rows>,
-    /// Rows that recursive queries have found in their last round.
+    /// The rows that each recursive query produced in its last iteration.
     pub(crate) working: RefCell<Vec<Rows>>,
     pub(crate) budget: Budget,
 }
@@ -56,24 +57,24 @@ pub(crate) struct Data<'a> {
 pub(crate) type Row = Vec<Datum>;
 pub(crate) type Rows = Rc<Vec<Row>>;
 
-/// The row at hand, and those around it.
+/// The evaluation context: the current row and the rows of enclosing queries.
 pub(crate) struct Env<'a> {
     pub(crate) data: &'a Data<'a>,
     pub(crate) row: &'a [Datum],
-    /// The rows of its group.
+    /// The rows of the current group.
     pub(crate) group: Option<&'a [Row]>,
-    /// The numbers that window functions give it.
+    /// The window function values for the current row.
     pub(crate) numbers: &'a [i64],
     pub(crate) outer: Option<&'a Env<'a>>,
 }
 
 impl Env<'_> {
-    /// The same place in the query with another row.
+    /// Returns a context at the same query level with a different row.
     pub(crate) fn with_row<'b>(&'b self, row: &'b [Datum]) -> Env<'b> {
         Env { data: self.data, row, group: None, numbers: &[], outer: self.outer }
     }
 
-    /// For a query within an expression, whose outer row is this one.
+    /// Returns the context for a subquery, with this row as its outer row.
     pub(crate) fn within<'b>(&'b self) -> Env<'b> {
         Env { data: self.data, row: &[], group: None, numbers: &[], outer: Some(self) }
     }
@@ -85,11 +86,11 @@ pub(crate) type Run = Rc<dyn Fn(&Env<'_>) -> Result<Datum>>;
 #[derive(Clone)]
 pub(crate) struct Code {
     pub(crate) of: Kind,
-    /// The value where it is the same for all rows.
+    /// The value, if it is constant across rows.
     pub(crate) constant: Option<Datum>,
-    /// It gives an array whose items are rows.
+    /// Whether the expression is set-returning: it yields an array whose elements become rows.
     pub(crate) is_set: bool,
-    /// Where it is a parameter without a type: the type of what it meets.
+    /// For a parameter, the cell that receives its inferred type.
     pub(crate) parameter: Option<Rc<Cell<Kind>>>,
     pub(crate) run: Run,
 }
@@ -115,7 +116,7 @@ impl Code {
     }
 }
 
-/// A column that expressions may name.
+/// A column that expressions can refer to.
 #[derive(Clone, Debug)]
 pub(crate) struct Named {
     pub(crate) table: String,
@@ -123,7 +124,7 @@ pub(crate) struct Named {
     pub(crate) of: Kind,
 }
 
-/// A part of a query that gives rows.
+/// A plan node that produces rows.
 pub(crate) struct Node {
     pub(crate) columns: Vec<Named>,
     pub(crate) run: RunRows,
@@ -137,7 +138,7 @@ pub struct Query {
     scans: Vec<Scan>,
 }
 
-/// Whether a text is one query in Postgres' dialect; `None` for what its grammar does not have.
+/// Parses Postgres-dialect SQL. Returns `None` if it is valid but not a single query.
 fn parse(text: &str) -> Result<Option<sqlparser::ast::Query>> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
     let tokens = tokens.or_else(|error| refuse("42601", error.to_string()))?;
@@ -156,7 +157,7 @@ impl Query {
     /// Compiles a query.
     ///
     /// # Errors
-    /// When it is none, or names something that is not there.
+    /// Returns an error if the text is not a valid query or refers to something that does not exist.
     pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, Refusal> {
         let Some(query) = parse(text)? else { return refuse("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
@@ -164,10 +165,10 @@ impl Query {
         Ok(Query { node, scans: compiler.scans })
     }
 
-    /// The types of a query's parameters. Those that are not 0 in `declared` are known.
+    /// Infers the types of a query's parameters. Nonzero entries in `declared` are already known.
     ///
     /// # Errors
-    /// As with [`Query::new`].
+    /// See [`Query::new`].
     pub fn parameters(text: &str, declared: &[Kind], catalog: &Catalog) -> std::result::Result<Vec<Kind>, Refusal> {
         let Some(query) = parse(text)? else { return refuse("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
@@ -178,23 +179,23 @@ impl Query {
         Ok(compiler.parameters.iter().map(|of| known(of.get())).collect())
     }
 
-    /// The relations of users whose rows it needs.
+    /// Returns the scans of user relations that the query needs.
     #[must_use]
     pub fn scans(&self) -> &[Scan] {
         &self.scans
     }
 
-    /// Its columns.
+    /// Returns the result columns.
     #[must_use]
     pub fn columns(&self) -> Vec<(String, Kind)> {
         let known = |of: Kind| if of == Kind::UNKNOWN { Kind::TEXT } else { of };
         self.node.columns.iter().map(|column| (column.name.clone(), known(column.of))).collect()
     }
 
-    /// Its rows. `scans` are those of the user's relations, in the order of [`Query::scans`].
+    /// Runs the query. `scans` holds the rows of the user relations, in the order of [`Query::scans`].
     ///
     /// # Errors
-    /// When a value has no place in a type, and the like.
+    /// Returns an error if evaluation fails, for example on an invalid cast.
     pub fn run(&self, catalog: &Catalog, scans: Vec<Vec<Vec<Datum>>>) -> std::result::Result<Vec<Vec<Datum>>, Refusal> {
         let scans = scans.into_iter().map(Rc::new).collect();
         let data = Data { catalog, scans, working: RefCell::default(), budget: Budget::default() };

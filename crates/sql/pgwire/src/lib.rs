@@ -1,6 +1,6 @@
-//! The server's side of Postgres' wire protocol, version 3, for clients that read.
+//! The server side of the Postgres wire protocol, version 3, for read-only clients.
 //!
-//! A [`Handshake`] authenticates a client and creates its [`Connection`]. That turns the client's bytes into a
+//! A [`Handshake`] authenticates a client and creates its [`Connection`], which decodes the client's bytes into a
 //! [`Demand`]. The caller runs the query, passes columns and rows back, and sends [`Connection::output`].
 
 mod catalog;
@@ -27,13 +27,13 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// The limit on the text of a connection's prepared statements and portals, in bytes.
 const KEPT_TEXT_BYTES_MAX: usize = 16 << 20;
 
-/// A connection whose portals and cursors hold more bytes of unfetched rows cannot open another one.
+/// The limit on unfetched rows in a connection's portals and cursors, in bytes. Above it, no new ones can be opened.
 const KEPT_ROWS_BYTES_MAX: usize = 256 << 20;
 
-/// So many prepared statements, and so many portals, may a client keep.
+/// Maximum number of prepared statements, and of portals, per connection.
 const KEPT_MAX: usize = 1000;
 
-/// Why a connection has to be closed.
+/// A protocol violation that closes the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Broken(&'static str);
@@ -41,51 +41,52 @@ pub struct Broken(&'static str);
 /// A column of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
-    /// Its name.
+    /// The column name.
     pub name: String,
-    /// Its type.
+    /// The column type.
     pub kind: Kind,
 }
 
-/// The next thing that a client waits for.
+/// A client request that the caller must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Demand {
-    /// These statements, one after the other. [`Connection::columns`], [`Connection::row`] and [`Connection::complete`]
-    /// answer each, or [`Connection::refuse`] all that are left. [`Connection::ready`] ends it.
+    /// Run these statements in order. Respond to each with [`Connection::columns`], [`Connection::row`] and
+    /// [`Connection::complete`], or fail the rest with [`Connection::refuse`]. Finish with [`Connection::ready`].
     Script(String),
-    /// The types of a statement's parameters, by [`Connection::parameters`]. Those that are not 0 are known.
+    /// Report a statement's parameter types with [`Connection::parameters`]. Nonzero types are already known.
     Parameters(String, Vec<Kind>),
-    /// The columns of a statement, by [`Connection::columns`], or [`Connection::no_columns`] where it gives no rows.
+    /// Report a statement's columns with [`Connection::columns`], or call [`Connection::no_columns`] if it returns no
+    /// rows.
     Describe(String),
-    /// The rows of a statement, and [`Connection::complete`], without its columns.
+    /// Run a statement and send its rows, without the column description, then call [`Connection::complete`].
     Run(String),
 }
 
 enum Phase {
     Talk,
-    /// After an error nothing counts until the client says that it begins again.
+    /// After an error, all messages are discarded until the next Sync.
     Skip,
     Ended,
 }
 
 struct Statement {
     text: String,
-    /// The types of its parameters, as far as they are known.
+    /// The parameter type OIDs, as far as they are known.
     parameters: Vec<u32>,
 }
 
 struct Portal {
     text: String,
-    /// How the client wants each column; one for all, or none for text.
+    /// The result format code of each column. A single code applies to all columns; none means text.
     formats: Vec<i16>,
-    /// Rows that wait for the next `Execute`, as whole messages.
+    /// Encoded row messages waiting for the next `Execute`.
     rows: VecDeque<Vec<u8>>,
-    /// The size of `rows`.
+    /// The size of `rows`, in bytes.
     bytes: usize,
     tag: Option<String>,
 }
 
-/// Rows that a client fetches by the name that it has given them.
+/// A named cursor with its remaining rows.
 struct Cursor {
     columns: Vec<Column>,
     rows: VecDeque<Vec<Datum>>,
@@ -93,18 +94,18 @@ struct Cursor {
     bytes: usize,
 }
 
-/// How `COPY` gives rows.
+/// The output format of `COPY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyFormat {
-    /// Values with tabs between them.
+    /// Tab-separated values.
     Text,
-    /// Values with commas between them.
+    /// Comma-separated values.
     Csv,
-    /// Postgres' binary forms.
+    /// The Postgres binary format.
     Binary,
 }
 
-/// A number and a secret, by which a client cancels on a connection of its own what it waits for.
+/// The process ID and secret key with which a client cancels its statement from another connection.
 pub type Key = (i32, i32);
 
 /// A client that has completed its [`Handshake`].
@@ -116,14 +117,14 @@ pub struct Connection {
     output: Vec<u8>,
     statements: BTreeMap<String, Statement>,
     portals: BTreeMap<String, Portal>,
-    /// The portal whose rows are coming, and how many it may give; none for a script.
+    /// The running portal and its row limit; `None` for a simple query.
     running: Option<(String, usize)>,
-    /// The statement whose parameters are asked for.
+    /// The statement whose parameters are being described.
     described: Option<String>,
     in_transaction: bool,
 }
 
-/// Clients read the version to know what they may ask; a number below 12 means an old catalogue.
+/// The reported server version. Clients use it to choose their queries; below 12, they assume an old catalog.
 pub const VERSION: &str = "15.0";
 
 impl Connection {
@@ -148,31 +149,31 @@ impl Connection {
         self.user.as_deref()
     }
 
-    /// Takes bytes of the client.
+    /// Buffers bytes received from the client.
     pub fn receive(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Bytes to send; their sender clears them.
+    /// Returns the bytes to send. The caller clears them after sending.
     pub fn output(&mut self) -> &mut Vec<u8> {
         &mut self.output
     }
 
-    /// If the client has said farewell.
+    /// Returns whether the client has sent Terminate.
     #[must_use]
     pub fn is_ended(&self) -> bool {
         matches!(self.phase, Phase::Ended)
     }
 
-    /// Notes that the client has begun a transaction, or ended it: the next [`Connection::ready`] says so.
+    /// Sets whether a transaction is open, as reported by the next [`Connection::ready`].
     pub fn set_transaction(&mut self, is_open: bool) {
         self.in_transaction = is_open;
     }
 
-    /// The next demand; `None` when more bytes are needed.
+    /// Returns the next request, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// When the client does not speak this protocol.
+    /// Returns an error if the client violates the protocol.
     pub fn next_demand(&mut self) -> Result<Option<Demand>, Broken> {
         loop {
             if let Phase::Ended = self.phase {
@@ -229,7 +230,7 @@ impl Connection {
         Ok(None)
     }
 
-    /// Ends a statement. `tag` is its kind, such as `SELECT 3`.
+    /// Completes a statement with a command tag such as `SELECT 3`.
     pub fn complete(&mut self, tag: &str) {
         let Some((name, most)) = self.running.clone() else {
             return Writer::message(&mut self.output, b'C', |to| to.text(tag));
@@ -264,38 +265,38 @@ impl Connection {
         statements.chain(self.portals.iter().map(|(name, portal)| name.len() + portal.text.len())).sum()
     }
 
-    /// The columns of rows that were kept; `None` where none have this name.
+    /// Returns a cursor's columns, or `None` if there is no such cursor.
     #[must_use]
     pub fn cursor_columns(&self, name: &str) -> Option<Vec<Column>> {
         self.cursors.get(name).map(|cursor| cursor.columns.clone())
     }
 
-    /// Takes the next rows.
+    /// Removes and returns up to `count` rows from a cursor.
     pub fn fetch(&mut self, name: &str, count: usize) -> Vec<Vec<Datum>> {
         let Some(cursor) = self.cursors.get_mut(name) else { return Vec::new() };
         cursor.rows.drain(..count.min(cursor.rows.len())).collect()
     }
 
-    /// Forgets the rows of a name, or all with `None`.
+    /// Closes the named cursor, or all cursors if `name` is `None`.
     pub fn close(&mut self, name: Option<&str>) {
         self.cursors.retain(|known, _| name.is_some_and(|name| name != known));
     }
 
-    /// Answers a text without a statement.
+    /// Sends the response to an empty query.
     pub fn complete_nothing(&mut self) {
         Writer::message(&mut self.output, b'I', |_| {});
     }
 
-    /// Refuses a statement. `place` is the character that is wrong, counted from 1.
+    /// Fails a statement with an error. `place` is the position of the offending character, counted from 1.
     pub fn refuse(&mut self, code: &str, message: &str, place: Option<usize>) {
         write_error(&mut self.output, code, message, place);
-        // An error ends the transaction, and its portals with it.
+        // An error aborts the transaction, which closes its portals.
         self.portals.clear();
         self.cursors.clear();
         self.phase = Phase::Skip;
     }
 
-    /// Ends a script, and begins anew after an error in it.
+    /// Sends ReadyForQuery, which ends a simple query and clears any error state.
     pub fn ready(&mut self) {
         self.phase = Phase::Talk;
         let state = if self.in_transaction { b'T' } else { b'I' };

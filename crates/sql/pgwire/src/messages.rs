@@ -1,4 +1,4 @@
-//! Messages as bytes.
+//! Encoding and decoding of protocol messages.
 
 use crate::Broken;
 
@@ -34,7 +34,7 @@ pub(crate) fn write_error(output: &mut Vec<u8>, code: &str, message: &str, posit
     });
 }
 
-/// The body of a message that came.
+/// A reader over an incoming message body.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -58,7 +58,7 @@ impl<'a> Reader<'a> {
         Ok(i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
     }
 
-    /// A text that ends with a 0.
+    /// Reads a null-terminated string.
     pub(crate) fn text(&mut self) -> Result<&'a str, Broken> {
         let end = self.0.iter().position(|byte| *byte == 0).ok_or(Broken("a string has no ending null byte"))?;
         let text = std::str::from_utf8(self.bytes(end)?).map_err(|_| Broken("a string is not valid UTF-8"))?;
@@ -66,7 +66,7 @@ impl<'a> Reader<'a> {
         Ok(text)
     }
 
-    /// As many items as a number in front of them says.
+    /// Reads a count-prefixed list.
     pub(crate) fn list<T>(
         &mut self,
         mut item: impl FnMut(&mut Reader<'a>) -> Result<T, Broken>,
@@ -75,11 +75,11 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The body of a message that goes.
+/// A writer for an outgoing message body.
 pub(crate) struct Writer<'a>(&'a mut Vec<u8>);
 
 impl Writer<'_> {
-    /// Appends a message; its length is written when its body is.
+    /// Appends a message, filling in its length after the body is written.
     pub(crate) fn message(to: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Writer<'_>)) {
         to.push(kind);
         let start = to.len();
@@ -106,12 +106,12 @@ impl Writer<'_> {
         self.0.push(0);
     }
 
-    /// Bytes as they are.
+    /// Writes raw bytes.
     pub(crate) fn raw(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 
-    /// A value with its length.
+    /// Writes a length-prefixed value.
     pub(crate) fn value(&mut self, value: &[u8]) {
         self.int32(value.len() as i32);
         self.0.extend_from_slice(value);

@@ -1,4 +1,4 @@
-//! Prepared statements with their parameters, and the portals through which their rows come.
+//! The extended query protocol: prepared statements, parameters and portals.
 
 use crate::messages::{Reader, Writer};
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
 };
 use std::collections::VecDeque;
 
-/// The most parameters that a message can describe.
+/// Maximum number of parameters that a message can describe.
 const PARAMETERS_MAX: usize = i16::MAX as usize;
 
 impl Connection {
@@ -80,8 +80,8 @@ impl Connection {
         Ok(Some(demand))
     }
 
-    /// Says which types the parameters have, and gives the text whose columns are wanted now. The values are not known
-    /// yet, and the columns do not depend on them.
+    /// Sends the parameter types, and returns the statement text whose columns must be described next. It uses
+    /// placeholder values, since the columns do not depend on them.
     pub fn parameters(&mut self, kinds: &[Kind]) -> String {
         Writer::message(&mut self.output, b't', |to| {
             to.int16(kinds.len() as i16);
@@ -114,10 +114,10 @@ impl Connection {
         Ok(Some(Demand::Run(text)))
     }
 
-    /// Gives the next rows of a portal, and its end after the last one.
+    /// Sends a portal's next rows, followed by CommandComplete or PortalSuspended.
     pub(super) fn hand_out(&mut self, name: &str, most: usize) {
         let Some(portal) = self.portals.get_mut(name) else { return };
-        // A client that gets as many rows as it asked for asks again.
+        // A client that receives exactly as many rows as it requested executes the portal again.
         let is_full = portal.rows.len() >= most;
         for row in portal.rows.drain(..most.min(portal.rows.len())) {
             portal.bytes -= row.len();
@@ -157,7 +157,7 @@ pub(super) fn with_parameters(text: &str, literal: impl Fn(usize) -> Option<Stri
     Some(made)
 }
 
-/// The greatest number of a parameter.
+/// Returns the highest parameter number in the text.
 fn parameters_in(text: &str) -> usize {
     let most = std::cell::Cell::new(0);
     with_parameters(text, |number| {

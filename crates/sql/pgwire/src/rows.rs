@@ -1,10 +1,10 @@
-//! Columns and rows as messages, one by one or as `COPY` gives them.
+//! Encodes column descriptions and rows, as individual messages or as `COPY` output.
 
 use crate::messages::Writer;
 use crate::{Column, Connection, CopyFormat, Datum, Kind};
 
 impl Connection {
-    /// Says which columns the rows have.
+    /// Sends the column description (RowDescription).
     pub fn columns(&mut self, columns: &[Column]) {
         let portal = self.running.as_ref().and_then(|(name, _)| self.portals.get(name));
         let formats = portal.map(|portal| portal.formats.as_slice()).unwrap_or_default();
@@ -22,12 +22,12 @@ impl Connection {
         });
     }
 
-    /// Says that a statement gives no rows.
+    /// Reports that a statement returns no rows (NoData).
     pub fn no_columns(&mut self) {
         Writer::message(&mut self.output, b'n', |_| {});
     }
 
-    /// Gives a row, and says how many bytes it has: they are held until they are sent.
+    /// Buffers a row until it is sent, and returns its encoded size in bytes.
     pub fn row(&mut self, row: &[Datum], columns: &[Column]) -> usize {
         let before = self.output.len();
         let Some((name, _)) = &self.running else {
@@ -43,7 +43,7 @@ impl Connection {
         length
     }
 
-    /// Gives all rows as `COPY .. TO STDOUT` does, and ends the statement.
+    /// Sends all rows as `COPY .. TO STDOUT` does, and completes the statement.
     pub fn copy(&mut self, columns: &[Column], rows: &[Vec<Datum>], format: CopyFormat) {
         let is_binary = format == CopyFormat::Binary;
         Writer::message(&mut self.output, b'H', |to| {
@@ -52,7 +52,7 @@ impl Connection {
             columns.iter().for_each(|_| to.int16(i16::from(is_binary)));
         });
         if is_binary {
-            // The signature, no flags, and nothing more in the head.
+            // The header: the signature, no flags, and no header extension.
             let head = [&b"PGCOPY\n\xff\r\n\0"[..], &[0; 8]].concat();
             Writer::message(&mut self.output, b'd', |to| to.raw(&head));
         }
@@ -83,7 +83,7 @@ fn write_row(row: &[Datum], columns: &[Column], formats: &[i16], to: &mut Vec<u8
     });
 }
 
-/// A row of `COPY` as text.
+/// Formats a `COPY` row as text or CSV.
 fn copied_line(row: &[Datum], format: CopyFormat) -> String {
     let value = |value: &Datum| match (value, format) {
         (Datum::Null, CopyFormat::Csv) => String::new(),

@@ -21,7 +21,7 @@ fn connected() -> Connection {
 }
 
 #[test]
-fn a_script_is_answered() {
+fn simple_query_returns_rows() {
     let mut connection = connected();
     connection.receive(&message(b'Q', b"SELECT 1\0"));
     assert_eq!(connection.next_demand(), Ok(Some(Demand::Script("SELECT 1".to_owned()))));
@@ -34,7 +34,7 @@ fn a_script_is_answered() {
 }
 
 #[test]
-fn parameters_are_put_in_and_rows_come_in_portions() {
+fn parameters_are_substituted_and_rows_are_paged() {
     let mut connection = connected();
     connection.receive(&message(b'P', b"s\0SELECT $1, '$1'\0\0\0"));
     connection.receive(&message(b'B', b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01"));
@@ -54,7 +54,7 @@ fn parameters_are_put_in_and_rows_come_in_portions() {
 }
 
 #[test]
-fn after_an_error_all_is_skipped_up_to_sync() {
+fn messages_after_an_error_are_skipped_until_sync() {
     let mut connection = connected();
     connection.receive(&message(b'E', b"none\0\0\0\0\0"));
     connection.receive(&message(b'P', b"\0SELECT 1\0\0\0"));
@@ -118,12 +118,12 @@ fn only_the_right_password_creates_a_connection() {
 }
 
 #[test]
-fn a_client_may_ask_for_encryption_once() {
+fn client_can_request_tls_only_once() {
     let mut output = Vec::new();
     let progress = Handshake::new((1, 0), None, true).receive(&SSL_REQUEST, &mut output);
     let Ok(Progress::Encrypt(handshake)) = progress else { panic!("TLS is offered") };
     assert_eq!((output, pending(handshake, &SSL_REQUEST).1), (b"S".to_vec(), b"N".to_vec()));
-    // Bytes that came in clear text must not count as encrypted.
+    // Bytes received in cleartext must not be treated as encrypted.
     assert!(Handshake::new((1, 0), None, true).receive(&[&SSL_REQUEST[..], &[0]].concat(), &mut Vec::new()).is_err());
 }
 
@@ -154,7 +154,7 @@ fn outcome(text: String) -> Result<usize, &'static str> {
 }
 
 #[test]
-fn every_kind_of_nesting_runs_up_to_its_limit_and_is_rejected_beyond() {
+fn nesting_is_accepted_up_to_its_limit_and_rejected_beyond() {
     let chained = |count: usize| {
         let queries: String = (1..=count).map(|at| format!(", q{at} AS (SELECT * FROM q{})", at - 1)).collect();
         format!("WITH q0 AS (SELECT 1 AS n){queries} SELECT * FROM q{count}")

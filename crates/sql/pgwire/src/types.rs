@@ -1,6 +1,6 @@
-//! Postgres' types, by the numbers that clients know.
+//! Postgres types and their OIDs.
 
-/// A type, by its number in `pg_type`.
+/// A type, identified by its OID in `pg_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kind(pub u32);
 
@@ -45,7 +45,7 @@ kinds! {
     REGNAMESPACE 4089 "`regnamespace`",
 }
 
-/// Number, name, size, the number of its arrays, category, and the name that people read.
+/// A type's OID, name, size, array type OID, category and display name.
 pub(crate) type Row = (u32, &'static str, i16, u32, char, &'static str);
 
 pub(crate) const ALL: &[Row] = &[
@@ -91,17 +91,17 @@ impl Kind {
         ALL.iter().find(|row| row.0 == self.0)
     }
 
-    /// How many bytes a binary value has; -1 where they differ.
+    /// Returns the binary size in bytes, or -1 for a variable-length type.
     pub(crate) fn size(self) -> i16 {
         self.row().map_or(-1, |row| row.2)
     }
 
-    /// The type of arrays of this one.
+    /// Returns the array type whose elements have this type.
     pub(crate) fn array(self) -> Kind {
         self.row().map_or(Kind(1009), |row| Kind(if row.3 == 0 { 1009 } else { row.3 }))
     }
 
-    /// The type of an array's items.
+    /// Returns the element type of an array type.
     pub(crate) fn item(self) -> Option<Kind> {
         match self {
             Kind::INT2VECTOR => Some(Kind::INT2),
@@ -110,7 +110,7 @@ impl Kind {
         }
     }
 
-    /// The type of this name, as `pg_type` or people have it.
+    /// Looks up a type by its `pg_type` name or its SQL name.
     pub(crate) fn named(name: &str) -> Option<Kind> {
         let name = match name {
             "int" | "serial" => "int4",
@@ -131,7 +131,7 @@ impl Kind {
         ALL.iter().find(|row| row.1 == name || row.5 == name).map(|row| Kind(row.0))
     }
 
-    /// As people read it.
+    /// Returns the display name.
     pub(crate) fn name(self) -> String {
         match (self.row(), self.item()) {
             (Some(row), _) => row.5.to_owned(),
@@ -151,7 +151,7 @@ impl Kind {
         )
     }
 
-    /// Numbers that have a name, too.
+    /// Returns whether this is an OID alias type, such as `regclass`.
     pub(crate) fn is_reg(self) -> bool {
         matches!(self, Kind::REGCLASS | Kind::REGTYPE | Kind::REGPROC | Kind::REGNAMESPACE)
     }

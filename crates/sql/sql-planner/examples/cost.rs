@@ -1,8 +1,8 @@
-//! `time cargo run --release --example cost -p thalweg-sql-planner -- count 1000000`: what a query costs for each
-//! record.
+//! Measures the per-record cost of a query: `time cargo run --release --example cost -p thalweg-sql-planner -- count
+//! 1000000`.
 //!
-//! The records are those of the example `throughput` of `crates/clients/streams-dsl`, which does the same without SQL.
-//! The operation is `pass`, `filter`, `count` or `window` over values of 100 bytes, or `json` for a count of JSON
+//! The records are the same as in the `throughput` example of `crates/clients/streams-dsl`, which does the same work
+//! without SQL. The operation is `pass`, `filter`, `count` or `window` over 100-byte values, or `json` to count JSON
 //! objects.
 
 use streams_dsl::{GlobalStores, Incoming, MemoryStore, StateStore, Task};
@@ -39,7 +39,7 @@ fn main() {
     let value = if operation == "json" { format!("{{\"v\":\"{}\"}}", "x".repeat(92)) } else { "x".repeat(100) };
     let mut written = 0;
     for number in 0..records {
-        // Any odd factor visits all keys, in an order that is not theirs.
+        // This odd multiplier visits all keys in a scrambled order.
         let key = format!("key-{:06}", number * 77_773 % KEYS);
         let timestamp = Timestamp(i64::try_from(number / 100).expect("a small number"));
         let (key, value, headers) = (Some(key.as_bytes()), Some(value.as_bytes()), Headers::NONE);

@@ -1,7 +1,8 @@
-//! Runs the statements of test cases and tells what came of them, for a judge that knows what should.
+//! Runs the statements of test cases and reports the results, for an external checker to compare with the expected
+//! ones.
 //!
-//! Reads a case a line from its standard input, and writes a result a line. A case has statements in `sql` and records
-//! of topics in `in`. The result has the records of all topics that queries wrote, the sources, and the answers.
+//! Reads one case per line from standard input and writes one result per line. A case has statements in `sql` and input
+//! records in `in`. A result has the records of all topics that queries wrote, the sources, and the query results.
 
 use schema_formats::SchemaType;
 use serde::{Deserialize, Serialize};
@@ -79,11 +80,12 @@ struct Result {
     unsupported: bool,
 }
 
-/// All topics. Records have the number of the one that they come from, so that several topics can be read in order.
+/// The records of all topics. Each carries the sequence number of the input that caused it, so that several topics can
+/// be read in order.
 #[derive(Default)]
 struct Topics(HashMap<String, Vec<(usize, TestRecord)>>);
 
-/// A registry with the schemas that the case's topics have before its first statement.
+/// Creates a registry with the schemas that the case's topics have before its first statement.
 fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats::Invalid> {
     let (registry, statements) = (TestRegistry::default(), case.sql.concat().to_uppercase());
     for ((topic, facts), side) in case.topics.iter().flat_map(|topic| [(topic, "key"), (topic, "value")]) {
@@ -102,7 +104,7 @@ fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats
     Ok(registry)
 }
 
-/// The id that the statement about a topic expects its schema to have. Most cases do not list it.
+/// Returns the schema ID that a topic's statement expects. Most cases do not list it separately.
 fn named_id(case: &Case<'_>, topic: &str, side: &str) -> Option<i32> {
     let topic = regex::escape(topic);
     let about = regex::Regex::new(&format!(r"(?i)kafka_topic *= *'{topic}'|CREATE \w+ {topic} ")).expect("a pattern");
@@ -172,7 +174,7 @@ fn run(case: &Case<'_>) -> Result {
         let makes = |query: &Persistent| query.kind != "INSERTQUERY";
         let is_same =
             |(_, other): &&(usize, Arc<Persistent>)| makes(query) && makes(other) && other.into.name == query.into.name;
-        // A query that takes the place of another goes on where the other has stopped.
+        // A replacement query resumes where the replaced one stopped.
         let begin = queries[..place].iter().find(is_same).map_or(0, |_| *at);
         let end = queries[place + 1..].iter().find(is_same).map_or(usize::MAX, |(at, _)| *at);
         topics.follow(query, begin..end);
@@ -201,7 +203,7 @@ impl Topics {
         self.0.entry(topic.to_owned()).or_default().push((number, record));
     }
 
-    /// Feeds a query with what its topics got in a part of the case, and keeps what it writes.
+    /// Feeds a query the input records in the range `part`, and stores its output.
     fn follow(&mut self, query: &Persistent, part: Range<usize>) {
         let mut driver = TestDriver::new(&query.topology("judge").expect("a plan that was accepted can be built"));
         let records = self.ordered(&query.topics()).into_iter();
@@ -214,7 +216,7 @@ impl Topics {
         }
     }
 
-    /// The records of these topics in the order in which they came.
+    /// Returns the records of these topics in arrival order.
     fn ordered(&self, topics: &[String]) -> Vec<(String, usize, TestRecord)> {
         let records = topics.iter().filter_map(|topic| Some((topic, self.0.get(topic)?)));
         let mut all: Vec<(String, usize, TestRecord)> = records
@@ -226,7 +228,7 @@ impl Topics {
         all
     }
 
-    /// Records that should be in topics, one after the other, and are not.
+    /// Compares the topics with the expected records in order, and returns the mismatches.
     fn unexpected(&self, expected: &[(usize, Inserted)]) -> Vec<(String, usize, Option<TestRecord>)> {
         let mut next: HashMap<&str, usize> = HashMap::new();
         let mut wrong = Vec::new();

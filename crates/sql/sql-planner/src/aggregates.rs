@@ -1,7 +1,7 @@
-//! Functions that put the rows of a group together.
+//! Aggregate functions.
 //!
-//! The state of each is one value, so that a store keeps it as it keeps rows. Those that can take a row out again also
-//! work on tables, whose rows change.
+//! Each aggregate's state is a single value, so a state store can hold it like a row. Aggregates that can retract a row
+//! also work on tables, whose rows change.
 
 use crate::decimal::Decimal;
 use crate::error::{Result, refuse};
@@ -17,7 +17,7 @@ enum Kind {
     Sum,
     SumList,
     Average,
-    /// The variance of a sample, or its root.
+    /// The sample variance, or its square root.
     Deviation {
         is_root: bool,
     },
@@ -43,7 +43,7 @@ pub(crate) struct Aggregate {
     pub(crate) forms: &'static str,
     pub(crate) what: &'static str,
     kind: Kind,
-    /// It can take out a row that has changed.
+    /// Whether the aggregate can retract a row that has changed.
     pub(crate) undoes: bool,
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Aggregate> {
     ALL.iter().find(|aggregate| aggregate.name == name)
 }
 
-/// Arrays do not grow longer than this unless a setting says so.
+/// Default maximum length of a collected array.
 const ITEMS_MAX: usize = 1000;
 
 /// A call of an aggregate function.
@@ -87,13 +87,13 @@ const ITEMS_MAX: usize = 1000;
 pub(crate) struct Call {
     kind: Kind,
     pub(crate) arguments: Vec<Expr>,
-    /// How many items an array takes; `None` where the result is one value.
+    /// Maximum length of the result array; `None` if the result is a single value.
     limit: Option<usize>,
     ignores_null: bool,
     pub(crate) of: Type,
 }
 
-/// The value of an argument that is the same for all rows.
+/// Returns the value of a literal argument.
 fn constant(argument: &Expr) -> Option<&Value> {
     match &argument.kind {
         Node::Literal(value) => Some(value),
@@ -102,7 +102,7 @@ fn constant(argument: &Expr) -> Option<&Value> {
 }
 
 impl Call {
-    /// The function with the types of its arguments, which say what its state is.
+    /// Describes the function and its argument types, which determine the layout of its state.
     pub(crate) fn describe(&self) -> String {
         let name = ALL.iter().find(|aggregate| aggregate.kind == self.kind).map_or("", |aggregate| aggregate.name);
         let arguments: Vec<String> = self.arguments.iter().map(|argument| argument.of.to_string()).collect();
@@ -110,7 +110,8 @@ impl Call {
         format!("{name}({}){limit}", arguments.join(", "))
     }
 
-    /// Checks the arguments and finds the type. `limits` gives the settings for how long arrays may grow.
+    /// Validates the arguments and infers the result type. `limits` returns the configured maximum array length for a
+    /// function.
     pub(crate) fn new(
         at: usize,
         aggregate: &'static Aggregate,
@@ -178,7 +179,7 @@ impl Call {
         Ok(Call { kind: aggregate.kind, arguments, limit, ignores_null, of })
     }
 
-    /// The state of no row.
+    /// Returns the initial state.
     pub(crate) fn start(&self) -> Value {
         match self.kind {
             Kind::Count => Value::BigInt(0),
@@ -197,12 +198,12 @@ impl Call {
         }
     }
 
-    /// Puts a row to the state.
+    /// Adds a row to the state.
     pub(crate) fn add(&self, state: &mut Value, row: &[Value]) {
         self.change(state, row, 1);
     }
 
-    /// Takes a row out of the state again.
+    /// Retracts a row from the state.
     pub(crate) fn undo(&self, state: &mut Value, row: &[Value]) {
         self.change(state, row, -1);
     }
@@ -273,7 +274,7 @@ impl Call {
         }
     }
 
-    /// The greatest items with one more in its place; `None` where it has none.
+    /// Returns the top items with `item` inserted, or `None` if it does not qualify.
     fn with_top(&self, items: &[Value], item: Value) -> Option<Vec<Value>> {
         let rank = |item: &Value| match item {
             Value::Struct(fields) if self.arguments.len() > 1 => fields[0].clone(),
@@ -291,7 +292,7 @@ impl Call {
         Some(items)
     }
 
-    /// One state of two, as when two sessions become one. `a` is the earlier one.
+    /// Merges two states, as when two session windows merge. `a` is the earlier one.
     pub(crate) fn merge(&self, a: Value, b: Value) -> Value {
         match (self.kind, a, b) {
             (Kind::Count, Value::BigInt(a), Value::BigInt(b)) => Value::BigInt(a + b),
@@ -329,7 +330,7 @@ impl Call {
         }
     }
 
-    /// The result that a state stands for.
+    /// Computes the result from a state.
     pub(crate) fn result(&self, state: &Value) -> Value {
         let parts: Vec<f64> = match state {
             Value::Array(items) => items.iter().map_while(Value::as_f64).collect(),
@@ -383,14 +384,14 @@ fn sum(state: &mut Value, value: &Value, sign: i64) {
     }
 }
 
-/// Adds the powers of a value to their sums.
+/// Adds the powers of a value to their running sums.
 fn moments<T, const N: usize>(state: &mut Value, value: Option<T>, sign: i64, powers: impl Fn(T) -> [f64; N]) {
     let (Value::Array(parts), Some(value)) = (&*state, value) else { return };
     let changed = parts.iter().zip(powers(value)).map(|(part, more)| part.as_f64().unwrap_or(0.0) + more * sign as f64);
     *state = numbers(&changed.collect::<Vec<_>>());
 }
 
-/// Counts a value; those that are not there any more are forgotten.
+/// Adjusts a value's count, and removes the value when the count reaches zero.
 fn count(state: &mut Value, value: Value, times: i64) {
     let Value::Map(pairs) = &*state else { return };
     let mut pairs = pairs.to_vec();

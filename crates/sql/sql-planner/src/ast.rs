@@ -1,4 +1,4 @@
-//! Statements as they were written.
+//! The abstract syntax tree of statements.
 
 use crate::decimal::Decimal;
 use crate::names::{Name, TypeName};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 mod parts;
 
-/// An expression and its place in the text.
+/// An expression and its position in the text.
 #[derive(Clone, Debug)]
 pub(crate) struct Expression {
     pub(crate) at: usize,
@@ -48,7 +48,7 @@ pub(crate) enum Kind {
         table: Option<String>,
         name: String,
     },
-    /// `COUNT(*)` has a star and no arguments.
+    /// A function call. `COUNT(*)` has `star` set and no arguments.
     Call {
         name: String,
         arguments: Vec<Expression>,
@@ -87,9 +87,9 @@ pub(crate) enum Kind {
     Array(Vec<Expression>),
     Map(Vec<(Expression, Expression)>),
     Struct(Vec<(String, Expression)>),
-    /// A query in brackets, whose rows stand for a value or for a list.
+    /// A subquery used as a value or a list.
     Query(Box<Select>),
-    /// The rows that such a query gave.
+    /// The evaluated result of a subquery.
     Known(Vec<Value>, Type),
 }
 
@@ -127,12 +127,12 @@ pub(crate) enum Item {
 
 #[derive(Clone, Debug)]
 pub(crate) struct From {
-    /// Empty where a `SELECT` reads nothing.
+    /// The source name; empty for a `SELECT` without `FROM`.
     pub(crate) name: Name,
     pub(crate) alias: Option<Name>,
-    /// Queries in brackets, whose rows are all taken; none where the name is a source's.
+    /// Subqueries whose rows are concatenated; empty if `name` refers to a source.
     pub(crate) queries: Vec<Select>,
-    /// Of the windows of each key only the newest counts.
+    /// Whether to keep only the latest window of each key.
     pub(crate) is_latest: bool,
 }
 
@@ -228,7 +228,7 @@ impl Select {
     }
 }
 
-/// A `CREATE` before its columns or its query.
+/// The part of a `CREATE` statement other than its columns or query.
 #[derive(Clone, Debug)]
 pub(crate) struct Create {
     pub(crate) name: Name,
@@ -239,7 +239,7 @@ pub(crate) struct Create {
     pub(crate) settings: Vec<Setting>,
 }
 
-/// A test of a script, about topics.
+/// An `ASSERT` statement in a test script.
 #[derive(Clone, Debug)]
 pub(crate) enum Assert {
     Values { name: Name, columns: Vec<Name>, values: Vec<Expression> },
@@ -247,14 +247,14 @@ pub(crate) enum Assert {
     Topic { name: Name },
 }
 
-/// A way to steer a query that runs.
+/// A control command for a running query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Steer {
-    /// It ends for good, and its state is forgotten.
+    /// Stops the query permanently and deletes its state.
     Terminate,
-    /// It rests.
+    /// Pauses the query.
     Pause,
-    /// It goes on after a pause.
+    /// Resumes a paused query.
     Resume,
 }
 
@@ -300,9 +300,9 @@ pub(crate) enum Statement {
         is_function: bool,
     },
     Explain(Box<Statement>),
-    /// Of a query that runs.
+    /// `EXPLAIN` of a running query.
     ExplainQuery(Name),
-    /// `None` is for all queries.
+    /// Terminates, pauses or resumes a query, or all queries if `None`.
     Steer(Steer, Option<Name>),
     Select(Box<Select>),
     Print {

@@ -1,4 +1,4 @@
-//! Values of one type as values of another.
+//! Casts between SQL types.
 
 use crate::decimal::Decimal;
 use crate::time;
@@ -7,7 +7,7 @@ use crate::value::Value;
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// If a value of one type can be cast to the other.
+/// Returns whether `from` can be cast to `to` explicitly.
 pub(crate) fn is_castable(from: &Type, to: &Type) -> bool {
     match (from, to) {
         (a, b) if a == b => true,
@@ -26,7 +26,7 @@ pub(crate) fn is_castable(from: &Type, to: &Type) -> bool {
     }
 }
 
-/// If a value is taken for the other type without a word: numbers widen.
+/// Returns whether `from` converts to `to` implicitly, as when a number widens.
 pub(crate) fn is_implicit(from: &Type, to: &Type) -> bool {
     match (from, to) {
         (a, b) if a == b => true,
@@ -45,7 +45,7 @@ pub(crate) fn is_implicit(from: &Type, to: &Type) -> bool {
     }
 }
 
-/// The value in another type; `None` where it has no place there.
+/// Casts a value. Returns `None` if the target type cannot represent it.
 pub(crate) fn cast(value: &Value, from: &Type, to: &Type) -> Option<Value> {
     if value.is_null() {
         return Some(Value::Null);
@@ -99,7 +99,7 @@ pub(crate) fn to_decimal(value: &Value) -> Option<Decimal> {
     }
 }
 
-/// Reads a text as a value of a type.
+/// Parses text as a value of the given type.
 pub(crate) fn read(text: &str, to: &Type) -> Option<Value> {
     let trimmed = text.trim();
     Some(match to {
@@ -123,7 +123,7 @@ pub(crate) fn read(text: &str, to: &Type) -> Option<Value> {
     })
 }
 
-/// `true`, `yes`, `false`, `no` and their beginnings.
+/// Parses `true`, `yes`, `false`, `no`, or any prefix of them.
 pub(crate) fn read_boolean(text: &str) -> Option<bool> {
     let lower = text.to_ascii_lowercase();
     let begins = |words: [&str; 2]| !lower.is_empty() && words.iter().any(|word| word.starts_with(&lower));
@@ -134,7 +134,7 @@ pub(crate) fn read_boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// A value as text.
+/// Formats a value as text.
 pub(crate) fn text_of(value: &Value, of: &Type) -> String {
     let mut shown = String::new();
     match show(value, of, &mut shown) {
@@ -188,7 +188,7 @@ fn show(value: &Value, of: &Type, to: &mut String) -> Option<()> {
     Some(())
 }
 
-/// A number as Java writes it: `1.0`, `1.0E10`, and never more digits than it needs.
+/// Formats a double as Java does, such as `1.0` or `1.0E10`, with no more digits than needed.
 pub(crate) fn double_text(number: f64) -> String {
     if !number.is_finite() {
         return if number.is_nan() {
@@ -215,7 +215,7 @@ mod tests {
     use crate::value::Value;
 
     #[test]
-    fn values_as_text() {
+    fn values_are_cast_to_text() {
         let of = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::Int))].into());
         let value = Value::Struct(vec![1.into(), Value::from(vec![1.into(), Value::Null])].into());
         assert_eq!(cast(&value, &of, &Type::String), Some("Struct{A=1,B=[1, null]}".into()));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn text_as_values() {
+    fn text_is_cast_to_values() {
         assert_eq!(cast(&"12.7".into(), &Type::String, &Type::Int), Some(12.into()));
         assert_eq!(cast(&"x".into(), &Type::String, &Type::Int), None);
         assert_eq!(["tr", "N", "maybe"].map(read_boolean), [Some(true), Some(false), None]);

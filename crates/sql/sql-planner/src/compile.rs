@@ -1,4 +1,4 @@
-//! Expressions as they were written into expressions that run: columns are found, types are checked.
+//! Compiles syntax tree expressions to executable ones: resolves columns and checks types.
 
 use crate::ast::{Binary, Expression, Kind as Written};
 use crate::cast::{cast, is_castable, is_implicit, read};
@@ -12,50 +12,50 @@ use crate::types::{Type, decimal};
 use crate::value::Value;
 use std::collections::BTreeMap;
 
-/// The limit on the different types in the list of an `IN`. Each adds a level of nesting.
+/// Maximum number of distinct types in an `IN` list. Each adds a level of nesting.
 const IN_TYPES_MAX: usize = 50;
 
-/// The part that a column has in its source.
+/// The role of a column in its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     Key,
     Value,
     Header,
-    /// Given by the engine, and not part of `*`.
+    /// A pseudocolumn provided by the engine, which `*` excludes.
     Pseudo,
-    /// The same, and a time, which may be compared with text.
+    /// A pseudocolumn that holds a time, and can be compared with a string.
     Time,
 }
 
-/// A column that expressions may name.
+/// A column that expressions can refer to.
 #[derive(Clone, Debug)]
 pub(crate) struct Column {
-    /// The alias of its source.
+    /// The alias of the column's source.
     pub(crate) table: String,
     pub(crate) name: String,
     pub(crate) of: Type,
     pub(crate) part: Part,
 }
 
-/// Types that the user has made.
+/// User-defined types, by name.
 pub(crate) type OwnTypes = BTreeMap<String, Type>;
 
-/// Calls that mean something of their own in some place: aggregates, and functions that make rows.
+/// A hook for calls with context-dependent meaning: aggregates and table functions.
 pub(crate) trait Calls {
-    /// Takes over an expression, or leaves it to the compiler.
+    /// Compiles an expression, or returns `None` to leave it to the compiler.
     fn take(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>>;
 }
 
-/// Where expressions are read.
+/// The context in which expressions are compiled.
 pub(crate) struct Compiler<'a> {
     pub(crate) columns: &'a [Column],
     pub(crate) types: &'a OwnTypes,
     pub(crate) calls: Option<&'a mut dyn Calls>,
     pub(crate) clock: Clock,
-    /// Functions that make rows may stand here.
+    /// Whether table functions are allowed here.
     pub(crate) makes_rows: bool,
     locals: Vec<(String, Type)>,
-    /// The operators compiled so far.
+    /// The number of operators compiled so far.
     size: usize,
 }
 
@@ -64,7 +64,7 @@ impl<'a> Compiler<'a> {
         Compiler { columns, types, calls: None, clock, makes_rows: false, locals: Vec::new(), size: 0 }
     }
 
-    /// A condition.
+    /// Compiles a boolean condition.
     pub(crate) fn condition(&mut self, written: &Expression) -> Result<Expr> {
         let test = self.compile(written)?;
         if test.of != Type::Boolean {
@@ -73,7 +73,7 @@ impl<'a> Compiler<'a> {
         Ok(test)
     }
 
-    /// An expression of some type; texts in quotes become values of it.
+    /// Compiles an expression of type `to`. A string literal is parsed as that type.
     pub(crate) fn of_type(&mut self, written: &Expression, to: &Type) -> Result<Expr> {
         if let Written::Text(text) = &written.kind
             && *to != Type::String
@@ -191,7 +191,7 @@ impl<'a> Compiler<'a> {
         Ok(Expr::column(found, self.columns[found].of.clone()))
     }
 
-    /// The place of a column.
+    /// Resolves a column name to its index.
     pub(crate) fn find(&self, at: usize, table: Option<&str>, name: &str) -> Result<usize> {
         let is_it = |column: &&Column| column.name == name && table.is_none_or(|table| column.table == table);
         let mut found = self.columns.iter().enumerate().filter(|(_, column)| is_it(column));
@@ -259,7 +259,7 @@ impl<'a> Compiler<'a> {
         Ok(Expr { kind: Kind::Compare(comparison, Box::new(a), Box::new(b)), of: Type::Boolean })
     }
 
-    /// Two expressions that are compared, in one type.
+    /// Compiles two comparison operands and coerces them to a common type.
     fn pair(&mut self, at: usize, a: &Expression, b: &Expression) -> Result<(Expr, Expr)> {
         let (left, right) = match (&a.kind, &b.kind) {
             (Written::Text(_), Written::Text(_)) => (self.compile(a)?, self.compile(b)?),
@@ -280,7 +280,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// A text in quotes that is compared with `value`.
+    /// Compiles a string literal that is compared with `value`.
     fn beside(&self, at: usize, value: &Expr, text: &str) -> Result<Expr> {
         if let Kind::Column(column) = value.kind
             && self.columns.get(column).is_some_and(|column| column.part == Part::Time)
@@ -336,7 +336,7 @@ impl<'a> Compiler<'a> {
                 Written::Text(text) => self.beside(item.at, &found, text)?,
                 _ => self.like(item, &found.of)?,
             };
-            // Values beside a text are compared as text.
+            // Values that are compared with a string are cast to strings.
             let other = match found.of == Type::String && other.of != Type::String {
                 true => Expr { kind: Kind::Cast(Box::new(other)), of: Type::String },
                 false => other,
@@ -445,7 +445,7 @@ impl<'a> Compiler<'a> {
             );
         }
         let (written, mut arguments) = (arguments, Vec::new());
-        // Texts in quotes take the type of the others.
+        // String literals take the type of the other arguments.
         if function.forms.starts_with("T, T") {
             arguments = self.alike(written)?.0;
         }
@@ -482,7 +482,7 @@ impl<'a> Compiler<'a> {
 mod collections;
 mod lambdas;
 
-/// The value that a query gave.
+/// Returns the result of a scalar subquery as a literal.
 fn known(at: usize, values: &[Value], of: &Type) -> Result<Expr> {
     match values {
         [] => Ok(Expr::literal(Value::Null, of.clone())),
@@ -494,7 +494,7 @@ fn known(at: usize, values: &[Value], of: &Type) -> Result<Expr> {
     }
 }
 
-/// Whether a value is among those that a query gave.
+/// Compiles a membership test against the results of a subquery.
 fn among(at: usize, value: Expr, values: &[Value], of: &Type) -> Result<(Kind, Type)> {
     let Some(common) = value.of.common(of) else {
         return refuse(at, format!("this is {of} and has to be {}; CAST it", value.of));
@@ -521,7 +521,7 @@ fn literal(written: &Expression) -> Option<Expr> {
     })
 }
 
-/// The value in another type; nothing changes where it has it.
+/// Wraps an expression in a cast, unless it already has the type.
 pub(crate) fn cast_to(value: Expr, to: &Type) -> Expr {
     if value.of == *to { value } else { Expr { kind: Kind::Cast(Box::new(value)), of: to.clone() } }
 }
@@ -534,7 +534,7 @@ fn compared_as(a: &Type, b: &Type) -> Option<Type> {
     }
 }
 
-/// Both in the type that holds the values of both, or their types.
+/// Casts both expressions to a common type, or returns their types if there is none.
 fn in_one_type(a: Expr, b: Expr) -> std::result::Result<(Expr, Expr), (Type, Type)> {
     match compared_as(&a.of, &b.of) {
         Some(common) => Ok((cast_to(a, &common), cast_to(b, &common))),
@@ -542,7 +542,7 @@ fn in_one_type(a: Expr, b: Expr) -> std::result::Result<(Expr, Expr), (Type, Typ
     }
 }
 
-/// The number that a text shows, in the smallest type that holds it.
+/// Parses text as a number of the smallest type that holds it.
 fn number_in(text: &str) -> Option<Expr> {
     let number = Decimal::parse(text.trim())?;
     Some(match text.trim().parse::<i64>() {
@@ -554,7 +554,7 @@ fn number_in(text: &str) -> Option<Expr> {
     })
 }
 
-/// The type of a calculation.
+/// Returns the result type of an arithmetic operator.
 fn result_of(operator: Arithmetic, a: &Type, b: &Type) -> Option<Type> {
     if !a.is_number() || !b.is_number() {
         return None;
@@ -576,7 +576,7 @@ fn result_of(operator: Arithmetic, a: &Type, b: &Type) -> Option<Type> {
     Some(decimal(precision.min(DIGITS_MAX), scale))
 }
 
-/// The names that are there instead of one that is not.
+/// Returns a hint for an unknown name: the closest match, or else all known names.
 fn hint(name: &str, known: &[&str]) -> String {
     match nearest(name, known) {
         near if !near.is_empty() => near,
@@ -585,7 +585,7 @@ fn hint(name: &str, known: &[&str]) -> String {
     }
 }
 
-/// The name that was probably meant.
+/// Suggests the known name that was probably meant.
 pub(crate) fn nearest(name: &str, known: &[&str]) -> String {
     let upper = name.to_uppercase();
     let near = known.iter().map(|known| (distance(&upper, &known.to_uppercase()), known)).min();
@@ -595,7 +595,7 @@ pub(crate) fn nearest(name: &str, known: &[&str]) -> String {
     }
 }
 
-/// How many letters have to change.
+/// Returns the edit distance between two strings.
 fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-/// The most digits a number may have.
+/// Maximum number of digits.
 pub(crate) const DIGITS_MAX: u32 = 38;
 
 /// `unscaled / 10^scale`.
@@ -13,12 +13,12 @@ pub struct Decimal {
     pub(crate) scale: u32,
 }
 
-/// Ten to some power, if it is not too large.
+/// Returns ten to the power of `exponent`, or `None` on overflow.
 pub(crate) fn power_of_ten(exponent: u32) -> Option<i128> {
     10i128.checked_pow(exponent)
 }
 
-/// How a number loses digits.
+/// A rounding mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rounding {
     HalfUp,
@@ -28,7 +28,7 @@ pub(crate) enum Rounding {
     Ceiling,
 }
 
-/// `number / by`, rounded.
+/// Returns `number / by`, rounded.
 fn divide(number: i128, by: i128, rounding: Rounding) -> i128 {
     let (quotient, rest) = (number / by, number % by);
     if rest == 0 {
@@ -47,7 +47,7 @@ fn divide(number: i128, by: i128, rounding: Rounding) -> i128 {
 }
 
 impl Decimal {
-    /// Reads `-12.50`, also with an exponent.
+    /// Parses a number such as `-12.50`, with an optional exponent.
     pub(crate) fn parse(text: &str) -> Option<Decimal> {
         let (mantissa, exponent) = match text.find(['e', 'E']) {
             Some(at) => (&text[..at], text[at + 1..].parse::<i32>().ok()?),
@@ -78,13 +78,13 @@ impl Decimal {
         (number.digits() <= DIGITS_MAX && number.scale <= DIGITS_MAX).then_some(number)
     }
 
-    /// The number of all digits, at least those after the point.
+    /// Returns the precision, which is at least the scale.
     pub(crate) fn digits(&self) -> u32 {
         let digits = self.unscaled.unsigned_abs().checked_ilog10().map_or(1, |log| log + 1);
         digits.max(self.scale)
     }
 
-    /// The same number with another count of digits after the point.
+    /// Rescales the number, rounding if digits are dropped.
     pub(crate) fn with_scale(&self, scale: u32, rounding: Rounding) -> Option<Decimal> {
         let unscaled = match scale.cmp(&self.scale) {
             Ordering::Equal => self.unscaled,
@@ -97,13 +97,13 @@ impl Decimal {
         Some(Decimal { unscaled, scale })
     }
 
-    /// The number in a type; `None` where it has too many digits before the point.
+    /// Rounds the number to a decimal type. Returns `None` if it has too many integer digits.
     pub(crate) fn fit(&self, precision: u32, scale: u32) -> Option<Decimal> {
         let number = self.with_scale(scale, Rounding::HalfUp)?;
         (number.unscaled.unsigned_abs() < power_of_ten(precision)?.unsigned_abs()).then_some(number)
     }
 
-    /// Both numbers with the same count of digits after the point.
+    /// Rescales both numbers to a common scale.
     fn aligned(&self, other: &Decimal) -> Option<(i128, i128, u32)> {
         let scale = self.scale.max(other.scale);
         let at = |number: &Decimal| Some(number.with_scale(scale, Rounding::Down)?.unscaled);
@@ -123,12 +123,12 @@ impl Decimal {
         Some(Decimal { unscaled: self.unscaled.checked_mul(other.unscaled)?, scale: self.scale + other.scale })
     }
 
-    /// The quotient with this many digits after the point; `None` for a division by 0.
+    /// Returns the quotient with the given scale, or `None` on division by zero or overflow.
     pub(crate) fn divide(&self, by: &Decimal, scale: u32) -> Option<Decimal> {
         if by.unscaled == 0 {
             return None;
         }
-        // One digit after the other, so that no product is larger than the divisor.
+        // Use long division, one digit at a time, so that intermediate values stay close to the divisor's size.
         let (mut rest, divisor) = (self.unscaled.unsigned_abs(), by.unscaled.unsigned_abs());
         let mut quotient = i128::try_from(rest / divisor).ok()?;
         rest %= divisor;
@@ -161,11 +161,11 @@ impl Decimal {
     }
 
     pub(crate) fn to_f64(self) -> f64 {
-        // The text has the digits, and the nearest number to them is what a reader expects.
+        // Parse the decimal text to get the nearest double.
         self.to_string().parse().unwrap_or(f64::NAN)
     }
 
-    /// The whole number before the point.
+    /// Returns the integer part.
     pub(crate) fn to_whole(self) -> i128 {
         self.with_scale(0, Rounding::Down).map_or(0, |whole| whole.unscaled)
     }
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_and_writes() {
+    fn decimals_round_trip_through_text() {
         for text in ["0", "-0.05", "12.50", "99999999999999999999999999999999999999"] {
             assert_eq!(number(text).to_string(), text);
         }
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn it_calculates() {
+    fn arithmetic_and_rounding_are_exact() {
         assert_eq!(number("1.10").add(&number("2.2")), Some(number("3.30")));
         assert_eq!(number("1").divide(&number("3"), 6), Some(number("0.333333")));
         assert_eq!(number("-2").divide(&number("3"), 2), Some(number("-0.67")));

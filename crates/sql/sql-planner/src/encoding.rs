@@ -1,4 +1,4 @@
-//! Bytes as text and back.
+//! Base64, hexadecimal and MD5 helpers.
 
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{Engine, alphabet};
@@ -21,12 +21,12 @@ pub(crate) fn read_base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok()
 }
 
-/// Bytes as hexadecimal digits.
+/// Encodes bytes as hexadecimal digits.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Reads hexadecimal digits, also after `0x`, where the first may be missing, or as `X'..'`.
+/// Decodes hexadecimal digits. Also accepts `X'..'`, and a `0x` prefix with an optional leading zero.
 pub(crate) fn read_hex(text: &str) -> Option<Vec<u8>> {
     let inner = text.strip_prefix("X'").or_else(|| text.strip_prefix("x'")).and_then(|text| text.strip_suffix('\''));
     let digits = match text.strip_prefix("0x") {

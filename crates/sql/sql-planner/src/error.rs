@@ -1,25 +1,25 @@
-//! Why a statement is refused: what is wrong, where, and what to write.
+//! Statement errors: what is wrong, where, and how to fix it.
 
 use std::fmt;
 
-/// A refusal. It points at a place of the statement's text.
+/// A statement error, with its position in the statement's text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refused {
-    /// The fault, and what to write instead.
+    /// The error message, including what to write instead.
     pub message: String,
-    /// The place in the text, in bytes.
+    /// The byte offset in the text.
     pub at: usize,
-    /// The statement means something, but it is not built yet.
+    /// Whether the statement is valid but not implemented yet.
     pub unsupported: bool,
-    /// A stream or table that is not known: a topic may have this name.
+    /// The name of an unknown stream or table. A topic with this name may exist.
     pub missing: Option<String>,
 }
 
-/// The result of a thing that may be refused.
+/// The result of an operation that can fail with a statement error.
 pub type Result<T> = std::result::Result<T, Refused>;
 
-/// A refusal at a place of the text.
+/// Returns an error at a position in the text.
 pub(crate) fn refuse<T>(at: usize, message: impl Into<String>) -> Result<T> {
     Err(Refused::new(at, message))
 }
@@ -29,19 +29,19 @@ impl Refused {
         Refused { message: message.into(), at, unsupported: false, missing: None }
     }
 
-    /// For what is understood, but not built.
+    /// Creates an error for a valid but unimplemented feature.
     pub(crate) fn unsupported(at: usize, message: impl Into<String>) -> Refused {
         Refused { message: message.into(), at, unsupported: true, missing: None }
     }
 
-    /// The refusal with the line that it points at: `text` is what was refused.
+    /// Formats the error with the line that it points at. `text` is the rejected statement.
     #[must_use]
     pub fn in_text<'a>(&'a self, text: &'a str) -> InText<'a> {
         InText { refused: self, text }
     }
 }
 
-/// A refusal and the text it is about; shown with line, column and a mark.
+/// An error with its statement text. Displays the line, the column and a caret.
 pub struct InText<'a> {
     refused: &'a Refused,
     text: &'a str,
@@ -71,7 +71,7 @@ mod tests {
     use super::Refused;
 
     #[test]
-    fn it_shows_the_line_and_the_place() {
+    fn error_shows_line_column_and_caret() {
         let refused = Refused::new(10, "there is no column b");
         let shown = refused.in_text("SELECT a,\n b\nFROM t").to_string();
         assert_eq!(shown, "line 2:1: there is no column b\n   b\n  ^");

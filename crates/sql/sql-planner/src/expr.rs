@@ -1,4 +1,4 @@
-//! Expressions that are ready to run: columns are positions, and every type is known.
+//! Compiled expressions, in which columns are indexes and all types are known.
 
 pub(crate) mod lambda;
 
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// The values that an expression sees: a row's columns, and the parameters of the lambdas around it.
+/// The values in scope for an expression: a row's columns, and the parameters of enclosing lambdas.
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
     pub(crate) row: &'a [Value],
@@ -40,7 +40,7 @@ pub(crate) enum Arithmetic {
     Remainder,
 }
 
-/// A walk over an array or a map with a lambda.
+/// A higher-order function over an array or a map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Walk {
     Transform,
@@ -48,7 +48,7 @@ pub(crate) enum Walk {
     Reduce,
 }
 
-/// Gives the milliseconds since 1970 began.
+/// A clock that returns milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock(pub(crate) fn() -> i64);
 
@@ -71,7 +71,7 @@ pub(crate) enum Kind {
     Column(usize),
     Local(usize),
     Compare(Comparison, Box<Expr>, Box<Expr>),
-    /// True where the values differ; `NULL` is a value here.
+    /// `IS DISTINCT FROM`: true if the values differ, treating `NULL` as a value.
     Distinct(Box<Expr>, Box<Expr>),
     And(Box<Expr>, Box<Expr>),
     Or(Box<Expr>, Box<Expr>),
@@ -81,7 +81,7 @@ pub(crate) enum Kind {
     Negate(Box<Expr>),
     Concat(Box<Expr>, Box<Expr>),
     In(Box<Expr>, Vec<Expr>),
-    /// Whether the value is one of these, which stand in their order.
+    /// Whether the value is in this sorted list.
     Among(Box<Expr>, Arc<[Value]>),
     Like(Box<Expr>, Box<Expr>, Option<char>),
     Case(Vec<(Expr, Expr)>, Option<Box<Expr>>),
@@ -93,15 +93,15 @@ pub(crate) enum Kind {
     Map(Vec<(Expr, Expr)>),
     Struct(Vec<Expr>),
     Call(&'static Function, Vec<Expr>),
-    /// The time on the wall, by this clock.
+    /// The current wall-clock time from this clock.
     Now(Clock),
-    /// A value as JSON.
+    /// A value serialized as JSON.
     Json(Box<Expr>),
-    /// The collection and a start, and the lambdas' bodies.
+    /// A higher-order function, with its collection and initial value, and its lambda bodies.
     Walk(Walk, Vec<Expr>, Vec<Expr>),
 }
 
-/// Hands the parts of an expression to `$look`, borrowed as `$kind` is.
+/// Calls `$look` on each child expression, borrowed in the same way as `$kind`.
 macro_rules! visit_parts {
     ($kind:expr, $look:ident) => {
         match $kind {
@@ -172,7 +172,7 @@ impl Expr {
         Expr { kind: Kind::Literal(value), of }
     }
 
-    /// The place of the column that this is, if it is nothing else.
+    /// Returns the column index if the expression is a plain column reference.
     pub(crate) fn as_column(&self) -> Option<usize> {
         match self.kind {
             Kind::Column(at) => Some(at),
@@ -221,7 +221,7 @@ impl Expr {
         visit_parts!(&self.kind, look);
     }
 
-    /// The same expression over a row that has `by` more columns in front.
+    /// Returns the expression with its column indexes shifted by `by`.
     pub(crate) fn shifted(mut self, by: usize) -> Expr {
         fn shift(one: &mut Expr, by: usize) {
             if let Kind::Column(at) = &mut one.kind {
@@ -288,7 +288,7 @@ impl Expr {
         })
     }
 
-    /// The value of expressions that always make a new one.
+    /// Evaluates the expression kinds that always create a new value.
     fn make(&self, scope: Scope<'_>) -> Value {
         match &self.kind {
             Kind::Concat(a, b) => concat(&a.eval(scope), &b.eval(scope)),
@@ -346,7 +346,7 @@ fn all(parts: &[Expr], scope: Scope<'_>) -> Vec<Value> {
     parts.iter().map(|part| part.eval(scope).into_owned()).collect()
 }
 
-/// `AND` where `decisive` is false, `OR` where it is true.
+/// Evaluates `AND` if `decisive` is false, and `OR` if it is true.
 fn both<'a>(a: &'a Expr, b: &'a Expr, scope: Scope<'a>, decisive: bool) -> Cow<'a, Value> {
     let is_decided = |value: &Value| matches!(value, Value::Boolean(value) if *value == decisive);
     let first = a.eval(scope);
@@ -357,7 +357,7 @@ fn both<'a>(a: &'a Expr, b: &'a Expr, scope: Scope<'a>, decisive: bool) -> Cow<'
     if is_decided(&second) || !first.is_null() { second } else { first }
 }
 
-/// Compares two values of one type. Nothing equals `NULL`, differs from it or is greater.
+/// Compares two values of the same type. Every comparison with `NULL` is false.
 pub(crate) fn compare(comparison: Comparison, a: &Value, b: &Value) -> bool {
     if a.is_null() || b.is_null() {
         return false;
@@ -378,7 +378,7 @@ pub(crate) fn compare(comparison: Comparison, a: &Value, b: &Value) -> bool {
     }
 }
 
-/// `None` for a division by 0, and where the result has no place in its type.
+/// Evaluates an arithmetic operator. Returns `None` on division by zero, or if the result does not fit its type.
 fn arithmetic(operator: Arithmetic, a: &Value, b: &Value, of: &Type) -> Option<Value> {
     Some(match (a, b) {
         (Value::Int(a), Value::Int(b)) => Value::Int(match operator {
@@ -428,7 +428,7 @@ fn concat(a: &Value, b: &Value) -> Value {
     }
 }
 
-/// `%` stands for any text, `_` for any character.
+/// Evaluates `LIKE`, where `%` matches any string and `_` any character.
 pub(crate) fn is_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut pattern = pattern.chars();
     let (mut text, mut retry) = (text.chars(), None);
@@ -450,7 +450,7 @@ pub(crate) fn is_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
             return true;
         }
         if !matches {
-            // The last % takes one character more.
+            // Backtrack: the last `%` consumes one more character.
             let Some((after, from)) = &mut retry else { return false };
             if from.next().is_none() {
                 return false;

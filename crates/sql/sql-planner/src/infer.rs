@@ -1,4 +1,4 @@
-//! Columns of a topic that nobody has declared, guessed from some of its records.
+//! Infers the columns of an undeclared topic from sample records.
 
 use crate::ast::Role;
 use crate::formats::{Case, Format, Layout, Registry, SchemaOptions, Side};
@@ -6,15 +6,16 @@ use crate::json::Reader;
 use crate::source::{Declared, PSEUDO, Source};
 use crate::types::Type;
 
-/// A key and a value.
+/// The key and value of a sample record.
 pub type Sample<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
-/// A stream of a topic: the fields of its schemas or of its JSON objects, or its values as text.
+/// Infers a stream over a topic. The columns are the fields of its schemas or JSON objects, or else the whole value as
+/// text.
 pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: Option<&Registry>) -> Source {
     let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
     let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
     let registered = registry.and_then(|registry| by_schemas(registry, &values));
-    // Keys that are numbers begin with a zero as well, so the registry is asked only if the values use it.
+    // Numeric keys also start with a zero byte, like the magic byte, so query the registry only if the values use it.
     let registered_key = registry.filter(|_| registered.is_some()).and_then(|registry| by_schemas(registry, &keys));
     let mut value = value_layout(registered, &values);
     value.columns.retain(|(name, _)| !PSEUDO.contains(&name.as_str()));
@@ -40,7 +41,7 @@ pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: 
     }
 }
 
-/// One column, or as in a declaration the fields of a Protobuf message.
+/// Returns the key layout: a single column, or the fields of a Protobuf message as in a declared source.
 fn key_layout(registered: Option<(Format, Type)>, keys: &[&[u8]], value: &Layout) -> Layout {
     let name = if value.columns.iter().any(|(name, _)| name == "KEY") { "ROWKEY" } else { "KEY" };
     match registered.unwrap_or_else(|| (Format::Kafka, key_type(keys))) {
@@ -59,7 +60,7 @@ fn value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> Layout 
     }
 }
 
-/// The format of the samples and the type that holds them all; `None` unless each names a registered schema.
+/// Returns the format and common type of the samples, or `None` unless each refers to a registered schema.
 fn by_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
     let read: Vec<_> = samples.iter().map(|sample| registry.read(sample)).collect::<Option<_>>()?;
     let format = read.first()?.0.format();
@@ -75,7 +76,8 @@ fn text_or_bytes(samples: &[&[u8]]) -> Type {
     if samples.iter().all(|sample| std::str::from_utf8(sample).is_ok()) { Type::String } else { Type::Bytes }
 }
 
-/// Text where it can be read, or a number as Kafka's serializers write it.
+/// Infers the key type: a string if the keys are printable, else a number as written by Kafka's serializers, else
+/// bytes.
 fn key_type(keys: &[&[u8]]) -> Type {
     let is_text =
         |key: &&[u8]| std::str::from_utf8(key).is_ok_and(|key| !key.contains(|letter: char| letter.is_control()));
@@ -87,7 +89,7 @@ fn key_type(keys: &[&[u8]]) -> Type {
     }
 }
 
-/// The fields of all samples; `None` unless they are objects with fields.
+/// Returns the merged fields of all samples, or `None` unless they are JSON objects with fields.
 fn fields_of(samples: &[&[u8]]) -> Option<Vec<(String, Type)>> {
     let mut of = Type::Null;
     for sample in samples {
@@ -103,7 +105,7 @@ fn fields_of(samples: &[&[u8]]) -> Option<Vec<(String, Type)>> {
     }
 }
 
-/// Deeper values are text.
+/// Maximum nesting depth. Deeper values are inferred as strings.
 const DEPTH_MAX: u32 = 8;
 
 fn type_of(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
@@ -118,7 +120,7 @@ fn type_of(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
             _ => Type::String,
         });
     }
-    // Parts that differ are read as text, and so are those of which nothing is known.
+    // Values with conflicting or unknown types are read as strings.
     let known = |of: Type| if of == Type::Null { Type::String } else { of };
     if first == b'[' {
         let mut of = Type::Null;
@@ -146,7 +148,7 @@ mod tests {
     use super::source;
 
     #[test]
-    fn columns_are_guessed() {
+    fn columns_are_inferred_from_samples() {
         let value = br#"{"city": "Ulm", "n": 3, "at": {"x": 1.5}, "tags": ["a"], "none": null}"#;
         let found = source("RIDES", "rides", &[(Some(b"k1"), Some(value)), (Some(b"k2"), Some(br#"{"n": 1}"#))], None);
         let wanted =

@@ -1,4 +1,4 @@
-//! JSON, read and written by the types of columns: nothing is kept that no column wants.
+//! JSON reader and writer driven by column types. Values that no column needs are skipped.
 
 use crate::cast::{double_text, text_of};
 use crate::encoding::{base64, read_base64};
@@ -6,13 +6,13 @@ use crate::types::Type;
 use crate::value::Value;
 use std::borrow::Cow;
 
-/// A place in a JSON text.
+/// A cursor over JSON text.
 pub(crate) struct Reader<'a> {
     text: &'a str,
     at: usize,
 }
 
-/// Not JSON, or not of the wanted type.
+/// Error for input that is not valid JSON or not of the expected type.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Wrong;
 
@@ -23,7 +23,7 @@ impl<'a> Reader<'a> {
         Reader { text, at: 0 }
     }
 
-    /// The next byte that is no blank.
+    /// Skips whitespace and returns the next byte without consuming it, or 0 at the end.
     pub(crate) fn peek(&mut self) -> u8 {
         let bytes = self.text.as_bytes();
         while matches!(bytes.get(self.at), Some(b' ' | b'\n' | b'\r' | b'\t')) {
@@ -42,7 +42,7 @@ impl<'a> Reader<'a> {
         self.peek() == 0 && self.at >= self.text.len()
     }
 
-    /// Passes over a value and gives its text.
+    /// Skips a value and returns its raw text.
     pub(crate) fn skip(&mut self) -> Result<&'a str> {
         self.peek();
         let start = self.at;
@@ -83,7 +83,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes over a text in quotes and gives what stands in them; true when it has escapes.
+    /// Skips a quoted string and returns its raw contents and whether they contain escapes.
     fn skip_text(&mut self) -> Result<(&'a str, bool)> {
         let start = self.at + 1;
         let (bytes, mut at, mut has_escapes) = (self.text.as_bytes(), start, false);
@@ -102,7 +102,7 @@ impl<'a> Reader<'a> {
         self.text.get(start..at).map(|inner| (inner, has_escapes)).ok_or(Wrong)
     }
 
-    /// A text in quotes.
+    /// Reads and unescapes a quoted string.
     pub(crate) fn string(&mut self) -> Result<Cow<'a, str>> {
         if self.peek() != b'"' {
             return Err(Wrong);
@@ -113,7 +113,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Calls `each` with every name of an object; it has to take the value.
+    /// Calls `each` with every field name of an object. The callback must consume the value.
     pub(crate) fn object(&mut self, mut each: impl FnMut(&str, &mut Reader<'a>) -> Result<()>) -> Result<()> {
         if !self.eat(b'{') {
             return Err(Wrong);
@@ -135,7 +135,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Calls `each` for every item of an array; it has to take the item.
+    /// Calls `each` for every element of an array. The callback must consume the element.
     pub(crate) fn array(&mut self, mut each: impl FnMut(&mut Reader<'a>) -> Result<()>) -> Result<()> {
         if !self.eat(b'[') {
             return Err(Wrong);
@@ -153,7 +153,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The value that stands here, in a type.
+    /// Reads the next value as type `of`.
     pub(crate) fn value(&mut self, of: &Type) -> Result<Value> {
         let first = self.peek();
         if first == b'n' {
@@ -205,7 +205,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// A map that is written as an array of objects with `key` and `value`, as Kafka Connect and ksqlDB do in Avro.
+    /// Reads a map encoded as an array of objects with `key` and `value`, as Kafka Connect and ksqlDB write it in Avro.
     fn entries(&mut self, entry: &Type) -> Result<Value> {
         let mut pairs = Vec::new();
         self.array(|reader| match reader.value(entry)? {
@@ -218,7 +218,7 @@ impl<'a> Reader<'a> {
         Ok(Value::map(pairs))
     }
 
-    /// The fields of an object that `wants` asks for, by their names in any case.
+    /// Reads the object fields selected by `wants`, matching names case-insensitively.
     pub(crate) fn fields<'t>(
         &mut self,
         fields: impl Iterator<Item = (&'t str, &'t Type)> + Clone,
@@ -238,7 +238,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Numbers, also in quotes, and times as numbers.
+/// Parses a number, which may be quoted. Dates and times are also encoded as numbers.
 fn number(raw: &str, of: &Type) -> Option<Value> {
     let text = raw.trim_matches('"');
     Some(match of {
@@ -289,7 +289,7 @@ fn unescape(inner: &str) -> Result<String> {
     Ok(text)
 }
 
-/// The same JSON without blanks.
+/// Removes insignificant whitespace from JSON.
 pub(crate) fn compact(raw: &str) -> String {
     let (mut text, mut is_quoted, mut is_escaped) = (String::with_capacity(raw.len()), false, false);
     for letter in raw.chars() {
@@ -303,7 +303,7 @@ pub(crate) fn compact(raw: &str) -> String {
     text
 }
 
-/// Writes a text in quotes.
+/// Writes a quoted, escaped JSON string.
 pub(crate) fn write_text(text: &str, to: &mut String) {
     to.push('"');
     let mut rest = text;
@@ -323,16 +323,16 @@ pub(crate) fn write_text(text: &str, to: &mut String) {
     to.push('"');
 }
 
-/// How times are written.
+/// Output format for dates and times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Times {
-    /// As numbers, which is what topics hold.
+    /// As numbers, the encoding used in topics.
     Numbers,
-    /// As people read them.
+    /// As human-readable text.
     Text,
 }
 
-/// Writes a value by its type.
+/// Writes a value of type `of` as JSON.
 pub(crate) fn write(value: &Value, of: &Type, times: Times, to: &mut String) {
     match (value, of) {
         (Value::Null, _) => to.push_str("null"),
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn values_come_in_the_types_of_columns() {
+    fn values_are_coerced_to_column_types() {
         let of = Type::Struct(vec![("A".to_owned(), Type::Int), ("B".to_owned(), Type::array(Type::String))].into());
         let text = r#" { "b" : [ "x\n\u00e9\ud83d\ude00", 1, {"c" : [ 2 ]}, null ], "other": {"a": [1]}, "a": "7" } "#;
         let wanted = r#"{"A":7,"B":["x\né😀","1","{\"c\":[2]}",null]}"#;
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_refused() {
+    fn invalid_json_is_rejected() {
         for text in ["", "{", "[1", "\"a", "{\"a\" 1}", "{\"a\":}", "[,]", "\"\\u12\""] {
             let of = if text.starts_with('"') { Type::String } else { Type::Struct(vec![].into()) };
             assert_eq!(read(text, &of), None, "{text}");

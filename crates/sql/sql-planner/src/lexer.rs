@@ -1,4 +1,4 @@
-//! Text into tokens.
+//! SQL lexer: splits text into tokens.
 
 use crate::error::{Result, refuse};
 use crate::limits::SUBSTITUTED_BYTES_MAX;
@@ -7,25 +7,25 @@ use std::collections::BTreeMap;
 /// The kinds of tokens.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
-    /// A keyword or a name, in upper case.
+    /// A keyword or unquoted identifier, in uppercase.
     Word(String),
-    /// A name in quotes, as it stands.
+    /// A quoted identifier, with its case preserved.
     Quoted(String),
-    /// `'text'`.
+    /// A string literal, such as `'text'`.
     Text(String),
-    /// `12`.
+    /// An integer literal, such as `12`.
     Integer(String),
-    /// `1.5`.
+    /// A decimal literal, such as `1.5`.
     Decimal(String),
-    /// `1.5E3`.
+    /// A floating-point literal, such as `1.5E3`.
     Float(String),
     /// An operator or a bracket.
     Symbol(&'static str),
-    /// The end of the text.
+    /// The end of the input.
     End,
 }
 
-/// A token and its place, in bytes.
+/// A token and its byte offset in the input.
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
     pub(crate) kind: Kind,
@@ -37,7 +37,7 @@ const SYMBOLS: [&str; 28] = [
     "+", "-", "*", "/", "%", ":", "?",
 ];
 
-/// The tokens of `text`; the last one is [`Kind::End`].
+/// Tokenizes `text`. The last token is [`Kind::End`].
 pub(crate) fn tokens(text: &str) -> Result<Vec<Token>> {
     let mut tokens = Vec::new();
     let mut at = 0;
@@ -100,7 +100,7 @@ fn skip_blanks(text: &str, mut at: usize) -> Result<usize> {
     }
 }
 
-/// A text in quotes, which are doubled inside.
+/// Reads a quoted string, in which a quote is escaped by doubling it.
 fn quoted(text: &str, start: usize, quote: char, what: &str) -> Result<(String, usize)> {
     let (mut found, mut at) = (String::new(), start + 1);
     loop {
@@ -117,7 +117,7 @@ fn quoted(text: &str, start: usize, quote: char, what: &str) -> Result<(String, 
     }
 }
 
-/// A number, or a name that begins with digits.
+/// Reads a number, or an identifier that starts with digits.
 fn number(text: &str, at: usize) -> (Kind, usize) {
     let digits = |at: usize| end_of(text, at, |letter| letter.is_ascii_digit());
     let whole = digits(at);
@@ -141,7 +141,7 @@ fn number(text: &str, at: usize) -> (Kind, usize) {
     (if end == whole { Kind::Integer(found) } else { Kind::Decimal(found) }, end)
 }
 
-/// Puts in the values of `${name}`.
+/// Replaces each `${name}` with the variable's value.
 pub(crate) fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Result<String> {
     let (mut done, mut at) = (String::new(), 0);
     while let Some(start) = text[at..].find("${").map(|length| at + length) {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn words_numbers_and_texts() {
+    fn tokenizes_words_numbers_and_strings() {
         let word = |text: &str| Kind::Word(text.to_owned());
         assert_eq!(kinds("a1 1R /* x */ 12 -- y"), [word("A1"), word("1R"), Kind::Integer("12".into()), Kind::End]);
         assert_eq!(kinds("1.5 1E3"), [Kind::Decimal("1.5".into()), Kind::Float("1E3".into()), Kind::End]);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_put_in() {
+    fn variables_are_substituted() {
         let variables = [("topic".to_owned(), "orders".to_owned())].into();
         assert_eq!(substitute("FROM ${topic};", &variables).expect("known"), "FROM orders;");
         assert!(substitute("${other}", &variables).is_err());

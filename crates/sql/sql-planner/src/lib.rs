@@ -1,7 +1,8 @@
-//! SQL over topics: statements become topologies of the streams library.
+//! SQL over Kafka topics: plans statements into topologies of the streams library.
 //!
-//! A [`Catalog`] understands one statement after the other and says what is to be done: run a query that writes a
-//! topic, answer one, write a record. Nothing here reads a clock, a topic or a file.
+//! A [`Catalog`] executes one statement at a time and returns the action that the caller must take: start a persistent
+//! query that writes a topic, run a transient query, or produce a record. This crate does not read clocks, topics or
+//! files.
 //!
 //! ```
 //! use thalweg_sql_planner::{Catalog, Outcome};
@@ -57,7 +58,7 @@ pub use streams_dsl::Headers;
 pub use types::Type;
 pub use value::{Row, Value};
 
-/// A value as JSON; times are numbers, as in topics.
+/// Formats a value as JSON. Dates and times are written as numbers, as in topics.
 #[must_use]
 pub fn to_json(value: &Value, of: &Type) -> String {
     let mut text = String::new();
@@ -65,7 +66,7 @@ pub fn to_json(value: &Value, of: &Type) -> String {
     text
 }
 
-/// The same with times as people read them.
+/// Formats a value as JSON, with dates and times as human-readable text.
 #[must_use]
 pub fn to_readable_json(value: &Value, of: &Type) -> String {
     let mut text = String::new();
@@ -73,13 +74,13 @@ pub fn to_readable_json(value: &Value, of: &Type) -> String {
     text
 }
 
-/// A value as people read it.
+/// Formats a value as human-readable text.
 #[must_use]
 pub fn to_text(value: &Value, of: &Type) -> String {
     if let Value::Null = value { "NULL".to_owned() } else { cast::text_of(value, of) }
 }
 
-/// Reads a value of a type from JSON.
+/// Parses JSON into a value of type `of`.
 #[must_use]
 pub fn from_json(json: &str, of: &Type) -> Option<Value> {
     json::Reader::new(json).value(of).ok()

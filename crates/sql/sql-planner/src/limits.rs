@@ -7,19 +7,19 @@ use crate::types::Type;
 use crate::value::Value;
 use std::cell::Cell;
 
-/// The limit on the nesting of a type, after named types are resolved.
+/// Maximum nesting depth of a type, after named types are resolved.
 const TYPE_DEPTH_MAX: usize = 64;
-/// The limit on the parts of a type plus the bytes of its field names.
+/// Maximum size of a type: its number of nodes plus the bytes of its field names.
 const TYPE_SIZE_MAX: usize = 256 << 10;
-/// The limit on the operators that one expression compiles to.
+/// Maximum number of operators that one expression compiles to.
 pub(crate) const EXPRESSION_SIZE_MAX: usize = 200_000;
-/// The limit on the bytes that variables add to a statement.
+/// Maximum number of bytes that variable substitution adds to a statement.
 pub(crate) const SUBSTITUTED_BYTES_MAX: usize = 1 << 20;
-/// The limit on the values that one evaluation of an expression holds at a time, in bytes.
+/// Maximum size in bytes of the values that one evaluation of an expression holds at a time.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
-/// The limit on all values that one evaluation creates, in bytes. Bounds the time that nested lambdas take.
+/// Maximum total size in bytes of the values that one evaluation creates. Bounds the running time of nested lambdas.
 const WORK_MAX: u64 = 4 << 30;
-/// The work that is counted for each value in addition to its size.
+/// Work charged for each value in addition to its size.
 const WORK_PER_VALUE: u64 = 256;
 
 /// Checks the depth and size of a type. `at` is the position for the error.

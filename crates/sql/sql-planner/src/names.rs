@@ -1,13 +1,13 @@
-//! Names of objects and types, as a statement spells them.
+//! Unresolved object and type names, as written in a statement.
 
-/// A name and its place in the text.
+/// An identifier and its byte offset in the statement.
 #[derive(Clone, Debug)]
 pub(crate) struct Name {
     pub(crate) text: String,
     pub(crate) at: usize,
 }
 
-/// A type as it was written; it may be a user's own.
+/// An unresolved type, which may refer to a user-defined type.
 #[derive(Clone, Debug)]
 pub(crate) enum TypeName {
     Named(Name),

@@ -1,6 +1,7 @@
-//! The part of a topic that an answer needs: a read by key looks at one row, and one by time or offset begins there.
+//! Predicate pushdown: determines which records of a topic a transient query must read.
 //!
-//! The conditions of a query hold for what is read all the same, so a bound may be too wide here and never too narrow.
+//! A key lookup needs one row, and a condition on time or offset lets the read start there. The query's conditions are
+//! still applied to everything that is read, so the bounds may be too wide but must never be too narrow.
 
 use crate::cast::{cast, is_implicit};
 use crate::expr::{Comparison, Expr, Kind};
@@ -14,21 +15,21 @@ use crate::value::Value;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Of more keys than these all rows are read.
+/// Maximum number of keys in a lookup. With more keys, all rows are read.
 const KEYS_MAX: usize = 1000;
 
-/// The records of one source that count.
+/// The records that a query needs from one source.
 #[derive(Clone, Debug)]
 pub struct Needed {
     /// The stream or table.
     pub source: Arc<Source>,
-    /// The keys without their windows, as [`Source::plain_key`] gives them; `None` for all.
+    /// The required keys without window suffix, as returned by [`Source::plain_key`]. `None` means all keys.
     pub keys: Option<Vec<Vec<u8>>>,
-    /// No record before this time counts, in milliseconds since 1970.
+    /// The earliest required record timestamp, in milliseconds since the Unix epoch.
     pub since: Option<i64>,
-    /// Only this partition counts.
+    /// The only required partition, if any.
     pub partition: Option<i32>,
-    /// Only these offsets count.
+    /// The required offset range.
     pub offsets: Range<i64>,
 }
 
@@ -37,7 +38,7 @@ impl Needed {
         Needed { source: source.clone(), keys: None, since: None, partition: None, offsets: 0..i64::MAX }
     }
 
-    /// Takes a bound of the columns that each row has beside its own: time, partition and offset.
+    /// Applies a bound on a pseudo column: 0 is the timestamp, 1 the partition and 2 the offset.
     fn bound(&mut self, column: usize, comparison: Comparison, value: i64) {
         let (from, to) = match comparison {
             Comparison::Equal => (value, value.saturating_add(1)),
@@ -48,7 +49,7 @@ impl Needed {
             Comparison::NotEqual => return,
         };
         match column {
-            // A time that a column holds says nothing about the place in the log.
+            // A timestamp extracted from a column says nothing about the position in the log.
             0 if self.source.time.is_none() && from > 0 => self.since = self.since.max(Some(from)),
             1 if comparison == Comparison::Equal => self.partition = i32::try_from(value).ok(),
             2 => self.offsets = self.offsets.start.max(from)..self.offsets.end.min(to),
@@ -58,7 +59,7 @@ impl Needed {
 }
 
 impl Answer {
-    /// The records that it needs of each of its sources.
+    /// Returns the records that the query needs from each of its sources.
     #[must_use]
     pub fn needs(&self) -> Vec<Needed> {
         let relation = &self.plan.relation;
@@ -69,7 +70,7 @@ impl Answer {
         let mut needed = Needed::all(source);
         let mut tests = Vec::new();
         self.plan.filter.iter().for_each(|test| conditions(test, &mut tests));
-        // Which window is the newest cannot be told from a part of the log.
+        // The latest window cannot be determined from only part of the log.
         let own = if relation.window == source.window { source.columns.len() } else { usize::MAX };
         for (column, comparison, value) in tests.iter().filter_map(|test| compared(test)) {
             if let Some(value) = value.as_i64().filter(|_| column >= own) {
@@ -82,7 +83,8 @@ impl Answer {
 }
 
 impl Plan {
-    /// The key of the only row that it can give, if it reads one table and its conditions name a whole key.
+    /// Returns the key of the only possible result row, if the plan reads one table and its conditions fix the whole
+    /// key.
     pub(crate) fn only_key(&self) -> Option<Vec<u8>> {
         let Node::Source(source, _) = &self.relation.node else { return None };
         let mut tests = Vec::new();
@@ -92,7 +94,7 @@ impl Plan {
     }
 }
 
-/// The conditions that all have to hold.
+/// Collects the conjuncts of an `AND` expression.
 fn conditions<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
     match &test.kind {
         Kind::And(a, b) => {
@@ -103,7 +105,7 @@ fn conditions<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
     }
 }
 
-/// The keys that conditions leave.
+/// Returns the serialized keys that the conditions allow, or `None` if all rows must be read.
 fn keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
     let mut rows: Vec<Vec<Value>> = vec![Vec::new()];
     if source.keys() == 0 {
@@ -123,7 +125,7 @@ fn keys(source: &Source, tests: &[&Expr]) -> Option<Vec<Vec<u8>>> {
     Some(rows.iter().filter_map(|row| own.encode(row)).collect())
 }
 
-/// The values that a condition leaves to a column.
+/// Returns the values that a condition allows for column `wanted`.
 fn values_of(test: &Expr, wanted: usize) -> Option<Vec<Value>> {
     if let Kind::Among(value, all) = &test.kind {
         return (value.as_column() == Some(wanted) && has_one_form(&value.of)).then(|| all.to_vec());
@@ -138,12 +140,13 @@ fn values_of(test: &Expr, wanted: usize) -> Option<Vec<Value>> {
     }
 }
 
-/// Whether equal values are equal bytes in keys: 0 and -0 are equal, too.
+/// Returns whether equal values of this type always serialize to equal key bytes. This is not true for 0.0 and -0.0,
+/// for example.
 fn has_one_form(of: &Type) -> bool {
     matches!(of, Type::Int | Type::BigInt | Type::String | Type::Boolean | Type::Date | Type::Time | Type::Timestamp)
 }
 
-/// A column that is compared with a constant, which is given in the column's type.
+/// Matches a comparison of a column with a constant. The constant is returned in the column's type.
 fn compared(test: &Expr) -> Option<(usize, Comparison, Value)> {
     let Kind::Compare(comparison, a, b) = &test.kind else { return None };
     let ((column, of), comparison, constant) = match (column_in(a), column_in(b)) {
@@ -160,7 +163,7 @@ fn compared(test: &Expr) -> Option<(usize, Comparison, Value)> {
     is_exact.then_some((column, comparison, own))
 }
 
-/// The column that an expression is, also in a larger type than its own.
+/// Returns the column that an expression refers to, looking through a widening cast.
 fn column_in(expression: &Expr) -> Option<(usize, &Type)> {
     match &expression.kind {
         Kind::Column(at) => Some((*at, &expression.of)),
@@ -178,7 +181,7 @@ fn is_constant(expression: &Expr) -> bool {
     }
 }
 
-/// The comparison with its sides in the other order.
+/// Returns the comparison that applies when the operands are swapped.
 fn turned(comparison: Comparison) -> Comparison {
     match comparison {
         Comparison::Less => Comparison::Greater,
@@ -190,8 +193,8 @@ fn turned(comparison: Comparison) -> Comparison {
 }
 
 impl Source {
-    /// A record's key in the one form that equal keys have here, and after it the bytes of its window. `None` for bytes
-    /// that are no key of this source.
+    /// Returns a record key in canonical form, followed by its window suffix. Equal keys yield equal bytes. Returns
+    /// `None` if the bytes are not a valid key of this source.
     #[must_use]
     pub fn plain_key(&self, key: &[u8]) -> Option<Vec<u8>> {
         let (bare, _) = without_window(key, self.window)?;
@@ -202,7 +205,7 @@ impl Source {
         Some(plain)
     }
 
-    /// How many bytes of a window stand after each key.
+    /// Returns the length in bytes of the window suffix of each key.
     #[must_use]
     pub fn window_bytes(&self) -> usize {
         match self.window {
@@ -228,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_on_the_key_leave_its_rows() {
+    fn key_conditions_narrow_read_to_matching_keys() {
         let key = |id: i64| id.to_be_bytes().to_vec();
         for condition in ["id = 7", "7 = id AND n > 3", "n > 3 AND (id = '7' AND n < 9)", "id IN (7)", "id = 14 / 2"] {
             assert_eq!(needed(condition).keys, Some(vec![key(7)]), "{condition}");
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_on_time_and_place_leave_a_part_of_the_log() {
+    fn time_partition_and_offset_conditions_narrow_read() {
         assert_eq!(needed("ROWTIME >= 5 AND ROWTIME > 6").since, Some(7));
         assert_eq!(needed("ROWTIME > UNIX_TIMESTAMP() - 400").since, Some(601));
         assert_eq!(needed("ROWTIME >= '1970-01-01T00:00:01'").since, Some(1_000));

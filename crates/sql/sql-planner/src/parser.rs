@@ -1,4 +1,4 @@
-//! Tokens into statements: what stands in all of them, and all but queries and expressions.
+//! SQL parser: shared helpers, and all statements except queries and expressions.
 
 use crate::ast::{Assert, ColumnOf, Create, Role, Select, Setting, Statement, Steer};
 use crate::error::{Refused, Result, refuse};
@@ -6,7 +6,7 @@ use crate::lexer::{Kind, Token, tokens};
 use crate::names::{Name, TypeName};
 use std::time::Duration;
 
-/// Words that cannot be names without quotes.
+/// Reserved words, which must be quoted to be used as identifiers.
 const RESERVED: &[&str] = &[
     "SELECT",
     "FROM",
@@ -58,18 +58,18 @@ const RESERVED: &[&str] = &[
     "STREAM",
 ];
 
-/// Deeper texts are refused, so that none can use up the stack.
+/// Maximum nesting depth. Deeper statements are rejected to prevent stack overflow.
 const DEPTH_MAX: u32 = 100;
 
 pub(crate) struct Parser {
     tokens: Vec<Token>,
     next: usize,
     pub(crate) depth: u32,
-    /// How high the expressions are that stand in the present one.
+    /// Tree height of the subexpressions of the current expression.
     pub(crate) height: u32,
-    /// The queries of `WITH name AS (..)`, each with how many it has in it.
+    /// The common table expressions (`WITH name AS (..)`), each with the number of queries it contains.
     pub(crate) named: Vec<(String, Select, usize)>,
-    /// How many queries there are so far.
+    /// Number of queries parsed so far.
     pub(crate) queries: usize,
 }
 
@@ -78,7 +78,7 @@ impl Parser {
         Ok(Parser { tokens: tokens(text)?, next: 0, depth: 0, height: 0, named: Vec::new(), queries: 0 })
     }
 
-    /// Notes that a part begins which may have parts like itself. Its end takes one off `depth`.
+    /// Enters a recursive construct and checks the depth limit. The caller decrements `depth` on leaving it.
     pub(crate) fn deeper(&mut self) -> Result<()> {
         self.depth += 1;
         match self.depth > DEPTH_MAX {
@@ -87,7 +87,7 @@ impl Parser {
         }
     }
 
-    /// All tokens, without what stands between them.
+    /// Returns a canonical form of the input: its tokens without whitespace, comments or semicolons.
     pub(crate) fn canonical(&self) -> String {
         let tokens = self.tokens.iter().filter(|token| !matches!(token.kind, Kind::Symbol(";") | Kind::End));
         tokens.map(|token| format!("{:?} ", token.kind)).collect()
@@ -131,7 +131,7 @@ impl Parser {
         is
     }
 
-    /// All these words, or none.
+    /// Consumes `words` if all of them come next, and otherwise nothing.
     pub(crate) fn words(&mut self, words: &[&str]) -> bool {
         let are = words.iter().enumerate().all(|(at, word)| self.is_word_after(at, word));
         if are {
@@ -148,7 +148,7 @@ impl Parser {
         is
     }
 
-    /// A refusal that says what should stand here.
+    /// Returns a syntax error stating that `what` was expected at the current token.
     pub(crate) fn wanted<T>(&self, what: &str) -> Result<T> {
         let found = match self.kind() {
             Kind::Word(word) => word.clone(),
@@ -213,7 +213,7 @@ impl Parser {
         }
     }
 
-    /// `10 SECONDS`.
+    /// Parses a duration such as `10 SECONDS`.
     pub(crate) fn duration(&mut self) -> Result<Duration> {
         let (at, count) = (self.at(), self.whole_number()?);
         let unit = match self.kind() {
@@ -228,7 +228,7 @@ impl Parser {
         }
     }
 
-    /// `(x, ..)`.
+    /// Parses a comma-separated list in parentheses.
     pub(crate) fn in_brackets<T>(&mut self, mut each: impl FnMut(&mut Parser) -> Result<T>) -> Result<Vec<T>> {
         self.need_symbol("(")?;
         let mut found = Vec::new();
@@ -244,7 +244,7 @@ impl Parser {
         }
     }
 
-    /// The next statement; `None` at the end of the text.
+    /// Parses the next statement. Returns `None` at the end of the input.
     pub(crate) fn statement(&mut self) -> Result<Option<Statement>> {
         if self.is_at_end() {
             return Ok(None);
@@ -256,7 +256,7 @@ impl Parser {
         Ok(Some(statement))
     }
 
-    /// If nothing is left but semicolons.
+    /// Skips semicolons and returns whether the input is exhausted.
     pub(crate) fn is_at_end(&mut self) -> bool {
         while self.symbol(";") {}
         *self.kind() == Kind::End
@@ -363,7 +363,7 @@ impl Parser {
         Ok(Statement::CreateSource(create, columns))
     }
 
-    /// True for `TABLE`.
+    /// Parses `STREAM` or `TABLE`, and returns true for `TABLE`.
     fn stream_or_table(&mut self) -> Result<bool> {
         match () {
             () if self.word("TABLE") => Ok(true),
@@ -372,7 +372,7 @@ impl Parser {
         }
     }
 
-    /// `WITH (name = value, ..)`, if it is there.
+    /// Parses an optional `WITH (name = value, ..)` clause.
     fn settings(&mut self) -> Result<Vec<Setting>> {
         if !self.word("WITH") {
             return Ok(Vec::new());
@@ -455,7 +455,7 @@ impl Parser {
                 }
                 Ok(TypeName::Struct(fields))
             }
-            // A length is allowed, as in other databases, and means nothing.
+            // A length is accepted for compatibility with other databases, but ignored.
             "VARCHAR" | "STRING"
                 if self.is_symbol("(")
                     && (self.is_word_after(1, "STRING") || matches!(self.kind_after(1), Kind::Integer(_))) =>
@@ -537,7 +537,7 @@ impl Parser {
     }
 }
 
-/// A unit of time, one or many.
+/// Returns the length in milliseconds of a time unit, singular or plural.
 pub(crate) fn millis_of(unit: &str) -> Option<u64> {
     Some(match unit.strip_suffix('S').unwrap_or(unit) {
         "MILLISECOND" => 1,

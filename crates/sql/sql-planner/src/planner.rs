@@ -1,4 +1,4 @@
-//! Turns statements into topologies, and keeps the catalog that they refer to.
+//! Turns statements into topologies and maintains the catalog that they refer to.
 
 pub(crate) mod build;
 pub(crate) mod catalog;

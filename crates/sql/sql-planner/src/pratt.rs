@@ -1,4 +1,4 @@
-//! Tokens into expressions, by the strength with which operators bind.
+//! Pratt parser for expressions.
 
 use crate::ast::{Binary, Expression, Kind};
 use crate::decimal::Decimal;
@@ -6,10 +6,10 @@ use crate::error::{Result, refuse};
 use crate::lexer;
 use crate::parser::Parser;
 
-/// Expressions that are higher are refused: in a chain of operators each stands within the next one.
+/// Maximum height of an expression tree. In a chain of operators, each one adds a level.
 const HEIGHT_MAX: u32 = 200;
 
-/// How strongly operators bind, from loose to tight.
+/// Operator precedence, from lowest to highest.
 const OR: u8 = 1;
 const AND: u8 = 2;
 const NOT: u8 = 3;
@@ -46,12 +46,12 @@ fn binary(token: &lexer::Kind) -> Option<(Binary, u8)> {
 }
 
 impl Parser {
-    /// An expression.
+    /// Parses an expression.
     pub(crate) fn expression(&mut self) -> Result<Expression> {
         self.bound(0)
     }
 
-    /// An expression whose operators bind more strongly than `over`.
+    /// Parses an expression whose operators have a higher precedence than `over`.
     fn bound(&mut self, over: u8) -> Result<Expression> {
         self.deeper()?;
         let outer = std::mem::take(&mut self.height);
@@ -80,7 +80,7 @@ impl Parser {
         Ok(left)
     }
 
-    /// Notes that all that was read of an expression stands within another one.
+    /// Records that the expression parsed so far is nested one level deeper, and checks the height limit.
     fn higher(&mut self) -> Result<()> {
         self.height += 1;
         match self.height > HEIGHT_MAX {
@@ -89,7 +89,8 @@ impl Parser {
         }
     }
 
-    /// The rest of a chain of conditions. It is halved again and again: programs write thousands of them.
+    /// Parses the rest of an `AND` or `OR` chain into a balanced tree, because generated SQL can contain thousands of
+    /// conditions.
     fn conditions(&mut self, operator: Binary, strength: u8, mut all: Vec<(usize, Expression)>) -> Result<Expression> {
         while binary(self.kind()).is_some_and(|(next, _)| next == operator) {
             let at = self.at();
@@ -129,7 +130,7 @@ impl Parser {
         self.suffix(value)
     }
 
-    /// `BETWEEN`, `IN`, `LIKE` and `IS`, if one is there.
+    /// Parses a `BETWEEN`, `IN`, `LIKE` or `IS` predicate, if one follows.
     fn test(&mut self, left: &Expression) -> Result<Option<Expression>> {
         let at = self.at();
         let value = || Box::new(left.clone());
@@ -186,7 +187,7 @@ impl Parser {
         }
     }
 
-    /// Indexes, fields and `::type` after a value.
+    /// Parses indexing, field access and `::type` casts after a value.
     fn suffix(&mut self, mut value: Expression) -> Result<Expression> {
         loop {
             let at = self.at();
@@ -208,7 +209,7 @@ impl Parser {
         Ok(value)
     }
 
-    /// `(SELECT ..)`, where that stands here.
+    /// Parses `(SELECT ..)`, if it comes next.
     fn query_in_brackets(&mut self) -> Result<Option<Expression>> {
         let at = self.at();
         let is_query = ["SELECT", "WITH"].iter().any(|word| self.is_word_after(1, word));
@@ -221,7 +222,7 @@ impl Parser {
         Ok(Some(Expression { at, kind: Kind::Query(Box::new(query)) }))
     }
 
-    /// A field's name, which may be a keyword.
+    /// Parses a field name, which may be a keyword.
     fn field(&mut self) -> Result<String> {
         match self.kind().clone() {
             lexer::Kind::Word(name) | lexer::Kind::Quoted(name) => {
@@ -262,7 +263,7 @@ impl Parser {
         Ok(Expression { at, kind })
     }
 
-    /// `(x, y) =>`; nothing is taken when something else stands here.
+    /// Parses the lambda parameters `(x, y) =>`. Consumes nothing if something else comes next.
     fn lambda_in_brackets(&mut self) -> Option<Vec<String>> {
         let (mut names, mut at) = (Vec::new(), 1);
         loop {
@@ -279,7 +280,7 @@ impl Parser {
         Some(names)
     }
 
-    /// Values that begin with a keyword.
+    /// Parses an expression that starts with a keyword.
     fn keyword(&mut self, word: &str) -> Result<Option<Kind>> {
         let next = self.kind_after(1).clone();
         let opens = |symbol| next == lexer::Kind::Symbol(symbol);
@@ -349,7 +350,7 @@ impl Parser {
         Ok(Kind::Case { operand, whens, otherwise })
     }
 
-    /// A column, a function or a lambda of one name.
+    /// Parses a column reference, a function call or a single-parameter lambda.
     fn named(&mut self) -> Result<Kind> {
         if *self.kind_after(1) == lexer::Kind::Symbol("(") {
             let name = self.field()?;
@@ -401,7 +402,7 @@ impl Parser {
         })
     }
 
-    /// `(a, b)` with a comma in it, as after `GROUP BY`.
+    /// Parses a parenthesized list with at least one comma, such as `(a, b)` after `GROUP BY`.
     pub(crate) fn list_in_brackets(&mut self) -> Result<Option<Vec<Expression>>> {
         if !self.is_symbol("(") {
             return Ok(None);

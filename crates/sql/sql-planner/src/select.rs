@@ -1,4 +1,4 @@
-//! Tokens into queries.
+//! Parser for `SELECT` queries.
 
 use crate::ast::{Emit, Expression, From, Item, Join, JoinKind, Select, Shape, Window, Within};
 use crate::error::{Result, refuse};
@@ -6,19 +6,19 @@ use crate::lexer::Kind;
 use crate::names::Name;
 use crate::parser::Parser;
 
-/// The most queries that stand in one.
+/// Maximum number of queries in one statement.
 const QUERIES_MAX: usize = 1000;
-/// Each join stands within the next one.
+/// Maximum number of joins in a query. Each join adds a level of nesting.
 const JOINS_MAX: usize = 50;
 
-/// The query whose source is the union of others.
+/// Returns a query that selects everything from the union of `queries`.
 fn union(at: usize, queries: Vec<Select>, is_distinct: bool) -> Select {
     let from = From::queries(Name { text: "QUERY".to_owned(), at }, queries);
     Select { distinct: is_distinct, ..Select::new(at, vec![(at, Item::All)], from) }
 }
 
 impl Parser {
-    /// `SELECT ..`.
+    /// Parses a single `SELECT`.
     pub(crate) fn select(&mut self) -> Result<Select> {
         let at = self.at();
         self.need_word("SELECT")?;
@@ -48,7 +48,7 @@ impl Parser {
         Ok(select)
     }
 
-    /// One of the parts after `FROM`; false when there is none.
+    /// Parses one clause after `FROM`. Returns false if there is none.
     fn clause(&mut self, select: &mut Select) -> Result<bool> {
         let at = self.at();
         let Kind::Word(word) = self.kind().clone() else { return Ok(false) };
@@ -107,7 +107,7 @@ impl Parser {
         }
     }
 
-    /// `GROUP BY x, ..`, also in brackets.
+    /// Parses `GROUP BY` or `PARTITION BY` with its list, which may be parenthesized.
     fn by(&mut self) -> Result<Vec<Expression>> {
         self.advance();
         self.need_word("BY")?;
@@ -141,7 +141,8 @@ impl Parser {
         Ok(Item::Value(value, name))
     }
 
-    /// Queries with `UNION` between them, after those of `WITH`; several are one that reads them all.
+    /// Parses an optional `WITH` clause and one or more queries joined by `UNION`. A union becomes one query that
+    /// selects from all of them.
     pub(crate) fn query(&mut self) -> Result<Select> {
         self.deeper()?;
         let named = self.named.len();
@@ -167,13 +168,13 @@ impl Parser {
             return Ok(queries.remove(0));
         }
         let last = queries.last_mut().expect("there is at least one query");
-        // The last clauses are about all of them.
+        // The trailing clauses apply to the whole union.
         let (order_by, emit, limit) = (std::mem::take(&mut last.order_by), last.emit.take(), last.limit.take());
         let partition_by = std::mem::take(&mut last.partition_by);
         Ok(Select { partition_by, order_by, emit, limit, ..union(at, queries, is_distinct) })
     }
 
-    /// `name AS (SELECT ..)`.
+    /// Parses a common table expression, `name AS (SELECT ..)`.
     fn named_query(&mut self) -> Result<()> {
         let name = self.name("a query name")?;
         self.need_word("AS")?;
@@ -185,7 +186,8 @@ impl Parser {
         Ok(())
     }
 
-    /// Counts queries: each use of a named one is one more, and those in it, too.
+    /// Adds to the query count and checks the limit. Each use of a common table expression counts again, including its
+    /// nested queries.
     fn count_queries(&mut self, more: usize) -> Result<()> {
         self.queries += more;
         match self.queries > QUERIES_MAX {

@@ -1,4 +1,4 @@
-//! Streams and tables: topics with columns.
+//! Streams and tables: topics with declared columns.
 
 use crate::ast::{ColumnOf, Create, Role, Setting};
 use crate::compile::{Column, OwnTypes, Part};
@@ -14,19 +14,19 @@ mod registered;
 
 pub(crate) use registered::Subject;
 
-/// Names that the engine gives itself.
+/// Names of the pseudo columns that the engine provides.
 pub(crate) const PSEUDO: [&str; 5] = ["ROWTIME", "ROWPARTITION", "ROWOFFSET", "WINDOWSTART", "WINDOWEND"];
 
-/// How the keys of a topic carry windows.
+/// How windows are encoded in a topic's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Windowing {
-    /// The start alone; all windows are this long.
+    /// The key ends with the window start. All windows have this size.
     Time(Duration),
-    /// The end and the start.
+    /// The key ends with the session's end and start.
     Session,
 }
 
-/// A column as it was declared.
+/// A declared column.
 #[derive(Clone, Debug)]
 pub(crate) struct Declared {
     pub(crate) name: String,
@@ -34,12 +34,12 @@ pub(crate) struct Declared {
     pub(crate) role: Role,
 }
 
-/// A column that holds the time of its record.
+/// The column that supplies the record timestamp.
 #[derive(Clone, Debug)]
 pub(crate) struct TimeColumn {
     pub(crate) name: String,
     pub(crate) pattern: Option<Pattern>,
-    /// The pattern as it was written.
+    /// The `TIMESTAMP_FORMAT` as written in the statement.
     format: Option<String>,
 }
 
@@ -57,15 +57,15 @@ pub struct TopicSettings {
 /// A stream or a table.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// Its name.
+    /// The name of the stream or table.
     pub name: String,
-    /// A table keeps the newest row of each key; a stream is all of them.
+    /// Whether this is a table, which keeps only the latest row of each key, rather than a stream.
     pub is_table: bool,
-    /// Its topic.
+    /// The underlying Kafka topic.
     pub topic: String,
     /// The settings that the topic is created with, and that an existing topic must have.
     pub topic_settings: TopicSettings,
-    /// Nothing but its topic's other writers writes it.
+    /// Whether this was declared with `CREATE SOURCE`, so that SQL statements cannot write to it.
     pub is_read_only: bool,
     pub(crate) columns: Vec<Declared>,
     pub(crate) key: Layout,
@@ -75,7 +75,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Its columns as `` `NAME` TYPE KEY, .. ``.
+    /// Formats the columns as `` `NAME` TYPE KEY, .. ``.
     #[must_use]
     pub fn schema(&self) -> String {
         let mut text = String::new();
@@ -92,25 +92,25 @@ impl Source {
         text
     }
 
-    /// Its columns with their types, and whether each is a part of the key.
+    /// Returns the name and type of each column, and whether it is part of the key.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &Type, bool)> {
         let is_key = |role: &Role| matches!(role, Role::Key | Role::PrimaryKey);
         self.columns.iter().map(move |column| (column.name.as_str(), &column.of, is_key(&column.role)))
     }
 
-    /// Whether columns hold headers.
+    /// Returns whether any column is read from record headers.
     #[must_use]
     pub fn has_headers(&self) -> bool {
         self.columns.iter().any(|column| matches!(column.role, Role::Headers | Role::Header(_)))
     }
 
-    /// The names of the formats of its keys and values.
+    /// Returns the names of the key format and the value format.
     #[must_use]
     pub fn formats(&self) -> (&'static str, &'static str) {
         (self.key.format.name(), self.value.format.name())
     }
 
-    /// The statement that makes the same stream or table again, whatever the settings are.
+    /// Returns a statement that recreates this stream or table, independent of session settings.
     #[must_use]
     pub fn declaration(&self) -> String {
         let column = |Declared { name, of, role }: &Declared| {
@@ -131,7 +131,7 @@ impl Source {
         format!("CREATE {source}{kind} {} ({}) WITH ({})", quoted(&self.name), columns.join(", "), options.join(", "))
     }
 
-    /// The options in `WITH (..)`.
+    /// Returns the options for the `WITH (..)` clause.
     fn options(&self) -> impl Iterator<Item = (&'static str, String)> {
         let delimiter = |format: Format| match format {
             Format::Delimited(',') => None,
@@ -167,43 +167,43 @@ impl Source {
         .filter_map(|(name, value)| Some((name, value?)))
     }
 
-    /// The schemas that its keys and values are written by, as far as they need any.
+    /// Returns the writer schemas for keys and values, where the format needs one.
     pub fn written_schemas(&self) -> impl Iterator<Item = &crate::WrittenSchema> {
         self.key.schema().into_iter().chain(self.value.schema())
     }
 
-    /// How its keys carry windows.
+    /// Returns how windows are encoded in the keys.
     #[must_use]
     pub fn windowing(&self) -> Option<Windowing> {
         self.window
     }
 
-    /// The bytes of a key, without its window, that is given as JSON. A text is the line itself where the format is
-    /// DELIMITED.
+    /// Serializes a key given as JSON, without a window suffix. For `DELIMITED`, a JSON string is used as the line
+    /// itself.
     #[must_use]
     pub fn key_from_json(&self, json: &str) -> Option<Vec<u8>> {
         self.key.bytes_of_json(json)
     }
 
-    /// The same for a value.
+    /// Serializes a value given as JSON. For `DELIMITED`, a JSON string is used as the line itself.
     #[must_use]
     pub fn value_from_json(&self, json: &str) -> Option<Vec<u8>> {
         self.value.bytes_of_json(json)
     }
 
-    /// A key, without its window, as JSON.
+    /// Converts a serialized key, without its window suffix, to JSON.
     #[must_use]
     pub fn key_to_json(&self, key: &[u8]) -> Option<String> {
         self.key.json_of_bytes(key)
     }
 
-    /// A value as JSON.
+    /// Converts a serialized value to JSON.
     #[must_use]
     pub fn value_to_json(&self, value: &[u8]) -> Option<String> {
         self.value.json_of_bytes(value)
     }
 
-    /// Its columns with what the engine adds, as the rows of queries have them.
+    /// Returns the columns of a query's input row: the declared columns followed by the pseudo columns.
     pub(crate) fn row(&self, alias: &str) -> Vec<Column> {
         let column = |name: &str, of: Type, part| Column { table: alias.to_owned(), name: name.to_owned(), of, part };
         let mut columns: Vec<Column> = self
@@ -227,13 +227,13 @@ impl Source {
         columns
     }
 
-    /// How many columns the key has; they stand first.
+    /// Returns the number of key columns, which come first in the row.
     pub(crate) fn keys(&self) -> usize {
         self.key.columns.len()
     }
 }
 
-/// The options that choose the schema of keys or values, as far as they are set.
+/// Returns the schema options for keys or values, with `None` for those that are unset.
 fn schema_options(side: Side, layout: &Layout) -> impl Iterator<Item = (&'static str, Option<String>)> {
     let options = layout.schemas.as_ref().map(|schemas| schemas.options.clone()).unwrap_or_default();
     let nulls = options.has_wrappers.then(|| "WRAPPER".to_owned());
@@ -326,7 +326,7 @@ impl Options {
         Ok(TopicSettings { partitions: self.number("PARTITIONS")?, replicas, retention_ms })
     }
 
-    /// The format of the key or the value; `None` where nothing is said.
+    /// Returns the key or value format, or `None` if the statement specifies none.
     pub(crate) fn format(&self, is_key: bool) -> Result<Option<Format>> {
         let (own, delimiter) =
             if is_key { ("KEY_FORMAT", "KEY_DELIMITER") } else { ("VALUE_FORMAT", "VALUE_DELIMITER") };
@@ -336,7 +336,7 @@ impl Options {
         Ok(Some(self.delimited(Format::named(*at, name)?, delimiter)?))
     }
 
-    /// The format with the delimiter that `WITH` names.
+    /// Applies the delimiter from the `WITH` clause to `format`.
     pub(crate) fn delimited(&self, format: Format, option: &str) -> Result<Format> {
         let Some((at, value)) = self.all.get(option) else { return Ok(format) };
         if !matches!(format, Format::Delimited(_)) {
@@ -351,7 +351,7 @@ impl Options {
         }
     }
 
-    /// If a single value is wrapped; refuses the option where it means nothing.
+    /// Parses `WRAP_SINGLE_VALUE`, rejecting it where it does not apply.
     pub(crate) fn wrapped(&self, format: Format, columns: usize) -> Result<Option<bool>> {
         let Some((at, value)) = self.all.get("WRAP_SINGLE_VALUE") else { return Ok(None) };
         if columns != 1 {
@@ -397,7 +397,7 @@ impl Options {
         }
     }
 
-    /// The column that holds the time, which has to be one of these.
+    /// Parses the timestamp options. The timestamp column must be one of `columns`.
     pub(crate) fn time(&self, columns: &[Declared]) -> Result<Option<TimeColumn>> {
         let Some((at, name)) = self.all.get("TIMESTAMP") else {
             return match self.all.get("TIMESTAMP_FORMAT") {
@@ -426,19 +426,19 @@ impl Options {
     }
 }
 
-/// Formats that hold where `WITH` does not say others.
+/// Default formats, used where the `WITH` clause specifies none.
 #[derive(Clone, Debug)]
 pub(crate) struct Defaults {
     pub(crate) key: Format,
     pub(crate) value: Option<Format>,
     pub(crate) is_wrapped: bool,
     pub(crate) registry: Option<Registry>,
-    /// The statement was accepted earlier, and what the registry holds now must not change its meaning.
+    /// Whether the statement was accepted earlier, so that the registry's current contents must not change its meaning.
     pub(crate) is_restored: bool,
 }
 
 impl Defaults {
-    /// The layouts of a topic's keys and values, refused where the columns have no place in their formats.
+    /// Returns a topic's key and value layouts. Fails if the formats cannot represent the columns.
     pub(crate) fn layouts(
         &self,
         options: &Options,
@@ -458,13 +458,13 @@ impl Defaults {
         Ok((key, with_schemas(Layout::new(value_format, values, wraps_one), Side::Value)?))
     }
 
-    /// The registry, if the statement is to be completed and checked by its schemas.
+    /// Returns the registry if its schemas should be used to complete and validate the statement.
     pub(crate) fn registry_to_ask(&self) -> Option<&Registry> {
         self.registry.as_ref().filter(|_| !self.is_restored)
     }
 }
 
-/// Columns as they were written, with their types; keys first.
+/// Resolves and validates declared columns, and orders key columns first.
 pub(crate) fn declared(columns: &[ColumnOf], is_table: bool, types: &OwnTypes) -> Result<Vec<Declared>> {
     let mut found: Vec<Declared> = Vec::new();
     for ColumnOf { name, of, role } in columns {
@@ -501,7 +501,7 @@ pub(crate) fn declared(columns: &[ColumnOf], is_table: bool, types: &OwnTypes) -
     Ok(found)
 }
 
-/// The part of the columns with this role, by name and type.
+/// Returns the names and types of the columns with the given role.
 pub(crate) fn of_role(columns: &[Declared], role: &Role) -> Vec<(String, Type)> {
     columns
         .iter()
@@ -510,7 +510,7 @@ pub(crate) fn of_role(columns: &[Declared], role: &Role) -> Vec<(String, Type)> 
         .collect()
 }
 
-/// `CREATE STREAM name (..) WITH (..)`.
+/// Builds the source for `CREATE STREAM` or `CREATE TABLE` over an existing or new topic.
 pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, defaults: Defaults) -> Result<Source> {
     let name = &create.name;
     let options = Options::new(name.at, &create.settings)?;

@@ -1,4 +1,4 @@
-//! Dates and times as text: ISO's form, and patterns such as `yyyy-MM-dd HH:mm`.
+//! Parses and formats dates and times, in ISO 8601 or with patterns such as `yyyy-MM-dd HH:mm`.
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
@@ -20,7 +20,7 @@ const MONTHS: [&str; 12] = [
     "December",
 ];
 const WEEKDAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
-/// Short names of zones that are still written, and what they mean.
+/// Time zone abbreviations that are still in use, with the zones they refer to.
 const SHORT_ZONES: [(&str, &str); 11] = [
     ("PST", "America/Los_Angeles"),
     ("PDT", "America/Los_Angeles"),
@@ -35,7 +35,7 @@ const SHORT_ZONES: [(&str, &str); 11] = [
     ("Z", "UTC"),
 ];
 
-/// A moment as a date and a time of day in UTC.
+/// Converts epoch milliseconds to a UTC date and time.
 pub(crate) fn civil(millis: i64) -> Option<DateTime> {
     Some(TimeZone::UTC.to_datetime(Timestamp::from_millisecond(millis).ok()?))
 }
@@ -44,12 +44,12 @@ fn from_civil(at: DateTime, offset_s: i64) -> Option<i64> {
     Some(TimeZone::UTC.to_timestamp(at).ok()?.as_millisecond() - offset_s * 1000)
 }
 
-/// The day so many days after 1970 began.
+/// Converts days since the Unix epoch to a date.
 pub(crate) fn date(days: i32) -> Option<Date> {
     Some(civil(i64::from(days) * DAY)?.date())
 }
 
-/// Days since 1970.
+/// Converts a date to days since the Unix epoch.
 pub(crate) fn days(date: Date) -> Option<i32> {
     i32::try_from(from_civil(date.to_datetime(Time::midnight()), 0)?.div_euclid(DAY)).ok()
 }
@@ -73,7 +73,7 @@ pub(crate) fn time_text(millis: i32) -> String {
     }
 }
 
-/// Reads ISO's form of a moment. Parts at its end may be left out: `2020`, `2020-05-01T10`.
+/// Parses an ISO 8601 timestamp. Trailing parts may be omitted, as in `2020` or `2020-05-01T10`.
 pub(crate) fn read_timestamp(text: &str) -> Option<i64> {
     let text = text.trim();
     let (date, time) = text.split_once(['T', ' ']).unwrap_or((text, ""));
@@ -115,7 +115,7 @@ fn read_clock(text: &str) -> Option<Time> {
     Time::new(hour, minute, second, format!("{fraction:0<9}").parse().ok()?).ok()
 }
 
-/// `Z`, `+05`, `+0530` or `+05:30` in seconds.
+/// Parses a UTC offset (`Z`, `+05`, `+0530` or `+05:30`) into seconds.
 fn read_offset(text: &str) -> Option<i64> {
     if text.eq_ignore_ascii_case("Z") {
         return Some(0);
@@ -131,7 +131,7 @@ fn read_offset(text: &str) -> Option<i64> {
     Some(sign * (number(0)? * 3600 + number(2)? * 60 + number(4)?))
 }
 
-/// A zone by its name, a short name or an offset.
+/// Looks up a time zone by name, abbreviation or offset.
 pub(crate) fn zone(name: &str) -> Option<TimeZone> {
     let short = SHORT_ZONES.iter().find(|(short, _)| *short == name).map_or(name, |(_, zone)| *zone);
     let bare = short.strip_prefix("UTC").or_else(|| short.strip_prefix("GMT")).unwrap_or(short);
@@ -144,13 +144,13 @@ pub(crate) fn zone(name: &str) -> Option<TimeZone> {
     }
 }
 
-/// Moves a moment in one zone to the moment at which clocks in another show the same.
+/// Converts a local time in zone `from` to the local time of the same instant in zone `to`.
 pub(crate) fn convert_zone(millis: i64, from: &TimeZone, to: &TimeZone) -> Option<i64> {
     let moment = from.to_timestamp(civil(millis)?).ok()?;
     from_civil(to.to_datetime(moment), 0)
 }
 
-/// How a text shows dates and times, in the letters of Java's `DateTimeFormatter`.
+/// A date and time pattern in the syntax of Java's `DateTimeFormatter`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pattern(Vec<Part>);
 
@@ -161,7 +161,7 @@ enum Part {
     Optional(Vec<Part>),
 }
 
-/// The parts that a text had.
+/// The fields parsed from the input.
 #[derive(Clone, Default)]
 struct Fields {
     year: Option<i64>,
@@ -225,7 +225,7 @@ impl Pattern {
         Ok(Pattern(parts.unwrap_or_default()))
     }
 
-    /// A moment as text, in a zone.
+    /// Formats a timestamp in the given time zone.
     pub(crate) fn format(&self, millis: i64, zone: &TimeZone) -> Option<String> {
         let moment = Timestamp::from_millisecond(millis).ok()?;
         let at = zone.to_datetime(moment);
@@ -235,12 +235,12 @@ impl Pattern {
         Some(text)
     }
 
-    /// The moment that a text shows; in `zone`, unless the text has its own.
+    /// Parses a timestamp. Uses `zone` unless the text specifies its own.
     pub(crate) fn read(&self, text: &str, zone: &TimeZone) -> Option<i64> {
         self.read_start(text, zone).filter(|(_, rest)| rest.is_empty()).map(|(millis, _)| millis)
     }
 
-    /// The same, and what stands after it in the text.
+    /// Parses a timestamp from the start of `text` and also returns the remainder.
     pub(crate) fn read_start<'t>(&self, text: &'t str, zone: &TimeZone) -> Option<(i64, &'t str)> {
         let mut fields = Fields::default();
         let mut rest = text;
@@ -389,7 +389,8 @@ fn read_field(letter: char, count: usize, is_fixed: bool, rest: &mut &str, field
     Some(())
 }
 
-/// Which of the names stands here; three letters of it are enough where the pattern has no more.
+/// Consumes one of `names` and returns its index. Matches three-letter abbreviations if the pattern has at most three
+/// letters.
 fn read_name(names: &[&str], count: usize, rest: &mut &str) -> Option<usize> {
     names.iter().position(|name| {
         let length = if count > 3 { name.len() } else { 3 };
@@ -407,7 +408,7 @@ mod tests {
     use jiff::tz::TimeZone;
 
     #[test]
-    fn isos_form() {
+    fn iso_8601_is_formatted_and_parsed() {
         assert_eq!(timestamp_text(10).as_deref(), Some("1970-01-01T00:00:00.010"));
         assert_eq!(read_timestamp("1970-01-02"), Some(86_400_000));
         assert_eq!(read_timestamp("1970-01-01T01:00:00+0030"), Some(1_800_000));
@@ -416,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_write_and_read() {
+    fn patterns_round_trip() {
         for (pattern, text) in [
             ("yyyy-MM-dd HH:mm:ss.SSS", "2020-02-29 13:04:05.678"),
             ("yyyyMMddHHmmssSSS", "20200229130405678"),

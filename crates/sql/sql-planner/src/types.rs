@@ -7,36 +7,36 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// A type.
+/// A SQL data type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Type {
     /// `true` or `false`.
     Boolean,
-    /// 32 bits.
+    /// A 32-bit signed integer.
     Int,
-    /// 64 bits.
+    /// A 64-bit signed integer.
     BigInt,
-    /// Digits, and those of them after the point.
+    /// A decimal with the given precision and scale.
     Decimal(u32, u32),
-    /// A floating-point number of 64 bits.
+    /// A 64-bit floating-point number.
     Double,
-    /// Text.
+    /// A character string.
     String,
-    /// Bytes.
+    /// A byte string.
     Bytes,
-    /// A day.
+    /// A calendar date.
     Date,
     /// A time of day.
     Time,
-    /// A moment, to the millisecond.
+    /// A timestamp with millisecond precision.
     Timestamp,
-    /// Values of one type, in order.
+    /// An array with the given element type.
     Array(Arc<Type>),
-    /// Keys with values.
+    /// A map with the given key and value types.
     Map(Arc<Type>, Arc<Type>),
-    /// Named fields.
+    /// A struct with named fields.
     Struct(Arc<[(String, Type)]>),
-    /// Of a `NULL` that stands alone.
+    /// The type of an untyped `NULL` literal.
     Null,
 }
 
@@ -49,7 +49,7 @@ impl Type {
         Type::Map(Arc::new(key), Arc::new(value))
     }
 
-    /// An entry of a map, where that is written as an array.
+    /// Returns the entry type of a map that is encoded as an array.
     pub(crate) fn map_entry(key: &Type, value: &Type) -> Type {
         Type::Struct([("key".to_owned(), key.clone()), ("value".to_owned(), value.clone())].into())
     }
@@ -62,7 +62,7 @@ impl Type {
         matches!(self, Type::Date | Type::Time | Type::Timestamp)
     }
 
-    /// Whole numbers as decimals.
+    /// Returns the precision and scale of a decimal or integer type.
     pub(crate) fn digits(&self) -> Option<(u32, u32)> {
         match self {
             Type::Int => Some((10, 0)),
@@ -72,7 +72,7 @@ impl Type {
         }
     }
 
-    /// The type that holds the values of both, if there is one.
+    /// Returns the common supertype of both types, if there is one.
     pub(crate) fn common(&self, other: &Type) -> Option<Type> {
         Some(match (self, other) {
             (a, b) if a == b => a.clone(),
@@ -99,7 +99,7 @@ impl Type {
         })
     }
 
-    /// Reads a type's name; `own` are those that the user has made.
+    /// Resolves a type name. `own` contains the user-defined types.
     pub(crate) fn resolve(name: &TypeName, own: &BTreeMap<String, Type>) -> Result<Type> {
         Ok(match name {
             TypeName::Named(name) => return Type::named(name, own),
@@ -134,14 +134,17 @@ impl Type {
             text => match own.get(text) {
                 Some(of) => of.clone(),
                 None => {
-                    return refuse(name.at, format!("there is no type {text}; create it with CREATE TYPE {text} AS .."));
+                    return refuse(
+                        name.at,
+                        format!("there is no type {text}; create it with CREATE TYPE {text} AS .."),
+                    );
                 }
             },
         })
     }
 }
 
-/// A decimal type with its digits after the point kept where there are too many in all.
+/// Returns a decimal type. If the precision exceeds the maximum, it is reduced and the scale is kept.
 pub(crate) fn decimal(precision: u32, scale: u32) -> Type {
     let scale = scale.min(DIGITS_MAX);
     Type::Decimal(precision.clamp(scale.max(1), DIGITS_MAX), scale)
@@ -174,7 +177,7 @@ impl fmt::Display for Type {
     }
 }
 
-/// A name that is taken as it stands.
+/// Quotes an identifier, so that its case is preserved.
 pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

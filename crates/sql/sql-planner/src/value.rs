@@ -1,41 +1,41 @@
-//! Values at run time, and the form in which stores and internal topics keep them.
+//! Runtime values, and their encoding in state stores and internal topics.
 
 use crate::decimal::Decimal;
 use std::cmp::Ordering;
 use std::sync::Arc;
 use streams_dsl::{Datum, Undecodable};
 
-/// A value. Copies share texts and whatever has parts.
+/// A SQL value. Clones share strings, bytes and nested values.
 #[derive(Clone, Debug, Default)]
 pub enum Value {
-    /// No value.
+    /// SQL `NULL`.
     #[default]
     Null,
     /// `true` or `false`.
     Boolean(bool),
-    /// 32 bits.
+    /// A 32-bit signed integer.
     Int(i32),
-    /// 64 bits.
+    /// A 64-bit signed integer.
     BigInt(i64),
     /// A floating-point number.
     Double(f64),
     /// An exact decimal number.
     Decimal(Box<Decimal>),
-    /// Text.
+    /// A character string.
     Text(Arc<str>),
-    /// Bytes.
+    /// A byte string.
     Bytes(Arc<[u8]>),
-    /// Days since 1970.
+    /// Days since the Unix epoch.
     Date(i32),
     /// Milliseconds since midnight.
     Time(i32),
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     Timestamp(i64),
-    /// Values in order.
+    /// Array elements.
     Array(Arc<[Value]>),
-    /// Keys with values, ordered by the keys.
+    /// Map entries, sorted by key.
     Map(Arc<[(Value, Value)]>),
-    /// The values of fields; their names are in the type.
+    /// Struct field values. The field names are in the type.
     Struct(Arc<[Value]>),
 }
 
@@ -48,7 +48,7 @@ impl Value {
         Value::Decimal(Box::new(number))
     }
 
-    /// A map of these pairs; of equal keys the last one stays.
+    /// Builds a map from pairs. For duplicate keys, the last pair wins.
     pub(crate) fn map(pairs: impl IntoIterator<Item = (Value, Value)>) -> Value {
         let mut pairs: Vec<(Value, Value)> = pairs.into_iter().collect();
         pairs.reverse();
@@ -72,7 +72,7 @@ impl Value {
         }
     }
 
-    /// Whole numbers, and times as milliseconds or days.
+    /// Converts a number to an integer, and a date or time to its days or milliseconds.
     pub(crate) fn as_i64(&self) -> Option<i64> {
         match self {
             Value::Int(number) | Value::Date(number) | Value::Time(number) => Some(i64::from(*number)),
@@ -112,7 +112,7 @@ impl Value {
     }
 }
 
-/// One order over all values. Those of one type stand as a reader expects, and `NULL` first.
+/// A total order over all values. Values of one type have their natural order, and `NULL` sorts first.
 impl Ord for Value {
     fn cmp(&self, other: &Value) -> Ordering {
         match (self, other) {
@@ -194,7 +194,7 @@ impl<T: Into<Value>> From<Option<T>> for Value {
     }
 }
 
-/// A row's columns, or the parts of an aggregate.
+/// The column values of a row, or the state of an aggregation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Row(pub Vec<Value>);
 
@@ -210,7 +210,7 @@ impl Datum for Row {
     }
 }
 
-/// Seven bits in each byte, the lowest first.
+/// Writes a varint: seven bits per byte, least significant first.
 fn length(mut length: usize, bytes: &mut Vec<u8>) {
     while length >= 0x80 {
         bytes.push(length as u8 | 0x80);
@@ -280,7 +280,7 @@ fn read_block<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 fn read_all<T>(bytes: &mut &[u8], mut one: impl FnMut(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
     let count = read_length(bytes)?;
-    // Each takes a byte at least, so a wrong count cannot ask for much.
+    // Each item takes at least one byte, so a corrupt count cannot cause a large allocation.
     let mut all = Vec::with_capacity(count.min(bytes.len()));
     for _ in 0..count {
         all.push(one(bytes)?);
@@ -319,7 +319,7 @@ mod tests {
     use streams_dsl::Datum;
 
     #[test]
-    fn rows_are_read_as_they_were_written() {
+    fn rows_round_trip() {
         let number = Value::decimal(Decimal::parse("-1.50").expect("a number"));
         let map = Value::map([("b".into(), 2.into()), ("a".into(), Value::Null), ("b".into(), 3.into())]);
         let nested = Value::Struct(vec![Value::Date(1), map, Value::Bytes([1, 2].as_slice().into())].into());

@@ -1,17 +1,22 @@
-//! Runs the cases of `testdata`: statements, records of topics, and what queries make of them.
+//! Runs the test cases in `testdata`, each with statements, input records and expected output.
 //!
-//! A case begins with `# name`, and its statements follow. `< topic key value` is a record that comes, `> topic key
-//! value` one that a query writes. `? row` is a row of the `SELECT` before, in order. `! text` stands in the refusal of
-//! the statement before. Keys and values are JSON; a key has no blanks. `@1000` at the end is the time.
-//! `= subject AVRO text` registers a schema, also in `JSON` or `PROTOBUF`; ids count from 1. `: name columns` says
-//! which columns a stream or table has.
+//! A case starts with `# name`, followed by its statements. Other lines have these meanings:
+//!
+//! - `< topic key value` is an input record.
+//! - `> topic key value` is a record that a query must write.
+//! - `? row` is an expected row of the preceding `SELECT`, in order.
+//! - `! text` must appear in the error of the preceding statement.
+//! - `= subject AVRO text` registers a schema, which can also be `JSON` or `PROTOBUF`. IDs start at 1.
+//! - `: name columns` asserts the columns of a stream or table.
+//!
+//! Keys and values are JSON, and a key contains no spaces. A trailing `@1000` is the record timestamp.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
 use thalweg_sql_planner::{Answer, Catalog, Outcome, Persistent, TestRegistry, Windowing, WrittenSchema};
 
-/// A record as it stands in a case: topic, key, value and time.
+/// A record in a test case: topic, key, value and timestamp.
 #[derive(Clone, Debug, PartialEq)]
 struct Line(String, String, String, i64);
 
@@ -48,7 +53,7 @@ fn register(registry: &TestRegistry, line: &str) {
 }
 
 impl Case {
-    /// The text of a case without its name.
+    /// Runs one case. `text` excludes the name line.
     fn run(name: &str, text: &str) {
         let registry = Arc::new(TestRegistry::default());
         let mut catalog = Catalog::new(|| 0).with_schemas(registry.clone());
@@ -107,7 +112,7 @@ impl Case {
             timestamp: types::Timestamp(*time),
             ..TestRecord::default()
         };
-        // Each query reads what the ones before it have written.
+        // Each query also reads the output of the preceding queries.
         let mut topics: Vec<(String, TestRecord)> =
             self.input.iter().map(|line| (line.0.clone(), record(line))).collect();
         let mut written: BTreeMap<String, Vec<Line>> = BTreeMap::new();
@@ -119,7 +124,7 @@ impl Case {
                 made.extend(driver.read_records(&into.topic));
             }
             for record in made {
-                // Times of windows stand after the key, and are left out here.
+                // Strip the window suffix from the key.
                 let window = match into.windowing() {
                     Some(Windowing::Session) => 16,
                     Some(Windowing::Time(_)) => 8,
@@ -188,9 +193,9 @@ fn cases() {
     assert!(count > 20, "only {count} cases were found");
 }
 
-/// A thread's stack is small, and a user who may only ask could end the node with it.
+/// Thread stacks are small, so a user with only query permission could otherwise crash the node with a stack overflow.
 #[test]
-fn statements_that_are_nested_too_deeply_are_refused() {
+fn deeply_nested_statements_are_rejected() {
     const BYTES: usize = 20_000;
     let mut catalog = Catalog::new(|| 0);
     let columns = "(a INT, m MAP<STRING, INT>) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')";

@@ -1,8 +1,8 @@
-//! Answers clients of Postgres on this machine: `psql`, drivers of all languages, and the tools that are built on them.
+//! Serves Postgres clients: `psql`, drivers for any language, and the tools built on them.
 //!
-//! They may read. Where the cluster has users, they log in as one of them, and see what he may read; else their port is
-//! to be open on this machine only. Questions about tables and types are answered from a catalogue in Postgres' own
-//! dialect; so are queries that our SQL does not have.
+//! Access is read-only. If the cluster has users, clients authenticate as one of them and see only what that user may
+//! read; otherwise the port should be reachable only from this machine. Queries about tables and types are served from
+//! a catalog in the Postgres dialect, as are queries that Thalweg's SQL does not support.
 
 mod login;
 mod tables;
@@ -117,19 +117,19 @@ impl Server {
     }
 }
 
-/// A client of Postgres that is connected.
+/// A connected Postgres client.
 struct Client {
     session: Session,
-    /// The catalogue, and the declarations that it describes.
+    /// The cached Postgres catalog, with the declarations it was built from.
     catalog: Option<(Declared, Rc<Catalog>)>,
     /// `statement_timeout`.
     timeout: Option<Duration>,
 }
 
-/// The answer to a statement.
+/// The result of a statement.
 enum Answered {
     Rows(Table),
-    /// No rows, with the tag that ends it.
+    /// No rows, only the command tag.
     Done(&'static str),
     Copied(Table, pgwire::CopyFormat),
 }
@@ -216,10 +216,10 @@ impl Client {
         }
     }
 
-    /// Runs a statement; false when it was refused.
+    /// Runs a statement and sends its result. Returns false if it failed.
     async fn answer(&mut self, text: &str, mut with_columns: bool, connection: &mut Connection) -> bool {
         if with_columns && Words::new(text).slept().is_some() {
-            // Clients that cancel it have seen these.
+            // Send the row description first, so that clients that cancel the sleep have already received it.
             connection.columns(&[Column { name: "pg_sleep".to_owned(), kind: Kind::VOID }]);
             with_columns = false;
         }
@@ -317,7 +317,7 @@ impl Client {
         }
     }
 
-    /// The columns of a statement's rows; `None` where it gives none.
+    /// Returns a statement's result columns, or `None` if it returns no rows.
     async fn describe(&mut self, text: &str, connection: &Connection) -> Result<Option<Vec<Column>>, Refused> {
         let words = Words::new(text);
         let is_silent = words.courtesy().is_some()
@@ -337,7 +337,7 @@ impl Client {
         if words.is_query() {
             return self.columns(text).await.map(Some);
         }
-        // On a copy: what it declares is declared when it is run.
+        // Execute on a clone of the session, so that describing a statement has no side effects.
         match self.session.clone().execute(text).await? {
             Outcome::Table { columns, .. } => {
                 Ok(Some(columns.iter().map(|name| Column { name: name.to_lowercase(), kind: Kind::TEXT }).collect()))
@@ -347,9 +347,9 @@ impl Client {
     }
 }
 
-/// Why a statement is not answered.
+/// The error of a failed statement.
 enum Refused {
-    /// With Postgres' code.
+    /// An error with a Postgres SQLSTATE code.
     Postgres(&'static str, String),
     Ours(Error),
 }

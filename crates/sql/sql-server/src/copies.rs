@@ -1,4 +1,5 @@
-//! Copies of tables that are read by key. The first such read of a table makes its copy, which then stays.
+//! Local materialized copies of tables, for key lookups. The first lookup in a table creates its copy, which is then
+//! kept up to date.
 
 use crate::error::Error;
 use crate::threads::Spawner;
@@ -12,33 +13,33 @@ use std::time::Duration;
 use streams::{Home, TableCopy};
 use tokio::sync::watch;
 
-/// Tables beyond so many are read from their topics.
+/// Maximum number of materialized tables. Further tables are read from their topics.
 const COPIES_MAX: usize = 100;
 const RETRY: Duration = Duration::from_secs(1);
 
 type Made = Option<Result<Arc<TableCopy>, Error>>;
 
-/// The copies of a process, by the declarations of their tables.
+/// The materialized tables of this process, keyed by table declaration.
 pub(crate) struct Copies {
     home: Home,
     spawner: Spawner,
-    /// A copy ends when nobody can ask for it any more.
+    /// A copy stops updating once its last receiver is dropped.
     known: Mutex<BTreeMap<String, watch::Receiver<Made>>>,
     stopped: watch::Receiver<bool>,
 }
 
-/// Where copies stand in the state of the process.
+/// Subdirectory of the state directory that stores the copies.
 const FOLDER: &str = "copies";
 
 impl Copies {
-    /// None yet. Those that an earlier process has left are deleted.
+    /// Creates an empty set and deletes any copies left by an earlier process.
     pub(crate) fn new(home: Home, spawner: Spawner, stopped: watch::Receiver<bool>) -> Result<Copies, Error> {
         home.forget(FOLDER)?;
         Ok(Copies { home, spawner, known: Mutex::default(), stopped })
     }
 
-    /// The copy of a table, with all that the table had when this was asked first. `None` where the table is to be read
-    /// from its topic.
+    /// Returns the copy of a table, once it contains everything that the table had at the first lookup. Returns `None`
+    /// if the table must be read from its topic.
     pub(crate) async fn of(&self, table: &Arc<Source>) -> Result<Option<Arc<TableCopy>>, Error> {
         let name = table.declaration();
         let (made, begins) = {
@@ -65,7 +66,7 @@ impl Copies {
                 Ok(Some(copy))
             }
             Ok(Some(Err(error))) => {
-                // The next one who asks tries again.
+                // Let the next lookup retry.
                 self.known.lock().remove(&name);
                 Err(error)
             }
@@ -73,13 +74,13 @@ impl Copies {
         }
     }
 
-    /// Ends the copies of tables that are not there any more.
+    /// Stops the copies of tables that no longer exist.
     pub(crate) fn retain(&self, is_there: impl Fn(&str) -> bool) {
         self.known.lock().retain(|declaration, _| is_there(declaration));
     }
 }
 
-/// Makes a copy, and keeps it up to date until nobody has it.
+/// Creates a copy and keeps it up to date until it is no longer referenced.
 async fn keep(
     home: Home,
     table: Arc<Source>,

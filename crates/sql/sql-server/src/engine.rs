@@ -1,4 +1,4 @@
-//! The SQL of a node: it runs the queries that the cluster keeps, and has copies of tables for those who ask.
+//! The SQL engine of a node: runs the cluster's persistent queries and materializes tables for key lookups.
 
 use crate::copies::Copies;
 use crate::error::Error;
@@ -24,20 +24,20 @@ use std::time::Duration;
 use streams::{Home, Options};
 use tokio::sync::{mpsc, watch};
 
-/// Statements that wait for those before them.
+/// Maximum number of queued statements.
 const ASKING_MAX: usize = 100;
-/// How long an answer waits for records that a topic has.
+/// Timeouts for a transient query that is waiting for a topic's records.
 const PATIENCE: Patience = Patience { silence_max: Duration::from_secs(30), following: None };
 
-/// An engine at work. It ends with it.
+/// A running SQL engine. Dropping it stops the engine.
 pub struct Engine {
     shared: Arc<Shared>,
     asks: mpsc::Sender<Ask>,
-    /// They end before it is gone.
+    /// The worker threads, which are joined on drop.
     _threads: Threads,
 }
 
-/// Makes sessions on the thread that it is taken to.
+/// A handle for creating engine sessions on any thread.
 #[derive(Clone)]
 pub struct Entry {
     shared: Arc<Shared>,
@@ -45,11 +45,12 @@ pub struct Entry {
 }
 
 impl Engine {
-    /// Begins to run the queries of a cluster, which may come up later. `folder` is for state that a restart goes on
-    /// with. Without an `authorizer`, every user has the permissions of the `cluster` connection.
+    /// Starts running a cluster's persistent queries. The cluster need not be up yet. `folder` stores state that is
+    /// reused after a restart. Without an `authorizer`, every user has the permissions of the `cluster` connection.
     ///
     /// # Errors
-    /// When nothing can be kept there, or the system gives no thread.
+    ///
+    /// Fails if the state directory cannot be used or a thread cannot be spawned.
     pub fn start(cluster: Cluster, folder: &Path, authorizer: Option<Arc<dyn Authorizer>>) -> Result<Engine, Error> {
         let home = Home::open(folder)?;
         let count = std::thread::available_parallelism().map_or(1, usize::from);
@@ -72,7 +73,7 @@ impl Engine {
         Ok(Engine { shared, asks, _threads: threads })
     }
 
-    /// For sessions on other threads.
+    /// Returns a handle for creating sessions on other threads.
     #[must_use]
     pub fn entry(&self) -> Entry {
         Entry { shared: Arc::clone(&self.shared), asks: self.asks.clone() }
@@ -80,7 +81,7 @@ impl Engine {
 }
 
 impl Entry {
-    /// A session with these connections.
+    /// Creates a session that uses `client`.
     #[must_use]
     pub fn session(&self, client: Client) -> Session {
         let catalog = Catalog::new(now_millis).with_schemas(self.shared.schemas());
@@ -88,20 +89,20 @@ impl Entry {
         Session::of_engine(client, catalog, PATIENCE, OfEngine { shared, asks, known: None, version: 0 })
     }
 
-    /// Whether it is known what the cluster keeps.
+    /// Returns whether the command topic has been loaded.
     #[must_use]
     pub fn is_read(&self) -> bool {
         self.shared.kept.borrow().is_some()
     }
 
-    /// The cluster that the engine works on.
+    /// Returns the cluster that the engine is connected to.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.shared.cluster
     }
 }
 
-/// Keeps the running queries as the topic of statements wants them, and answers those who change it.
+/// Keeps the running queries in sync with the command topic, and handles statements that change it.
 async fn keep(
     client: Client,
     shared: Arc<Shared>,
@@ -123,7 +124,7 @@ async fn keep(
                     if changed.is_ok() {
                         adjust(&shared, &mut queries, &mut running).await;
                     }
-                    // A client that has gone away needs no answer.
+                    // Ignore the error if the client has disconnected.
                     drop(ask.reply.send(changed));
                     continue;
                 }
@@ -143,7 +144,8 @@ async fn keep(
     }
 }
 
-/// Begins, steers and ends queries until they are those that are kept. `running` has them as they were begun.
+/// Starts, pauses, resumes and terminates queries to match the stored ones. `running` holds the definitions that were
+/// last applied.
 async fn adjust(shared: &Shared, queries: &mut Queries, running: &mut BTreeMap<String, Arc<KeptQuery>>) {
     let kept = shared.kept().await;
     let gone: Vec<String> = running.keys().filter(|id| !kept.queries.contains_key(*id)).cloned().collect();

@@ -1,26 +1,26 @@
-//! Why something cannot be done, as a sentence for the one who asked.
+//! User-facing errors of statements and queries.
 
 use sql_planner::Refused;
 
 /// An error of a statement or a query.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The statement is wrong, at a place of its text.
+    /// The statement is invalid at some position in its text.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// The cluster refuses something, or cannot be reached.
+    /// The cluster returned an error or is unreachable.
     #[error(transparent)]
     Client(#[from] client::Error),
-    /// A query that writes a topic cannot go on.
+    /// A persistent query failed.
     #[error(transparent)]
     Streams(#[from] streams::Error),
     /// The user lacks a permission.
     #[error("{0}")]
     Forbidden(String),
-    /// Anything else.
+    /// Any other error, with its message.
     #[error("{0}")]
     Said(String),
-    /// The one who asked has gone.
+    /// The client has disconnected.
     #[error("the client is not reading the rows any more")]
     Gone,
 }

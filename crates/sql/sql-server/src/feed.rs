@@ -1,7 +1,8 @@
-//! Feeds a query with the records of its topics.
+//! Feeds a transient query with the records of its topics.
 //!
-//! A query over several topics gets their records in the order of their times: as long as a partition may still have an
-//! earlier one, the others wait. After the ends that the topics had at the start, records are taken as they come.
+//! A query over several topics receives records in timestamp order: while a partition may still deliver an earlier
+//! record, the others wait. Past the end offsets that the topics had at the start, records are processed as they
+//! arrive.
 
 use crate::error::Error;
 use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata};
@@ -14,48 +15,50 @@ use streams_dsl::PartitionGroup;
 use tokio::time::{Duration, timeout};
 use types::Timestamp;
 
-/// So many of the newest records of each partition say what a topic looks like.
+/// Number of recent records per partition that are sampled to infer a topic's columns.
 const SAMPLES: i64 = 50;
 
-/// Takes the rows of an answer.
+/// Receives the rows of a transient query.
 pub trait Sink {
-    /// Takes a row.
+    /// Accepts a row.
     ///
     /// # Errors
-    /// When it can take no more, which ends the query.
+    ///
+    /// Fails if the sink cannot accept more rows, which ends the query.
     fn push(&mut self, row: &[Value]) -> Result<(), Error>;
 
-    /// Shows all that has come.
+    /// Delivers all buffered rows.
     ///
     /// # Errors
-    /// As [`Sink::push`].
+    ///
+    /// Fails in the same cases as [`Sink::push`].
     fn flush(&mut self) -> impl Future<Output = Result<(), Error>>;
 
-    /// How many rows it has taken.
+    /// Returns the number of rows accepted so far.
     fn count(&self) -> usize;
 }
 
-/// How long an answer waits for records.
+/// Timeouts for a transient query that is waiting for records.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
-    /// A topic that has more, and says nothing for so long, is an error.
+    /// The query fails if a topic has unread records but delivers none for this long.
     pub silence_max: Duration,
-    /// A query that follows its topics ends after such a silence; `None` lets it go on.
+    /// A push query ends after being idle for this long. `None` means no limit.
     pub following: Option<Duration>,
 }
 
-/// A partition that is read.
+/// Read state of one partition.
 struct Place {
-    /// The topic's number in the query.
+    /// The topic's index in the query.
     topic: usize,
     partition: i32,
-    /// Where it ended when the query began, or where the query wants no more.
+    /// The end offset when the query started, or the query's upper offset bound.
     end: i64,
     is_at_end: bool,
     waiting: usize,
 }
 
-/// A record that waits for earlier ones.
+/// A record buffered for the timestamp-ordered merge.
 struct Owned {
     offset: i64,
     key: Option<Vec<u8>>,
@@ -78,7 +81,7 @@ fn headers_of(record: &RecordView<'_>) -> Headers {
     Headers(record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec))).collect())
 }
 
-/// Keys and values of the newest records of a topic.
+/// Returns the keys and values of a topic's most recent records.
 pub(crate) async fn newest(
     client: &Client,
     topic: &TopicMetadata,
@@ -113,10 +116,10 @@ pub(crate) async fn newest(
 }
 
 impl<'a> Feed<'a> {
-    /// Finds where the query's topics begin and end.
+    /// Looks up the start and end offsets of the query's topics and assigns their partitions.
     pub(crate) async fn new(client: &Client, answer: &'a Arc<Answer>, starts_late: bool) -> Result<Feed<'a>, Error> {
         let local = Local::new(answer).map_err(Error::said)?;
-        // Queries write topics in transactions, and what one of these has given up never was.
+        // Persistent queries write transactionally, and aborted records must not be visible.
         let isolation = Isolation::ReadCommitted;
         let options = ConsumerOptions { isolation, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client.clone(), options);
@@ -143,7 +146,7 @@ impl<'a> Feed<'a> {
         Ok(Feed { answer, consumer, local, numbers, places, group, is_merged, found: Vec::new() })
     }
 
-    /// Reads to the end, or for as long as the query follows, and shows what comes of it.
+    /// Reads to the end offsets, or indefinitely for a push query, and passes the results to `rows`.
     pub(crate) async fn run(mut self, rows: &mut impl Sink, patience: Patience) -> Result<(), Error> {
         let limit = self.answer.limit().unwrap_or(usize::MAX);
         let is_immediate = self.answer.is_immediate();
@@ -165,7 +168,7 @@ impl<'a> Feed<'a> {
             self.merge()?;
             if is_immediate {
                 show(&mut self.found, rows, limit)?;
-                // A row is shown as soon as it comes.
+                // Deliver rows as soon as they arrive.
                 rows.flush().await?;
             }
         }
@@ -227,7 +230,7 @@ impl<'a> Feed<'a> {
         failed.map_or(Ok(()), |fault| Err(Error::said(fault)))
     }
 
-    /// Takes what waits, as long as no partition may still have an earlier record.
+    /// Processes buffered records for as long as no partition can still deliver an earlier one.
     fn merge(&mut self) -> Result<(), Error> {
         while self.places.iter().all(|place| place.waiting > 0 || place.is_at_end) {
             let Some((number, Timestamp(timestamp), record)) = self.group.take_next() else { break };
@@ -243,7 +246,7 @@ impl<'a> Feed<'a> {
     }
 }
 
-/// The offsets of a partition that an answer needs.
+/// Returns the offset range of a partition that a query needs.
 async fn range_of(client: &Client, topic: &str, partition: i32, needed: &Needed) -> Result<(i64, i64), Error> {
     if needed.partition.is_some_and(|wanted| wanted != partition) {
         return Ok((0, 0));
@@ -251,7 +254,7 @@ async fn range_of(client: &Client, topic: &str, partition: i32, needed: &Needed)
     let (mut start, end) = client.offset_range(topic, partition, Isolation::ReadCommitted).await?;
     if let Some(since) = needed.since {
         start = match client.list_offset(topic, partition, since, Isolation::ReadCommitted).await?.0 {
-            // No record is so young.
+            // No record is that recent.
             -1 => end,
             first => start.max(first),
         };

@@ -1,14 +1,12 @@
-//! The statements that a cluster keeps, as a fold over their topic.
+//! The cluster's SQL state, built by replaying the command topic. The topic has these keys:
 //!
-//! | key | value |
-//! |---|---|
-//! | `source/NAME` | a stream or table, as the statement that declares it |
-//! | `type/NAME` | a type, likewise |
-//! | `query/ID` | a query that runs, with all that its plan is made of |
-//! | `owner/KEY` | the principal that created the source or type under `KEY` |
+//! - `source/NAME`: a stream or table, as the statement that declares it.
+//! - `type/NAME`: a type, as the statement that declares it.
+//! - `query/ID`: a persistent query, with everything needed to rebuild its plan.
+//! - `owner/KEY`: the principal that created the source or type under `KEY`.
 //!
-//! Each record stands for itself, so that the topic can be compacted, and no later statement or version changes how a
-//! running query keeps its state.
+//! Each record is self-contained, so the topic can be compacted, and no later statement or version changes the state
+//! layout of a running query.
 
 use crate::error::Error;
 use crate::permissions::User;
@@ -18,45 +16,45 @@ use sql_planner::{Catalog, Outcome, Persistent, Schemas};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The topic of the statements.
+/// Name of the command topic, which stores the cluster's SQL statements.
 pub const TOPIC: &str = "_thalweg_sql";
 
-/// The limit on a record's key and value. A batch with it stays below the default `max.message.bytes`.
+/// Maximum combined size of a record's key and value. Keeps its batch below the default `max.message.bytes`.
 const RECORD_BYTES_MAX: usize = 1_000_000;
 
-/// Key and value of a record; without a value it deletes.
+/// The key and value of a command topic record. A value of `None` is a tombstone.
 pub(crate) type Record = (String, Option<String>);
 
-/// A query that runs as long as nobody terminates it.
+/// The stored definition of a persistent query, which runs until it is terminated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptQuery {
-    /// Its id, such as `CTAS_SPENT_12`.
+    /// The query ID, such as `CTAS_SPENT_12`.
     pub id: String,
-    /// The statement that has begun it.
+    /// The statement that started the query.
     pub statement: String,
-    /// The stream or table that it writes.
+    /// The output stream or table.
     pub into: String,
-    /// The topic of that.
+    /// The output topic.
     pub topic: String,
-    /// The streams and tables that it reads.
+    /// The input streams and tables.
     pub reads: Vec<String>,
-    /// Its group of consumers, by which its lag is known.
+    /// The application ID, which is also the consumer group that reports the query's lag.
     pub application: String,
-    /// When it was begun, in milliseconds since 1970.
+    /// The start time, in milliseconds since the Unix epoch.
     pub begun_ms: i64,
-    /// Whether it rests.
+    /// Whether the query is paused.
     pub is_paused: bool,
     /// The user whose permissions the query runs with; `None` if it was created without an authorizer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<User>,
-    /// The sources that it reads, and its types, as they were when it was begun.
+    /// Declarations of the sources and types that the query uses, as of its start.
     declarations: Vec<String>,
     settings: BTreeMap<String, String>,
-    /// How its state is kept: see [`Persistent::layout`].
+    /// The state layout; see [`Persistent::layout`].
     layout: String,
 }
 
-/// The number and the application of a query that begins.
+/// The ID, application ID and author of a new query.
 pub(crate) struct Beginning {
     pub(crate) id: String,
     pub(crate) application: String,
@@ -64,7 +62,7 @@ pub(crate) struct Beginning {
 }
 
 impl KeptQuery {
-    /// A query as a statement has made it. `catalog` is that in which the statement was understood.
+    /// Creates the definition of a new query. `catalog` is the catalog in which the statement was planned.
     pub(crate) fn new(
         beginning: Beginning,
         statement: &str,
@@ -75,7 +73,7 @@ impl KeptQuery {
         let sources = query.sources();
         let mut declarations = catalog.types_in(statement);
         declarations.extend(sources.iter().map(|source| source.declaration()));
-        // A stream that is only added to has to be there when the statement is read again.
+        // The target of `INSERT INTO` must exist when the statement is planned again.
         if query.kind == "INSERTQUERY" && !sources.iter().any(|source| source.name == query.into.name) {
             declarations.push(query.into.declaration());
         }
@@ -95,10 +93,11 @@ impl KeptQuery {
         })
     }
 
-    /// The query with the plan that it has always had.
+    /// Rebuilds the query's original plan.
     ///
     /// # Errors
-    /// When this version of the engine cannot read it, or would keep its state in another way.
+    ///
+    /// Fails if this engine version cannot plan the statement or would use a different state layout.
     pub(crate) fn plan(&self, schemas: &Arc<dyn Schemas>) -> Result<Arc<Persistent>, Error> {
         let mut catalog = Catalog::new(now_millis).with_schemas(Arc::clone(schemas));
         for declaration in &self.declarations {
@@ -118,18 +117,18 @@ impl KeptQuery {
         Ok(query)
     }
 
-    /// The same query, resting or not.
+    /// Returns a copy with the paused flag set to `is_paused`.
     pub(crate) fn paused(&self, is_paused: bool) -> KeptQuery {
         KeptQuery { is_paused, ..self.clone() }
     }
 
-    /// Its steps, and what its stores hold.
+    /// Returns a description of the query's topology and state stores.
     #[must_use]
     pub fn layout(&self) -> &str {
         &self.layout
     }
 
-    /// The settings that it was begun with.
+    /// Returns the properties that the query was started with.
     #[must_use]
     pub fn settings(&self) -> &BTreeMap<String, String> {
         &self.settings
@@ -141,7 +140,7 @@ impl KeptQuery {
     }
 }
 
-/// All that the topic says.
+/// The state replayed from the command topic.
 #[derive(Clone)]
 pub(crate) struct Kept {
     pub(crate) catalog: Catalog,
@@ -199,7 +198,8 @@ impl Kept {
         Ok(next)
     }
 
-    /// Takes over a record. One that a later version has written may mean nothing here, and is left out with a word.
+    /// Applies a record. A record that cannot be interpreted, such as one written by a newer version, is skipped with a
+    /// warning.
     pub(crate) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
         let (key, value) = (text(key), value.map(text));
@@ -252,7 +252,7 @@ impl Kept {
     }
 }
 
-/// The records that turn one state of the declarations into another.
+/// Returns the records that turn the declarations of `before` into those of `after`.
 pub(crate) fn changes(before: &Catalog, after: &Catalog) -> Vec<Record> {
     let all = |catalog: &Catalog| -> BTreeMap<String, String> {
         let types = catalog.types().map(|(name, declaration)| (format!("type/{name}"), declaration));
@@ -274,9 +274,9 @@ mod tests {
 
     const RIDES: &str = "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
 
-    /// Compaction leaves the last record of each key, in any order with others.
+    /// Compaction keeps the last record of each key, so records of different keys can be replayed in any order.
     #[test]
-    fn a_query_goes_on_with_its_plan_whatever_was_declared_later() {
+    fn query_keeps_its_plan_after_later_declarations() {
         let schemas: Arc<dyn Schemas> = Arc::new(TestRegistry::default());
         let (mut catalog, mut records) = (Catalog::new(now_millis), Vec::new());
         let run = |catalog: &mut Catalog, statement: &str| {

@@ -1,10 +1,10 @@
-//! SQL at work on a cluster.
+//! Runs SQL on a Kafka cluster.
 //!
-//! A [`Session`] understands statements and answers queries, in any program. An [`Engine`] is that of a node: it runs
-//! the queries whose statements the cluster keeps, and answers clients of ksqlDB's REST API and of Postgres. Several
-//! engines of one cluster share the work.
+//! A [`Session`] executes statements and transient queries, and can be used in any process. An [`Engine`] belongs to a
+//! node: it runs the persistent queries stored in the cluster, and serves clients of the ksqlDB REST API and the
+//! Postgres protocol. Several engines on one cluster share the work.
 //!
-//! The cluster's topic of statements is the only state. Rows on a disk are copies, which can be deleted.
+//! The cluster's command topic is the only authoritative state. Rows on local disk are copies that can be deleted.
 
 mod clients;
 mod copies;

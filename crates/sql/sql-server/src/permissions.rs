@@ -100,7 +100,7 @@ impl Permissions {
     }
 }
 
-/// The schemas that a user's statements may take their columns from.
+/// A view of the schema registry, limited to the schemas that one user may read.
 struct UserSchemas {
     permissions: Permissions,
     /// Whether the user may read a schema, by ID. A query looks up a schema for every record.

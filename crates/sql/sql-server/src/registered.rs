@@ -1,4 +1,4 @@
-//! The schema registry that SQL reads and writes records by: the cluster's own, or one at an address.
+//! Schema registry access for SQL: either the cluster's built-in registry or a remote one.
 
 mod remote;
 
@@ -15,14 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// An id that the registry did not know is looked up again after this time.
+/// Time after which an unknown schema ID is looked up again.
 const UNKNOWN_HOLDS: Duration = Duration::from_secs(1);
-/// Bytes that only look like ids cost at most this many look-ups in that time.
+/// Maximum number of unknown IDs looked up per interval. Bounds the cost of bytes that only look like schema IDs.
 const UNKNOWN_MAX: usize = 100;
-/// The cache of parsed schemas is emptied when it has this many.
+/// Capacity of the parsed schema cache. The cache is cleared when full.
 const PARSED_MAX: usize = 1000;
 
-/// The registry in the topic `_schemas`, read when the first record names a schema.
+/// The built-in registry in the `_schemas` topic, loaded when a record first refers to a schema.
 pub struct Registered {
     follower: Follower,
     cache: Mutex<Cache>,
@@ -35,7 +35,8 @@ struct Cache {
 }
 
 impl Cache {
-    /// `fetch` asks the registry. A failure is not remembered, so that it never passes for an unknown id.
+    /// Returns a cached schema, or calls `fetch` to query the registry. Failures are not cached, so they are never
+    /// mistaken for unknown IDs.
     fn get(
         &mut self,
         id: i32,
@@ -58,7 +59,7 @@ impl Cache {
     }
 }
 
-/// The ids that were looked up lately and not found.
+/// Schema IDs that were recently looked up and not found.
 #[derive(Default)]
 struct Unknown {
     ids: BTreeSet<i32>,
@@ -66,8 +67,8 @@ struct Unknown {
 }
 
 impl Unknown {
-    /// Whether the registry is to be read for an id. Each id has its own turn: a record whose schema was registered
-    /// just after another one would otherwise be left out.
+    /// Returns whether to query the registry for `id`. Each ID is throttled separately; otherwise a record whose schema
+    /// was registered just after another would be skipped.
     fn is_due(&mut self, id: i32, now: Instant) -> bool {
         if self.since.is_none_or(|since| now - since >= UNKNOWN_HOLDS) {
             *self = Unknown { ids: BTreeSet::new(), since: Some(now) };
@@ -76,7 +77,7 @@ impl Unknown {
     }
 }
 
-/// The request that makes a schema known, or finds it.
+/// Builds the request that registers a schema or finds its existing ID.
 fn registration(schema: &WrittenSchema) -> Change {
     let new = NewSchema {
         text: schema.text.clone(),
@@ -89,10 +90,10 @@ fn registration(schema: &WrittenSchema) -> Change {
     Change::Register { subject: schema.subject.clone(), schema: new, normalize: false }
 }
 
-/// Registers the schemas that topics are written by.
+/// Registers the writer schemas of topics.
 #[derive(Clone, Copy)]
 pub(crate) enum Registrar<'a> {
-    /// In the cluster, with the rights of this client.
+    /// The built-in registry, accessed with this client's permissions.
     Cluster(&'a Client),
     Remote(&'a RemoteRegistry),
 }
@@ -110,7 +111,7 @@ impl Registrar<'_> {
             .map_err(|why| Error::said(format!("failed to register the schema for subject {}: {why}", schema.subject)))
     }
 
-    /// Leaves a subject alone that has a schema, which is then the one to write by.
+    /// Registers the schema unless the subject already has one, in which case that one is used for writing.
     pub(crate) async fn register_if_absent(self, schema: &WrittenSchema) -> Result<(), Error> {
         let latest = match self {
             Registrar::Cluster(client) => {
@@ -124,7 +125,7 @@ impl Registrar<'_> {
 }
 
 fn latest_id(state: &State, subject: &str) -> Option<i32> {
-    // The only refusal is that the subject has no version.
+    // The only possible error is that the subject has no version.
     state.version(subject, WhichVersion::Latest, false).ok().map(|version| version.id)
 }
 
@@ -133,7 +134,7 @@ fn unreadable(why: &str) -> String {
 }
 
 impl Registered {
-    /// That of a cluster.
+    /// Creates a view of the cluster's built-in registry.
     #[must_use]
     pub fn new(cluster: Cluster) -> Registered {
         Registered { follower: Follower::new(cluster), cache: Mutex::default() }
@@ -148,7 +149,7 @@ impl Schemas for Registered {
     fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
         self.cache.lock().get(id, || {
             let state = self.state()?;
-            // The only refusal is that there is no such id.
+            // The only possible error is an unknown ID.
             let Ok(version) = state.by_id(id, None) else { return Ok(None) };
             Ok(state.schema(version).map(Some).map_err(|refusal| refusal.message)?)
         })
@@ -160,7 +161,7 @@ impl Schemas for Registered {
 
     fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError> {
         let state = self.state()?;
-        // A registration that is refused, or that would write a record, is that of a schema which is not there.
+        // If registering would fail or write a record, the schema is not registered yet.
         let known = state.decide(&registration(schema)).ok().filter(|decision| decision.records.is_empty());
         Ok(known.and_then(|decision| i32::try_from(decision.reply.get("id")?.as_i64()?).ok()))
     }
@@ -170,9 +171,10 @@ impl Schemas for Registered {
 mod tests {
     use super::{Instant, UNKNOWN_HOLDS, UNKNOWN_MAX, Unknown};
 
-    /// One look-up a second for all ids lost the records of the second of two new schemas.
+    /// Regression test: with one lookup per second shared by all IDs, records with the second of two new schemas were
+    /// lost.
     #[test]
-    fn each_new_schema_is_looked_up_at_once() {
+    fn each_new_schema_id_is_looked_up_immediately() {
         let (mut unknown, now) = (Unknown::default(), Instant::now());
         assert_eq!([1, 2, 1].map(|id| unknown.is_due(id, now)), [true, true, false]);
         assert_eq!((3..1000).filter(|id| unknown.is_due(*id, now)).count(), UNKNOWN_MAX - 2);

@@ -1,6 +1,6 @@
-//! ksqlDB's REST API: `/ksql` for statements, `/query-stream` and `/query` for answers, `/info` and `/healthcheck`.
+//! The ksqlDB REST API: `/ksql` for statements, `/query-stream` and `/query` for queries, `/info` and `/healthcheck`.
 //!
-//! The shapes are those of its public documentation. Each statement is authorized with the ACLs of its user.
+//! Requests and responses follow ksqlDB's public documentation. Each statement is authorized with the ACLs of its user.
 
 mod entities;
 mod rows;
@@ -23,13 +23,13 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 const JSON: &str = "application/json";
-/// The codes of ksqlDB for statements that are wrong, requests that are, paths that are not there, and all else.
+/// The ksqlDB error codes.
 const BAD_STATEMENT: u32 = 40001;
 const BAD_REQUEST: u32 = 40000;
 const NOT_FOUND: u32 = 40400;
 const FORBIDDEN: u32 = 40300;
 const FAILED: u32 = 50000;
-/// The version of ksqlDB whose API this is.
+/// The ksqlDB version whose API is implemented.
 const VERSION: &str = "0.29.0";
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
@@ -47,14 +47,14 @@ struct Rest {
     entry: Entry,
     /// Push queries, by their user's principal and their ID. Each ends when its sender is dropped.
     following: RefCell<BTreeMap<(String, String), oneshot::Sender<()>>>,
-    /// How many there were.
+    /// Number of push queries started so far, used to assign IDs.
     queries: Cell<u64>,
 }
 
-/// The one who asks, and from where.
+/// The user and client address of a request.
 type Asker = (Rc<User>, IpAddr);
 
-/// An answer without success.
+/// An error response.
 struct Refusal {
     status: u16,
     body: Json,
@@ -66,7 +66,7 @@ impl Refusal {
         Refusal { status, body }
     }
 
-    /// `done` are the answers to the statements before.
+    /// Creates the response for a failed statement. `done` holds the results of the preceding statements.
     fn of_statement(error: &Error, statement: &str, done: Vec<Json>) -> Refusal {
         let message = match error {
             Error::Refused(refused) => refused.in_text(statement).to_string(),
@@ -188,7 +188,7 @@ impl Rest {
         session.for_user(crate::User { principal: user.to_string(), host: *host })
     }
 
-    /// `POST /ksql`: statements one after the other, until one is refused.
+    /// Handles `POST /ksql`: executes statements in order until one fails.
     async fn statements(&self, asker: &Asker, body: &[u8]) -> Result<Response, Refusal> {
         let asked = Asked::read(body)?;
         let mut session = self.session(asker);
@@ -204,7 +204,7 @@ impl Rest {
         Ok(reply(200, &Json::Array(done)))
     }
 
-    /// `POST /query` and `/query-stream`: the rows of one query, as they come.
+    /// Handles `POST /query` and `POST /query-stream`: streams the rows of one query.
     async fn query(self: Rc<Self>, asker: Asker, body: &[u8], form: Form) -> Result<Response, Refusal> {
         let asked = Asked::read(body)?;
         let mut session = self.session(&asker);
@@ -229,7 +229,7 @@ impl Rest {
         }
     }
 
-    /// Sends rows for as long as there are some, and somebody reads them. Gives the response once it has begun.
+    /// Streams rows until the query ends or the client disconnects. Returns the response as soon as it has started.
     async fn follow(
         self: Rc<Self>,
         (user, _): &Asker,
@@ -249,7 +249,7 @@ impl Rest {
         let (close, closed) = oneshot::channel::<()>();
         if let Some(id) = &id {
             self.following.borrow_mut().insert((principal.clone(), id.clone()), close);
-            // Its reader may wait long for the first row, and gets the head before.
+            // The first row may take a long time, so send the header now.
             rows.flush().await?;
         }
         tokio::task::spawn_local(async move {
@@ -273,7 +273,7 @@ impl Rest {
         }
     }
 
-    /// `POST /close-query`: ends a query that follows its topics.
+    /// Handles `POST /close-query`: terminates a push query.
     fn close(&self, (user, _): &Asker, body: &[u8]) -> Result<Response, Refusal> {
         let id = serde_json::from_slice::<Json>(body).ok().and_then(|body| body["queryId"].as_str().map(str::to_owned));
         let id = id.ok_or_else(|| {
@@ -286,7 +286,7 @@ impl Rest {
     }
 }
 
-/// Runs a statement of `/ksql`; `None` where there is nothing to say.
+/// Runs one statement for `/ksql`. Returns `None` if it has no response entity.
 async fn run(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
     if sql_planner::is_change(statement) {
         return Ok(Some(entities::changed(&session.change(statement).await?, statement)));

@@ -1,5 +1,5 @@
-//! Queries that write topics, at work: each an application of the streams library with a group of its own, since what
-//! one has read says nothing about another. They share a few threads.
+//! Runs persistent queries on a few shared threads. Each query is a streams application with its own consumer group,
+//! because queries consume their input independently.
 
 use crate::error::Error;
 use crate::permissions::{Permissions, RECHECK_INTERVAL};
@@ -15,23 +15,23 @@ use streams::{App, Handle, Options};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The pauses before a query that could not go on is begun again.
+/// Initial and maximum backoff before a failed query is restarted.
 const PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// How a query is.
+/// The state of a persistent query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It is at work.
+    /// The query is running.
     Running,
-    /// It rests until it is resumed.
+    /// The query is paused until it is resumed.
     Paused,
-    /// It cannot go on, for this reason.
+    /// The query has failed with this error.
     Failed(String),
 }
 
 impl State {
-    /// The word for it, as ksqlDB has it.
+    /// Returns ksqlDB's name for this state.
     #[must_use]
     pub fn word(&self) -> &'static str {
         match self {
@@ -42,28 +42,28 @@ impl State {
     }
 }
 
-/// A query of this process.
+/// Summary of a query in this process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its id.
+    /// The query ID.
     pub id: String,
-    /// How it is.
+    /// The current state.
     pub state: State,
-    /// The stream or table that it writes.
+    /// The output stream or table.
     pub into: String,
-    /// The topic of that.
+    /// The output topic.
     pub topic: String,
-    /// Its group of consumers.
+    /// The consumer group.
     pub group: String,
 }
 
-/// The things that a query is told.
+/// The requested state of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wish {
     Run,
     Pause,
     Stop,
-    /// Its state, offsets and internal topics go away, too.
+    /// Stop, and delete the query's state, offsets and internal topics.
     Forget,
 }
 
@@ -77,32 +77,34 @@ struct Running {
     query: Arc<Persistent>,
     application: String,
     wish: watch::Sender<Wish>,
-    /// Closed when the query was told to end, and has.
+    /// The query's state. The channel closes once the query has been asked to stop and has stopped.
     state: watch::Receiver<State>,
 }
 
-/// Is told when a query stops, with its id.
+/// Callback invoked with the query ID and the error when a query fails.
 type Report = Arc<dyn Fn(&str, &Error) + Send + Sync>;
 
-/// The queries of a process.
+/// The persistent queries of this process.
 pub struct Queries {
     running: BTreeMap<String, Running>,
-    /// Queries that cannot run: the application id of each, and why.
+    /// Queries that could not be started, each with its application ID and error.
     refused: BTreeMap<String, (String, watch::Receiver<State>)>,
     options: Options,
     report: Report,
-    /// Whether a query that cannot go on is begun again.
+    /// Whether failed queries are restarted automatically.
     retries: bool,
     spawner: Spawner,
-    /// The threads, where this program has no engine that owns them. Dropped last: queries run on them.
+    /// The worker threads, unless an engine owns them. Dropped last, because the queries run on them.
     _threads: Option<Threads>,
 }
 
 impl Queries {
-    /// For a program of its own. A query that cannot go on rests until it is resumed, and `report` hears why.
+    /// Creates a query runner for a process without an engine. A failed query is passed to `report` and stays stopped
+    /// until it is resumed.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    ///
+    /// Fails if a thread cannot be spawned.
     pub fn new(
         cluster: &Cluster,
         options: Options,
@@ -114,14 +116,14 @@ impl Queries {
         Ok(Queries { running, refused, options, report, retries, spawner, _threads })
     }
 
-    /// For an engine, which begins queries again for as long as they are wanted.
+    /// Creates a query runner for an engine. Failed queries are restarted until they are terminated.
     pub(crate) fn of_engine(spawner: Spawner, options: Options) -> Queries {
         let report = |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
         let (running, refused) = (BTreeMap::new(), BTreeMap::new());
         Queries { running, refused, options, report: Arc::new(report), retries: true, spawner, _threads: None }
     }
 
-    /// Begins a query, or goes on where the last one with its application ended.
+    /// Starts a query, resuming from the committed progress of `application` if there is any.
     pub async fn start(&mut self, id: &str, application: &str, query: Arc<Persistent>, is_paused: bool) {
         self.start_as(None, id, application, query, is_paused).await;
     }
@@ -155,16 +157,17 @@ impl Queries {
         self.running.insert(id.to_owned(), running);
     }
 
-    /// Whether a query of this id was begun.
+    /// Returns whether a query with this ID has been started.
     #[must_use]
     pub fn has(&self, id: &str) -> bool {
         self.running.contains_key(id)
     }
 
-    /// Does something to a query, or to all with `None`. Gives their ids.
+    /// Pauses, resumes or terminates one query, or all queries if `id` is `None`. Returns the affected IDs.
     ///
     /// # Errors
-    /// When there is none of this id.
+    ///
+    /// Fails if there is no query with this ID.
     pub async fn steer(&mut self, what: Steer, id: Option<&str>) -> Result<Vec<String>, Error> {
         let is_meant = |known: &String| id.is_none_or(|id| id.eq_ignore_ascii_case(known));
         let ids: Vec<String> = self.running.keys().filter(|known| is_meant(known)).cloned().collect();
@@ -185,14 +188,14 @@ impl Queries {
         Ok(ids)
     }
 
-    /// Notes a query that cannot be begun.
+    /// Records a query that could not be started.
     pub(crate) fn refuse(&mut self, id: &str, application: &str, error: &Error) {
         tracing::error!(%error, "query {id} stands still");
         let (_, state) = watch::channel(State::Failed(error.to_string()));
         self.refused.insert(id.to_owned(), (application.to_owned(), state));
     }
 
-    /// Ends a query for good.
+    /// Terminates a query permanently and deletes its state.
     pub(crate) async fn forget(&mut self, id: &str) {
         if let Some(running) = self.running.remove(id) {
             running.wish.send_replace(Wish::Forget);
@@ -203,7 +206,7 @@ impl Queries {
         }
     }
 
-    /// Ends a query that goes on later, or as another one. Waits until it has committed.
+    /// Stops a query that will be resumed or replaced, and waits until it has committed.
     pub(crate) async fn stop(&mut self, id: &str) {
         self.refused.remove(id);
         if let Some(mut running) = self.running.remove(id) {
@@ -212,7 +215,7 @@ impl Queries {
         }
     }
 
-    /// All queries, by their ids.
+    /// Returns all queries, ordered by ID.
     #[must_use]
     pub fn list(&self) -> Vec<Listed> {
         let listed = |(id, running): (&String, &Running)| Listed {
@@ -225,37 +228,39 @@ impl Queries {
         self.running.iter().map(listed).collect()
     }
 
-    /// How each query is, also later.
+    /// Returns a receiver that watches the state of each query.
     pub(crate) fn states(&self) -> BTreeMap<String, watch::Receiver<State>> {
         let refused = self.refused.iter().map(|(id, (_, state))| (id.clone(), state.clone()));
         self.running.iter().map(|(id, running)| (id.clone(), running.state.clone())).chain(refused).collect()
     }
 
-    /// The steps of a query.
+    /// Describes a query's topology and state stores.
     ///
     /// # Errors
-    /// When there is none of this id.
+    ///
+    /// Fails if there is no query with this ID.
     pub fn explain(&self, id: &str) -> Result<String, Error> {
         let found = self.running.iter().find(|(known, _)| known.eq_ignore_ascii_case(id));
         found.ok_or_else(|| no_query(id))?.1.query.layout().map_err(Error::said)
     }
 
-    /// Waits until each of those that run now has ended, or cannot go on by itself.
+    /// Waits until each currently running query has stopped, or has failed and will not be restarted.
     pub fn all_ended(&self) -> impl Future<Output = ()> + use<> {
         let states: Vec<_> = self.running.values().map(|running| running.state.clone()).collect();
         let retries = self.retries;
         async move {
             for mut state in states {
-                // It fails when the query has ended.
+                // An error means that the query has stopped.
                 let _ = state.wait_for(|state| !retries && matches!(state, State::Failed(_))).await;
             }
         }
     }
 
-    /// Ends all, and waits until they have committed.
+    /// Stops all queries and waits until they have committed.
     ///
     /// # Errors
-    /// When some could not go on before.
+    ///
+    /// Fails if any query was in the failed state.
     pub async fn end(&mut self) -> Result<(), Error> {
         for running in self.running.values() {
             running.wish.send_replace(Wish::Stop);
@@ -275,7 +280,7 @@ pub(crate) fn no_query(id: &str) -> Error {
     Error::said(format!("there is no query {id}; SHOW QUERIES lists them"))
 }
 
-/// A query on its thread.
+/// The task that runs one query on its worker thread.
 struct Work {
     id: String,
     application: String,
@@ -304,7 +309,7 @@ impl Work {
             }
             tokio::select! {
                 () = tokio::time::sleep(pause), if self.retries => {}
-                // Its user may resume it before.
+                // The user may resume the query before the backoff ends.
                 wished = wish.changed() => if wished.is_err() { break },
             }
             if wish.borrow_and_update().ends() {
@@ -317,7 +322,7 @@ impl Work {
         }
     }
 
-    /// Runs it until it is told to end.
+    /// Runs the query until it fails or is asked to stop.
     async fn attempt(&self, client: Client) -> Result<(), Error> {
         self.authorize()?;
         let app = App::new(&self.application, |builder| self.query.define(builder), self.options.clone())?;
@@ -346,7 +351,7 @@ impl Work {
         }
     }
 
-    /// Tells the application what is wished, and returns when it is to end.
+    /// Forwards pause and resume requests to the application, and returns when it must stop.
     async fn steer(&self, handle: Handle) {
         let mut wish = self.wish.clone();
         loop {
@@ -361,14 +366,14 @@ impl Work {
                 }
                 Wish::Stop | Wish::Forget => return,
             };
-            // A query that fails at each start must not be told as running between two attempts.
+            // A query that fails on every start must not be reported as running between attempts.
             let tell = async {
                 handle.begun().await;
                 self.state.send_replace(state);
                 std::future::pending::<Infallible>().await
             };
             tokio::select! {
-                // The sender is gone when nobody waits for the query any more.
+                // A dropped sender means that the query has no owner anymore.
                 wished = wish.changed() => if wished.is_err() { return },
                 never = tell => match never {},
             }
@@ -376,9 +381,9 @@ impl Work {
     }
 }
 
-/// Deletes what an application has left.
+/// Deletes the offsets, internal topics and local state of an application.
 async fn forget(client: Client, application: &str, options: &Options) {
-    // Other processes may still be at work; the last one deletes.
+    // Other processes may still be running the query; the last one to stop does the deletion.
     if let Err(error) = Admin::new(client).reset_streams_application(application).await {
         tracing::debug!(%error, "the topics of {application} were not deleted yet");
     }

@@ -1,4 +1,4 @@
-//! Statements that somebody gives one after another, and the answers to queries.
+//! SQL sessions: execute one user's statements in order and run transient queries.
 
 use crate::copies::Copies;
 use crate::error::Error;
@@ -22,47 +22,47 @@ use streams::{Copied, TableCopy};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// The newest records of a topic, of which its columns are guessed, have to come within this time.
+/// Timeout for fetching the sample records from which a topic's columns are inferred.
 const GUESSING_MAX: Duration = Duration::from_secs(10);
 
-/// The declarations and settings of somebody. It belongs to the runtime of its client.
+/// One user's declarations and settings. A session must stay on the runtime of its client.
 #[derive(Clone)]
 pub struct Session {
-    /// Its declarations, and the settings of `SET`.
+    /// The session's declarations and `SET` properties.
     pub catalog: Catalog,
-    /// The connections of the one who asks.
+    /// The Kafka client used on behalf of the user.
     pub client: Client,
-    /// How long answers wait.
+    /// Timeouts for transient queries.
     pub patience: Patience,
     engine: Option<OfEngine>,
     /// `None` if `client` alone limits what the user can do.
     permissions: Option<Permissions>,
-    /// `None` where the schemas are those of the cluster.
+    /// The remote schema registry, or `None` to use the cluster's built-in one.
     registry: Option<Arc<RemoteRegistry>>,
 }
 
-/// Rows that stand for a list in another query are all in memory.
+/// Maximum number of rows in a subquery result, which is held entirely in memory.
 const INNER_ROWS_MAX: usize = 1_000_000;
 
-/// An engine as its sessions see it.
+/// A session's link to its engine.
 #[derive(Clone)]
 pub(crate) struct OfEngine {
     pub(crate) shared: Arc<Shared>,
     pub(crate) asks: mpsc::Sender<Ask>,
-    /// The declarations that the session's catalog has, and since when.
+    /// The state that the session's catalog was built from, and when it was built.
     pub(crate) known: Option<(Arc<Kept>, Instant)>,
-    /// Grows with each change of the session's declarations.
+    /// Incremented whenever the session's declarations are refreshed.
     pub(crate) version: u64,
 }
 
 impl Session {
-    /// In a program of its own, which alone knows the declarations.
+    /// Creates a standalone session, whose declarations exist only in this process.
     #[must_use]
     pub fn new(client: Client, catalog: Catalog, patience: Patience) -> Session {
         Session { catalog, client, patience, engine: None, permissions: None, registry: None }
     }
 
-    /// The same with the schemas of a registry at an address, for the streams and tables that are declared from now on.
+    /// Uses a remote schema registry for the streams and tables declared from now on.
     #[must_use]
     pub fn with_registry(self, registry: RemoteRegistry) -> Session {
         let registry = Arc::new(registry);
@@ -78,7 +78,7 @@ impl Session {
         Session { catalog, client, patience, engine: Some(engine), permissions: None, registry: None }
     }
 
-    /// The queries that the cluster keeps, and how they are.
+    /// Returns the cluster's persistent queries that the user may see, with their states.
     pub(crate) async fn queries(&self) -> Vec<(Arc<KeptQuery>, State)> {
         let Some(engine) = &self.engine else { return Vec::new() };
         let mut queries = engine.shared.queries().await;
@@ -88,10 +88,11 @@ impl Session {
         queries
     }
 
-    /// Understands a statement. A source that nobody has declared may be a topic, whose columns are guessed then.
+    /// Plans a statement. If it refers to an undeclared source that is a topic, the topic's columns are inferred.
     ///
     /// # Errors
-    /// When it is refused, or the cluster cannot be asked.
+    ///
+    /// Fails if the statement is rejected or a request to the cluster fails.
     pub async fn execute(&mut self, statement: &str) -> Result<Outcome, Error> {
         self.refresh().await;
         loop {
@@ -105,7 +106,7 @@ impl Session {
         }
     }
 
-    /// Takes over what others have declared.
+    /// Updates the catalog with the declarations made by other sessions.
     pub(crate) async fn refresh(&mut self) {
         let Some(engine) = &mut self.engine else { return };
         let kept = engine.shared.kept().await;
@@ -121,7 +122,7 @@ impl Session {
         engine.version += 1;
     }
 
-    /// The number of the last change of its declarations, where an engine keeps them.
+    /// Returns the version of the session's declarations, or `None` without an engine.
     pub(crate) fn version(&self) -> Option<u64> {
         self.engine.as_ref().map(|engine| engine.version)
     }
@@ -140,10 +141,11 @@ impl Session {
         self.permissions.as_ref().map_or(Ok(()), |permissions| permissions.require_read(&answer.topics()))
     }
 
-    /// Has the engine make the change of a statement, for all.
+    /// Submits a statement that changes the cluster's SQL state to the engine.
     ///
     /// # Errors
-    /// When it is refused, or this is no session of an engine.
+    ///
+    /// Fails if the statement is rejected or the session has no engine.
     pub async fn change(&self, statement: &str) -> Result<Changed, Error> {
         let stopping = || Error::said("the engine is stopping");
         let engine = self.engine.as_ref().ok_or_else(|| Error::said("only a SQL engine can persist statements"))?;
@@ -154,16 +156,17 @@ impl Session {
         answer.await.map_err(|_| stopping())?
     }
 
-    /// Hands the rows of an answer to `rows`.
+    /// Runs a transient query and passes its rows to `rows`.
     ///
     /// # Errors
-    /// When topics cannot be read, or nobody takes the rows.
+    ///
+    /// Fails if the topics cannot be read or the sink stops accepting rows.
     pub async fn answer(&self, answer: &Arc<Answer>, rows: &mut impl Sink) -> Result<(), Error> {
         self.authorize(answer)?;
         self.answer_closed(&self.close(answer).await?, rows).await
     }
 
-    /// Answers the queries that stand for values in this one, and puts their rows in.
+    /// Evaluates the subqueries of a query and substitutes their rows.
     fn close<'a>(&'a self, answer: &'a Arc<Answer>) -> Pin<Box<dyn Future<Output = Result<Arc<Answer>, Error>> + 'a>> {
         Box::pin(async move {
             if answer.inner().is_empty() {
@@ -189,7 +192,7 @@ impl Session {
         rows.flush().await
     }
 
-    /// The copy that has all rows of an answer, where a table is read by its key.
+    /// Returns the materialized table that can serve the query, if it is a key lookup.
     async fn copy_for(&self, answer: &Answer) -> Result<Option<(Arc<TableCopy>, Needed)>, Error> {
         let Some(engine) = self.engine.as_ref().filter(|_| !answer.follows) else { return Ok(None) };
         let [needed] = &answer.needs()[..] else { return Ok(None) };
@@ -201,10 +204,11 @@ impl Session {
         Ok(copies.of(table).await?.map(|copy| (copy, needed.clone())))
     }
 
-    /// The records of a topic as `PRINT` shows them: an answer to a query that follows it, and the session for that.
+    /// Plans `PRINT` as a push query over a topic, and returns it with the session to run it in.
     ///
     /// # Errors
-    /// When there is no such topic.
+    ///
+    /// Fails if the topic does not exist.
     pub async fn print(
         &self,
         topic: &str,
@@ -228,10 +232,11 @@ impl Session {
         }
     }
 
-    /// Writes a record.
+    /// Produces a record.
     ///
     /// # Errors
-    /// When the cluster refuses it.
+    ///
+    /// Fails if the cluster rejects the record.
     pub async fn insert(&self, record: Inserted) -> Result<(), Error> {
         let Inserted { topic, key, value, timestamp } = record;
         let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
@@ -247,7 +252,8 @@ impl Session {
     /// Creates or checks the topic of a stream or table whose statement has topic settings.
     ///
     /// # Errors
-    /// When the cluster refuses it.
+    ///
+    /// Fails if the cluster rejects the request.
     pub async fn make_topic(&self, source: &Source) -> Result<(), Error> {
         if source.topic_settings == TopicSettings::default() {
             return Ok(());
@@ -255,16 +261,17 @@ impl Session {
         self.topics().prepare_declared(source).await
     }
 
-    /// Makes the topic that a query writes, with as many partitions as the largest of its sources has.
+    /// Creates a query's output topic, by default with as many partitions as its largest source.
     ///
     /// # Errors
-    /// When the cluster refuses it, or a source is not there.
+    ///
+    /// Fails if the cluster rejects the request or a source topic does not exist.
     pub async fn make_written_topic(&self, query: &Persistent) -> Result<(), Error> {
         self.topics().prepare_result(query).await
     }
 }
 
-/// Rows that stand for values in another query.
+/// Collects the rows of a subquery.
 struct Collected(Vec<Vec<Value>>);
 
 impl Sink for Collected {
@@ -287,7 +294,7 @@ impl Sink for Collected {
     }
 }
 
-/// A topic by its name, in any case where none has exactly this one: names without quotes are in capitals.
+/// Finds a topic by name. Falls back to a case-insensitive match, because unquoted identifiers are uppercased.
 async fn find_topic(client: &Client, name: &str) -> Result<Option<TopicMetadata>, Error> {
     let mut topics = Admin::new(client.clone()).list_topics().await?;
     let exact = topics.iter().position(|topic| topic.name == *name);
@@ -295,7 +302,8 @@ async fn find_topic(client: &Client, name: &str) -> Result<Option<TopicMetadata>
     Ok(found.map(|at| topics.swap_remove(at)))
 }
 
-/// Declares a topic by what its newest records look like; false when there is none of this name.
+/// Declares a stream over a topic, inferring columns from its most recent records. Returns false if there is no such
+/// topic.
 pub(crate) async fn guess(
     catalog: &mut Catalog,
     client: &Client,
@@ -319,7 +327,7 @@ pub(crate) async fn guess(
     Ok(true)
 }
 
-/// Answers a query from the rows of a copy.
+/// Serves a key lookup from a materialized table.
 fn look_up(answer: &Arc<Answer>, needed: &Needed, copy: &TableCopy, rows: &mut impl Sink) -> Result<(), Error> {
     let mut local = Local::new(answer).map_err(Error::said)?;
     let topic = local.topic(&needed.source.topic).expect("the query reads this topic");

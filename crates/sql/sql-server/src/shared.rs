@@ -13,35 +13,35 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 
-/// A statement that somebody waits for.
+/// A statement submitted to the engine, with the channel for its response.
 pub(crate) struct Ask {
     pub(crate) statement: String,
-    /// Has the settings of the one who asks.
+    /// The submitting session's catalog, which supplies its settings.
     pub(crate) session: Catalog,
     pub(crate) permissions: Option<Permissions>,
     pub(crate) reply: oneshot::Sender<Result<Changed, Error>>,
 }
 
-/// The answer to a statement that has changed something.
+/// The result of a statement that changed the cluster's SQL state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changed {
-    /// The change, as ksqlDB names it: `stream/RIDES/create`.
+    /// The command ID in ksqlDB's format, such as `stream/RIDES/create`.
     pub command: String,
-    /// A sentence.
+    /// A status message for the user.
     pub message: String,
-    /// The query that was begun.
+    /// The ID of the query that was started, if any.
     pub query: Option<String>,
-    /// Grows with each change.
+    /// The command sequence number, which increases with each change.
     pub number: i64,
 }
 
-/// The part of an engine that all threads see.
+/// Engine state shared by all threads.
 pub(crate) struct Shared {
     pub(crate) cluster: Cluster,
     pub(crate) copies: Copies,
     pub(crate) registered: Arc<Registered>,
     pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
-    /// None until the topic of statements was read once.
+    /// The replayed command topic. `None` until it has been loaded.
     pub(crate) kept: watch::Sender<Option<Arc<Kept>>>,
     pub(crate) states: Mutex<BTreeMap<String, watch::Receiver<State>>>,
 }
@@ -61,14 +61,14 @@ impl Shared {
         self.kept.send_replace(Some(Arc::new(kept.clone())));
     }
 
-    /// The statements that the cluster keeps.
+    /// Returns the replayed command topic, waiting until it has been loaded.
     pub(crate) async fn kept(&self) -> Arc<Kept> {
         let mut kept = self.kept.subscribe();
         let read = kept.wait_for(Option::is_some).await.map(|kept| kept.clone());
         read.ok().flatten().expect("the sender is alive and the awaited value is set")
     }
 
-    /// The running queries, each with how it is in this process.
+    /// Returns the persistent queries, each with its state in this process.
     pub(crate) async fn queries(&self) -> Vec<(Arc<KeptQuery>, State)> {
         let kept = self.kept().await;
         let states = self.states.lock();

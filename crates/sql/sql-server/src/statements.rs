@@ -1,8 +1,8 @@
-//! The topic of statements: reading it, and writing what a statement changes.
+//! Reads the command topic and writes the changes that statements make.
 //!
-//! Every engine that reads the topic knows the same, and there is no leader among them. One that writes takes over a
-//! transactional id, which ends the writes of all others, and reads the topic to its end before it decides: so each
-//! decision knows all earlier ones, as in the schema registry.
+//! All engines replay the same topic, and there is no leader. Before writing, an engine takes over a shared
+//! transactional ID, which fences all other writers, and reads the topic to its end. Each statement is therefore
+//! validated against all earlier ones, as in the schema registry.
 
 mod decide;
 
@@ -23,17 +23,17 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A statement is answered within this time, whatever the cluster does.
+/// Timeout for a statement, regardless of the cluster's health.
 const PATIENCE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(100);
-/// All engines of a cluster share it.
+/// Transactional ID shared by all engines of a cluster.
 const TRANSACTIONAL_ID: &str = "thalweg-sql";
 
-/// Why a change was not made.
+/// The reason why a change was not applied.
 enum Failed {
-    /// For good.
+    /// A permanent failure.
     Refused(Error),
-    /// Another engine has written, or the cluster was not there.
+    /// A retriable failure: another engine fenced this one, or the cluster was unavailable.
     Interrupted(Error),
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Statements {
     log: StateTopic,
     shared: Arc<Shared>,
     state: RefCell<Kept>,
-    /// Held as long as no other engine has written.
+    /// The transactional producer, reused until another engine fences it.
     producer: RefCell<Option<Rc<Producer>>>,
 }
 
@@ -61,12 +61,12 @@ impl Statements {
         })
     }
 
-    /// Changes with the state.
+    /// Returns a receiver for the read position, which changes whenever the state does.
     pub(crate) fn positions(&self) -> watch::Receiver<i64> {
         self.log.positions()
     }
 
-    /// Reads the topic for ever.
+    /// Consumes the command topic indefinitely.
     pub(crate) async fn follow(self: Rc<Self>) {
         self.log.follow(&*self).await;
     }
@@ -76,7 +76,7 @@ impl Statements {
         self.log.wait_for(end, PATIENCE).await.then_some(()).ok_or_else(late)
     }
 
-    /// Makes the change of a statement.
+    /// Applies a statement, retrying until the timeout if it is interrupted.
     pub(crate) async fn change(&self, ask: &Ask) -> Result<Changed, Error> {
         let deadline = Instant::now() + PATIENCE;
         let mut unsure = None;
@@ -93,7 +93,8 @@ impl Statements {
         }
     }
 
-    /// `unsure` is the offset of a record whose commit was not answered, with its reply.
+    /// Makes one attempt to apply a statement. `unsure` holds the offset and response of an earlier write whose commit
+    /// was not acknowledged.
     async fn attempt(&self, ask: &Ask, unsure: &mut Option<(i64, Changed)>) -> Result<Changed, Failed> {
         self.wait_for(0).await?;
         let producer = self.take_over().await.map_err(|error| Failed::Interrupted(error.into()))?;
@@ -156,7 +157,8 @@ impl Fold for Statements {
     }
 }
 
-/// Writes records in one transaction; returns the offset of the last one, which `sent` hears before the commit.
+/// Writes records in one transaction and returns the offset of the last one. Calls `sent` with that offset before
+/// committing.
 async fn write(producer: &Producer, records: &[Record], sent: impl FnOnce(i64)) -> Result<i64, client::Error> {
     producer.begin()?;
     let mut last = None;
@@ -177,10 +179,11 @@ async fn write(producer: &Producer, records: &[Record], sent: impl FnOnce(i64)) 
     Ok(last)
 }
 
-/// The queries that engines of a cluster run, as its topic of statements has them; none where there is no such topic.
+/// Reads a cluster's persistent queries from its command topic. Returns an empty list if the topic does not exist.
 ///
 /// # Errors
-/// When the topic cannot be read.
+///
+/// Fails if the topic cannot be read.
 pub async fn kept_queries(client: &Client) -> Result<Vec<KeptQuery>, client::Error> {
     let mut queries = BTreeMap::new();
     let mut take = |records: &PartitionRecords| {

@@ -1,4 +1,4 @@
-//! A few threads for all queries: one that rests costs no thread.
+//! A small thread pool shared by all queries, so that an idle query does not occupy a thread.
 
 use client::Client;
 use network::ChannelOptions;
@@ -11,33 +11,33 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, LocalSet};
 
-/// Work that waits for its thread to be connected.
+/// Maximum number of jobs queued while a thread's client is still connecting.
 const WAITING_MAX: usize = 1_000;
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// So long may work take to come to an end when the program stops.
+/// Maximum time for jobs to finish at shutdown.
 const ENDING_MAX: Duration = Duration::from_secs(5);
 
 type Job = Box<dyn FnOnce(Client) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// Gives work to the threads.
+/// Spawns jobs on the thread pool.
 #[derive(Clone)]
 pub(crate) struct Spawner(Arc<Vec<Queue>>);
 
 struct Queue {
     jobs: mpsc::Sender<Job>,
-    /// How much it has to do.
+    /// Number of unfinished jobs on this thread.
     count: Arc<AtomicUsize>,
 }
 
 impl Spawner {
-    /// Runs a future on the thread with the least to do. Its client belongs to that thread.
+    /// Runs a future on the least loaded thread, passing it that thread's client.
     pub(crate) async fn spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
         let (jobs, job) = self.queue(job);
-        // When the threads are ending, new work means nothing.
+        // New jobs are dropped during shutdown.
         let _ = jobs.send(job).await;
     }
 
-    /// The same for the first work of new threads, which have room.
+    /// Spawns a job without waiting for queue space. Intended for the first job of a new pool.
     pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
         let (jobs, job) = self.queue(job);
         if jobs.try_send(job).is_err() {
@@ -63,7 +63,7 @@ impl Spawner {
     }
 }
 
-/// Counts a job as done, also when it is given up.
+/// Guard that decrements the job count when a job finishes or is canceled.
 struct Done(Arc<AtomicUsize>);
 
 impl Drop for Done {
@@ -72,7 +72,7 @@ impl Drop for Done {
     }
 }
 
-/// The threads. They end with it.
+/// The thread pool. Dropping it stops and joins the threads.
 pub(crate) struct Threads {
     spawner: Spawner,
     stop: watch::Sender<bool>,
@@ -98,7 +98,7 @@ impl Threads {
         self.spawner.clone()
     }
 
-    /// Becomes true when the threads are to end.
+    /// Returns a receiver that becomes true when the threads must stop.
     pub(crate) fn stopped(&self) -> watch::Receiver<bool> {
         self.stop.subscribe()
     }
@@ -115,7 +115,7 @@ impl Drop for Threads {
     }
 }
 
-/// Connections to brokers are closed when the queries that use them rest.
+/// Returns connection options that close broker connections when their queries are idle.
 fn channel() -> ChannelOptions {
     ChannelOptions { client_id: "thalweg-sql".to_owned(), idle_max: Some(IDLE_MAX), ..ChannelOptions::default() }
 }

@@ -1,6 +1,6 @@
 //! The wall clock.
 
-/// Milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 #[expect(clippy::disallowed_methods, reason = "records carry the time at which they are made")]
 pub(crate) fn now_millis() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

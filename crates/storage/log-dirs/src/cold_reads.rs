@@ -1,9 +1,9 @@
-//! Reads of what is not in memory: threads of their own bring a range into the page cache before a connection sends it,
-//! so that no event loop waits for a disk (KAFKA-7504).
+//! Cold reads: dedicated threads load a file range into the page cache before a connection sends it, so that no event
+//! loop blocks on the disk (KAFKA-7504).
 //!
-//! Ranges that were read ahead are dropped from the page cache again, the oldest first, so that a reader of old data
-//! never evicts the tail that other consumers read; a range that is still to be sent stays. A connection has one range
-//! under way, so the queue is bounded by the connections.
+//! Prefetched ranges are evicted from the page cache again, oldest first, so that a consumer of old data never evicts
+//! the log tail that other consumers read. A range that has not been sent yet is never evicted. Each connection has at
+//! most one range in flight, so the queue is bounded by the number of connections.
 
 use network::{SendFile, Warming};
 use parking_lot::{Condvar, Mutex};
@@ -14,17 +14,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
 
-/// Bytes in memory that cold readers brought there, of the whole node: some for each of several readers, so that one
-/// who follows another closely finds them.
+/// Maximum bytes of prefetched data kept in the page cache per node. Allows for several readers, so that one that
+/// closely follows another finds the data cached.
 const BROUGHT_BYTES_MAX: usize = 64 << 20;
-/// Ranges that are remembered for that, whatever their bytes: each holds its file open.
+/// Maximum number of prefetched ranges tracked, regardless of their size, because each keeps its file open.
 const BROUGHT_RANGES_MAX: usize = 256;
 
 struct Range {
     file: Arc<dyn SendFile>,
     position: u64,
     len: usize,
-    /// Held by who waits for the range, too, until it is sent.
+    /// Signals that the read is complete. The waiting connection holds a reference until the range is sent.
     done: Arc<Notify>,
 }
 
@@ -34,14 +34,14 @@ struct Queue {
     closed: bool,
 }
 
-/// Ranges that were brought, oldest first.
+/// Prefetched ranges, oldest first.
 #[derive(Default)]
 struct Brought {
     ranges: VecDeque<Range>,
     bytes: usize,
 }
 
-/// Ranges that wait for the disk.
+/// Queue of file ranges waiting to be read from disk.
 #[derive(Default)]
 pub struct ColdReads {
     queue: Mutex<Queue>,
@@ -49,7 +49,7 @@ pub struct ColdReads {
     brought: Mutex<Brought>,
 }
 
-/// Ends when the range was read; as long as it lives, the range stays in memory.
+/// Future that completes when its range has been read. The range is not evicted while this exists.
 struct Wait {
     notified: Pin<Box<dyn Future<Output = ()>>>,
     _keeps: Arc<Notify>,
@@ -64,7 +64,8 @@ impl Future for Wait {
 }
 
 impl ColdReads {
-    /// A wait until the range was read; `None` when the node stops, and the connection may as well read itself.
+    /// Queues a range and returns a future that completes when it has been read. Returns `None` during shutdown, in
+    /// which case the connection reads the range itself.
     pub fn bring(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
         let done = Arc::new(Notify::new());
         let range = Range { file: Arc::clone(file), position, len, done: Arc::clone(&done) };
@@ -79,14 +80,14 @@ impl ColdReads {
         Some(Box::pin(Wait { notified: Box::pin(async move { done.notified().await }), _keeps: keeps }))
     }
 
-    /// Reads ranges until [`ColdReads::close`]; the body of a thread.
+    /// Reads ranges until [`ColdReads::close`] is called. This is the main loop of a reader thread.
     pub fn run(&self) {
         while let Some(range) = self.next() {
             self.read(range);
         }
     }
 
-    /// Reads one range, if one waits.
+    /// Reads one queued range. Returns false if there is none.
     pub fn read_one(&self) -> bool {
         let Some(range) = self.queue.lock().ranges.pop_front() else { return false };
         self.read(range);
@@ -105,7 +106,7 @@ impl ColdReads {
         behind.iter().for_each(Range::drop_behind);
     }
 
-    /// Drops every range that is not still to be sent. A remembered range holds its file open.
+    /// Evicts every range that is not waiting to be sent, which releases the files that those ranges keep open.
     pub fn let_go(&self) {
         let mut brought = self.brought.lock();
         let all = brought.ranges.len();
@@ -127,7 +128,7 @@ impl ColdReads {
         }
     }
 
-    /// Lets every [`ColdReads::run`] return once the queue is empty.
+    /// Makes every [`ColdReads::run`] return once the queue is empty.
     pub fn close(&self) {
         self.queue.lock().closed = true;
         self.woken.notify_all();
@@ -145,8 +146,8 @@ impl Range {
 }
 
 impl Brought {
-    /// Takes the oldest ranges out, until no more than `bytes_max` bytes are left and at least `least` were looked at.
-    /// Those that are still to be sent go back to the end of the queue.
+    /// Removes the oldest ranges until at most `bytes_max` bytes remain and at least `least` ranges have been examined.
+    /// Ranges that are waiting to be sent move to the back of the queue instead.
     fn take(&mut self, bytes_max: usize, least: usize) -> Vec<Range> {
         let mut taken = Vec::new();
         for looked_at in 0..self.ranges.len() {
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_read_before_its_wait_ends() {
+    fn range_is_read_before_wait_completes() {
         let (reads, file) = (ColdReads::default(), Arc::new(Cold::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let mut waits: Vec<_> = (0..3).map(|at| reads.bring(&sent, at * 100, 100).unwrap()).collect();
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn cold_readers_drop_behind_themselves_but_nothing_that_is_still_to_be_sent() {
+    fn oldest_ranges_are_evicted_unless_waiting_to_be_sent() {
         let (reads, file) = (ColdReads::default(), Arc::new(Cold::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let range = BROUGHT_BYTES_MAX / 4;

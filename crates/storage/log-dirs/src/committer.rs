@@ -1,10 +1,12 @@
-//! Group commit: one committer per log dir makes everything written so far durable in one round, then releases the
+//! Group commit: one committer per log directory syncs everything written so far in one round, then completes the
 //! requests that wait for it.
 //!
-//! A partition with a waiting request is committed at once: while one round syncs, the next one gathers, so the batch
-//! adapts to the disk. Bytes that no request waits for are committed within [`LAG_MS_MAX`], so that a stream of acks=1
-//! costs a sync now and then, and no waiting round carries its bytes. The queue is bounded by the number of partitions,
-//! since a partition stands in it at most twice. The committer does not know what a log is; a [`Commit`] does.
+//! A partition with a waiting request is committed immediately. The next round accumulates while the current one syncs,
+//! so the batch size adapts to the disk. Data that no request waits for is committed within [`LAG_MS_MAX`], so that
+//! `acks=1` traffic costs only an occasional sync and does not enlarge the rounds that requests wait for.
+//!
+//! A partition is queued at most twice, so the queue is bounded by the number of partitions. The committer knows
+//! nothing about logs; it works through the [`Commit`] trait.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use partition_log::{DiskError, SyncTicket};
@@ -12,26 +14,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{Clock, Monotonic};
 
-/// The longest time in milliseconds between an append that no request waits for and the begin of its commit. If this
-/// were longer, an acks=all commit could wait until tens of megabytes of acks=1 data are synced.
+/// Maximum delay in milliseconds between an append that no request waits for and the start of its commit. With a longer
+/// delay, an `acks=all` commit could have to wait for tens of megabytes of `acks=1` data to be synced.
 pub const LAG_MS_MAX: i64 = 10;
 
-/// [`Committer::commit_here`] keeps its caller only while rounds are this short. Beside a longer sync the two changes
-/// of threads that it saves do not count.
+/// [`Committer::commit_here`] commits on the calling thread only while rounds take at most this long. With slower
+/// syncs, the two context switches that it saves are negligible.
 const QUICK_ROUND: Duration = Duration::from_millis(2);
 
-/// Something with unsynced bytes on this committer's log dir.
+/// A participant in group commit, such as a partition with unsynced data in this log directory.
 ///
-/// A partition may have moved to another log dir since it was queued. So it is told who asks: what it has to sync is no
-/// business of its old log dir's committer.
+/// A partition may move to another log directory while it is queued. Methods therefore receive the calling committer,
+/// so that the partition can ignore the committer of its previous directory.
 pub trait Commit: Send + Sync {
-    /// Clears the "queued" mark and says what must be synced; `None` when nothing is.
+    /// Clears the "queued" flag and returns what must be synced, or `None` if there is nothing.
     fn ticket(&self, of: &Committer) -> Result<Option<SyncTicket>, DiskError>;
-    /// Everything up to the ticket's end is on disk.
+    /// Called when everything up to the ticket's end is durable.
     fn synced(self: Arc<Self>, ticket: &SyncTicket);
-    /// The disk failed: the replica must be treated as having lost everything since the last good sync (R25).
+    /// Called when the disk has failed. The replica must be treated as having lost everything since the last successful
+    /// sync.
     fn failed(&self, of: &Committer, error: &DiskError);
-    /// The time that it gave to [`Committer::remind`] has come. `at` is that time.
+    /// Called when the time `at` that was passed to [`Committer::remind`] is reached.
     fn reminded(self: Arc<Self>, at: Monotonic) {
         let _ = at;
     }
@@ -42,35 +45,35 @@ struct Queue {
     dirty: Vec<Arc<dyn Commit>>,
     /// See [`Committer::is_awaited`].
     is_awaited: bool,
-    /// Those that nobody waits for, and when their commit is due.
+    /// Members that no request waits for. They are committed at `due`.
     later: Vec<Arc<dyn Commit>>,
     due: Option<Monotonic>,
-    /// See [`Committer::remind`]. Each lasts a few milliseconds.
+    /// Pending timers, each a few milliseconds long. See [`Committer::remind`].
     reminders: Vec<(Monotonic, Arc<dyn Commit>)>,
-    /// A round is under way, and whether the committer's thread waits for its end.
+    /// Whether a round is in progress. `is_put_off` is set while the committer thread waits for it to end.
     is_busy: bool,
     is_put_off: bool,
-    /// How long the last round took.
+    /// Duration of the last round.
     last_round: Duration,
     closing: bool,
-    /// The first error of the log dir, and whether it was told.
+    /// The first disk error of the log directory. `is_told` is set once it has been reported.
     broken: Option<DiskError>,
     is_told: bool,
 }
 
-/// Those who are committed together. Its steps are apart so that a simulator can let other things happen between them.
+/// One group commit. Its steps are separate so that the simulator can interleave other events.
 pub struct Round {
     members: Vec<Arc<dyn Commit>>,
-    /// Of the members that had something to sync: where they stand, and what.
+    /// Indexes of the members that have data to sync, parallel to `tickets`.
     dirty: Vec<usize>,
     tickets: Vec<SyncTicket>,
-    /// Why nothing may be synced any more.
+    /// The disk error that prevents any further sync.
     error: Option<DiskError>,
     began: Monotonic,
 }
 
 impl Round {
-    /// Asks the members for what they have written so far.
+    /// Collects the sync tickets of all members.
     fn collect(of: &Committer, members: Vec<Arc<dyn Commit>>, error: Option<DiskError>, began: Monotonic) -> Round {
         let mut round = Round { members, dirty: Vec::new(), tickets: Vec::new(), error, began };
         for at in 0..round.members.len() {
@@ -89,7 +92,7 @@ impl Round {
         round
     }
 
-    /// Makes all of it durable, unless something has failed before.
+    /// Syncs all tickets, unless an error has already occurred.
     pub fn sync(&mut self, sync: &dyn Fn(&[SyncTicket]) -> Result<(), DiskError>) {
         if self.error.is_none() {
             self.error = sync(&self.tickets).err();
@@ -98,17 +101,17 @@ impl Round {
 }
 
 impl Queue {
-    /// Somebody is to be committed, or to be told that nothing is any more.
+    /// Returns whether there are members to commit or a failure to report.
     fn has_work(&self, now: Monotonic) -> bool {
         !self.dirty.is_empty() || (self.broken.is_some() && !self.is_told) || self.is_late(now)
     }
 
-    /// Those that nobody waits for are due.
+    /// Returns whether the deferred members are due.
     fn is_late(&self, now: Monotonic) -> bool {
         self.due.is_some_and(|due| due <= now || self.closing || self.broken.is_some())
     }
 
-    /// When there is something to do that nothing else will tell of.
+    /// Returns the earliest deadline of a reminder or deferred commit.
     fn next_due(&self) -> Option<Monotonic> {
         self.reminders.iter().map(|(at, _)| *at).chain(self.due).min()
     }
@@ -124,7 +127,7 @@ impl Queue {
     }
 }
 
-/// The queue that a partition's append puts the partition into, and the loop that empties it.
+/// The group commit queue of one log directory, and the loop that drains it. Appends add their partition to the queue.
 pub struct Committer {
     queue: Mutex<Queue>,
     woken: Condvar,
@@ -132,13 +135,13 @@ pub struct Committer {
 }
 
 impl Committer {
-    /// A committer with no work yet; a thread has to run it.
+    /// Creates an idle committer. The caller must run it on a thread.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self { queue: Mutex::default(), woken: Condvar::new(), clock }
     }
 
-    /// Asks for `member` to be made durable within [`LAG_MS_MAX`]: nobody waits for it. The caller keeps a mark as for
-    /// [`Committer::enqueue`].
+    /// Queues `member` to be synced within [`LAG_MS_MAX`], for data that no request waits for. The caller tracks a
+    /// "queued" flag as for [`Committer::enqueue`].
     pub fn enqueue_later(&self, member: Arc<dyn Commit>) {
         let mut queue = self.queue.lock();
         queue.later.push(member);
@@ -152,23 +155,24 @@ impl Committer {
         }
     }
 
-    /// Asks for `member` to be made durable with the next round. The caller keeps a mark so that a member is queued
-    /// once.
+    /// Queues `member` for the next round. The caller tracks a "queued" flag so that a member is queued only once.
     pub fn enqueue(&self, member: Arc<dyn Commit>) {
         self.enqueue_all(vec![member]);
     }
 
-    /// As [`Committer::enqueue`], of several that shall not be parted by rounds.
+    /// Queues several members for the same round. See [`Committer::enqueue`].
     pub fn enqueue_all(&self, members: Vec<Arc<dyn Commit>>) {
         self.push(members, true);
     }
 
-    /// As [`Committer::enqueue`], of a member whose commit no request waits for, such as a follower that catches up.
+    /// Queues a member like [`Committer::enqueue`], but for a commit that no request waits for, such as that of a
+    /// follower that is catching up.
     pub fn enqueue_unawaited(&self, member: Arc<dyn Commit>) {
         self.push(vec![member], false);
     }
 
-    /// Whether a request waits for the next round. Background work should then let the current round end soon.
+    /// Returns whether a request is waiting for the next round. If so, background work should let the current round
+    /// finish soon.
     pub fn is_awaited(&self) -> bool {
         self.queue.lock().is_awaited
     }
@@ -188,8 +192,8 @@ impl Committer {
         }
     }
 
-    /// As [`Committer::enqueue_all`], but the caller makes the round itself if none is under way and the disk has been
-    /// quick. `sync` and `lost` are those of [`Committer::run`].
+    /// Commits `members` on the calling thread if no round is in progress and the last round was fast. Otherwise
+    /// behaves like [`Committer::enqueue_all`]. `sync` and `lost` are as for [`Committer::run`].
     pub fn commit_here(
         &self,
         members: Vec<Arc<dyn Commit>>,
@@ -206,8 +210,8 @@ impl Committer {
         self.commit(sync, lost);
     }
 
-    /// Calls [`Commit::reminded`] at `at`, or once the round is over that is under way then. This replaces the
-    /// member's earlier reminder, which would wake the committer for nothing.
+    /// Schedules a call to [`Commit::reminded`] at `at`, or after the round that is in progress at that time. Replaces
+    /// the member's previous reminder, which would wake the committer needlessly.
     pub fn remind(&self, at: Monotonic, member: Arc<dyn Commit>) {
         let mut queue = self.queue.lock();
         let is_first = queue.next_due().is_none_or(|due| at < due);
@@ -219,24 +223,25 @@ impl Committer {
         }
     }
 
-    /// The time of the node's clock.
+    /// Returns the current time of the node's monotonic clock.
     pub fn now(&self) -> Monotonic {
         self.clock.monotonic()
     }
 
-    /// The log dir has failed elsewhere, such as in a write: from now on nothing of it is committed (R21, R25).
+    /// Reports a log directory failure that occurred elsewhere, such as in a write. Nothing in the directory is
+    /// committed afterward.
     pub fn break_with(&self, error: &DiskError) {
         self.queue.lock().broken.get_or_insert_with(|| error.clone());
         self.woken.notify_one();
     }
 
-    /// Lets [`Committer::run`] return once its queue is empty.
+    /// Makes [`Committer::run`] return once its queue is empty.
     pub fn close(&self) {
         self.queue.lock().closing = true;
         self.woken.notify_one();
     }
 
-    /// Lets go of who waits, without committing them: they hold the committer, which holds them.
+    /// Drops all queued members without committing them, which breaks their reference cycle with the committer.
     pub fn abandon(&self) {
         let mut queue = self.queue.lock();
         let waiting = (std::mem::take(&mut queue.dirty), std::mem::take(&mut queue.later));
@@ -246,8 +251,10 @@ impl Committer {
         drop((waiting, reminders));
     }
 
-    /// Commits rounds until [`Committer::close`]; the body of the committer's thread. The first disk error is told to
-    /// `lost`, and every member is failed from then on: a second sync would succeed and lie (R25).
+    /// Runs rounds until [`Committer::close`] is called. This is the main loop of the committer thread.
+    ///
+    /// The first disk error is reported to `lost`, and every member fails from then on. A failed sync is never retried,
+    /// because the retry would succeed even though the data is lost.
     pub fn run(&self, sync: &dyn Fn(&[SyncTicket]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
         while self.wait() {
             self.commit(sync, lost);
@@ -261,7 +268,7 @@ impl Committer {
         }
     }
 
-    /// Waits for something to do; false once closed and empty.
+    /// Waits for work. Returns false once the committer is closed and its queue is empty.
     fn wait(&self) -> bool {
         let mut queue = self.queue.lock();
         loop {
@@ -281,7 +288,7 @@ impl Committer {
         }
     }
 
-    /// The next round; `None` when there is nothing to commit, or another round is under way.
+    /// Starts the next round. Returns `None` if there is nothing to commit or another round is in progress.
     pub fn begin(&self) -> Option<Round> {
         let (mut queue, now) = (self.queue.lock(), self.now());
         let is_closing = queue.closing;
@@ -298,7 +305,7 @@ impl Committer {
         Some(Round::collect(self, members, broken, now))
     }
 
-    /// Tells the members of a round that was synced, or that it failed.
+    /// Ends a round and notifies its members of success or failure.
     pub fn finish(&self, round: Round, lost: &dyn Fn(&DiskError)) {
         let (broken, is_told) = {
             let mut queue = self.queue.lock();
@@ -312,7 +319,7 @@ impl Committer {
             let is_broken = queue.broken.is_some();
             (queue.broken.clone(), std::mem::replace(&mut queue.is_told, is_broken))
         };
-        // Also an error from elsewhere: what this round's syncs said after it cannot be trusted (R25).
+        // An error from elsewhere also fails the round, because syncs that succeed after an error cannot be trusted.
         let Some(error) = broken else {
             let synced = round.dirty.iter().zip(&round.tickets);
             synced.for_each(|(at, ticket)| Arc::clone(&round.members[*at]).synced(ticket));

@@ -1,46 +1,48 @@
-//! The deleted segments and topics of a log dir, which stay on its disk until their delay is over.
+//! Deleted segments and partitions of a log directory, which stay on disk until their deletion delay expires.
 //!
-//! A deletion is only handed in here: removing ten thousand folders takes seconds, and belongs on a thread that no
-//! request waits for. The next start removes those that a stop leaves; it knows them by their names.
+//! Deletions are only queued here, because removing ten thousand directories takes seconds and must run on a thread
+//! that no request waits for. Files left behind at shutdown are recognized by name and removed on the next start.
 
 use parking_lot::Mutex;
 use partition_log::{Deletion, LogDir};
 use std::sync::Arc;
 use types::{Clock, Monotonic};
 
-/// The deletions of one log dir that are to be carried out.
+/// The pending deletions of one log directory.
 pub struct Deletions {
     clock: Arc<dyn Clock>,
-    /// With the time when each is due.
+    /// Pending deletions, each with its due time.
     waiting: Mutex<Vec<(Monotonic, Deletion)>>,
 }
 
 impl Deletions {
-    /// Nothing was deleted yet.
+    /// Creates an empty queue.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self { clock, waiting: Mutex::default() }
     }
 
-    /// Takes in what was renamed a moment ago.
+    /// Schedules the removal of files that were just renamed for deletion.
     pub fn add(&self, deletion: Deletion) {
         let due = self.clock.monotonic().plus_millis(deletion.delay_ms);
         self.waiting.lock().push((due, deletion));
     }
 
-    /// Whether nothing waits to be removed.
+    /// Returns whether no deletions are pending.
     pub fn is_empty(&self) -> bool {
         self.waiting.lock().is_empty()
     }
 
-    /// Removes what is due from `dir`. While its disk has no room, it also removes all that no consumer is reading:
-    /// producers are refused until then, and told to delete something. [`Deletions::add`] does not wait for this.
-    /// Deletions that are left when the node no longer `goes_on` are for its next start.
+    /// Removes the due deletions from `dir`.
+    ///
+    /// While the disk is full, also removes everything that no consumer is reading, because producers are rejected
+    /// until space is freed and are told to delete data. Does not block [`Deletions::add`]. If `goes_on` returns false,
+    /// the remaining deletions are left for the next start.
     pub fn remove_due(&self, dir: &LogDir, has_room: bool, goes_on: &dyn Fn() -> bool) {
         let now = self.clock.monotonic();
         let is_due = |(due, deletion): &mut (Monotonic, Deletion)| *due <= now || (!has_room && !deletion.is_read());
         let due: Vec<_> = self.waiting.lock().extract_if(.., is_due).collect();
-        // No sync between them: the next commit of a partition writes down what there is by then, and a removal that is
-        // lost in a crash is done by the next start.
+        // No sync between removals: the next commit of a partition persists those done by then, and the next start
+        // repeats any that are lost in a crash.
         for (_, deletion) in due {
             if !goes_on() {
                 return;

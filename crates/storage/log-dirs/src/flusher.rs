@@ -1,40 +1,42 @@
-//! One flusher a log dir, beside which commits go on. It has no clock and no queue: other threads say what they want,
-//! and equal wants are one. The node's flusher thread carries them out.
+//! Background flush requests, with one flusher per log directory running concurrently with commits.
+//!
+//! The flusher has no timer and no queue: other threads set flags, so repeated requests coalesce. The node's flusher
+//! thread performs the work.
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-/// The tasks that a flusher has to do next.
+/// The pending tasks of a flusher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// The write-ahead file's space is to be given back.
+    /// Reclaim space in the write-ahead file.
     pub retire: bool,
-    /// Recovery points are to move and to be written.
+    /// Advance and checkpoint the recovery points.
     pub checkpoint: bool,
-    /// Log starts are to be written, for those who wait for it.
+    /// Checkpoint the log start offsets, for requests that are waiting for it.
     pub log_starts: bool,
     /// Flush the logs whose closed segments must be on disk before they can be compacted or uploaded.
     pub closed_segments: bool,
     closing: bool,
 }
 
-/// The wants of one log dir.
+/// The pending flush requests of one log directory.
 #[derive(Default)]
 pub struct Flusher {
     wanted: Mutex<Wanted>,
     woken: Condvar,
-    /// Requests that wait until log starts are written: one sender each, so bounded by the requests in flight.
+    /// Requests waiting for the log start offset checkpoint. Bounded by the number of requests in flight.
     waiting: Mutex<Vec<oneshot::Sender<bool>>>,
 }
 
 impl Flusher {
-    /// Asks for the write-ahead file's space.
+    /// Requests that space in the write-ahead file be reclaimed.
     pub fn want_retire(&self) {
         self.wanted.lock().retire = true;
         self.woken.notify_one();
     }
 
-    /// Asks for new recovery points.
+    /// Requests a recovery point checkpoint.
     pub fn want_checkpoint(&self) {
         self.wanted.lock().checkpoint = true;
         self.woken.notify_one();
@@ -46,8 +48,8 @@ impl Flusher {
         self.woken.notify_one();
     }
 
-    /// Asks for the log starts to be written; says whether they were, since DeleteRecords moves a start for good or not
-    /// at all.
+    /// Requests a log start offset checkpoint. The receiver reports whether it was written, because DeleteRecords must
+    /// move the log start offset durably or not at all.
     pub fn want_log_starts(&self) -> oneshot::Receiver<bool> {
         let (sender, receiver) = oneshot::channel();
         self.waiting.lock().push(sender);
@@ -56,14 +58,14 @@ impl Flusher {
         receiver
     }
 
-    /// Lets [`Flusher::run`] return; what is still wanted is left to the stop.
+    /// Makes [`Flusher::run`] return. Pending tasks are left to the shutdown sequence.
     pub fn close(&self) {
         self.wanted.lock().closing = true;
         self.woken.notify_one();
     }
 
-    /// Lets `carry_out` do what is wanted until [`Flusher::close`]: the body of the flusher's thread. It says whether
-    /// it was done.
+    /// Passes pending tasks to `carry_out` until [`Flusher::close`] is called. This is the main loop of the flusher
+    /// thread. `carry_out` returns whether it succeeded.
     pub fn run(&self, carry_out: impl Fn(Wanted) -> bool) {
         loop {
             let wanted = {
@@ -80,14 +82,14 @@ impl Flusher {
         }
     }
 
-    /// One turn without a thread: lets `carry_out` do what is wanted by now.
+    /// Runs one iteration on the calling thread, passing the pending tasks to `carry_out`.
     pub fn step(&self, carry_out: impl Fn(Wanted) -> bool) {
         let wanted = std::mem::take(&mut *self.wanted.lock());
         self.turn(wanted, &carry_out);
     }
 
     fn turn(&self, wanted: Wanted, carry_out: &impl Fn(Wanted) -> bool) {
-        // Before the starts are looked at: who comes later is told the next time.
+        // Take the waiters before the log start offsets are read; later ones are answered by the next iteration.
         let waiting = std::mem::take(&mut *self.waiting.lock());
         let done = carry_out(wanted);
         for waiter in waiting {

@@ -1,7 +1,8 @@
-//! The log dirs of a node, and the work that belongs to a disk and not to a request: group commit, flushing, the room
-//! that is left, the removal of deleted logs, reads of cold data, the progress of recovery.
+//! A node's log directories and their per-disk background work: group commit, flushing, free space tracking, removal of
+//! deleted logs, cold reads and recovery progress.
 //!
-//! It knows log dirs and files of logs. It knows neither topics nor requests: a partition takes part as a [`Commit`].
+//! This crate deals with log directories and log files, not with topics or requests. A partition takes part through the
+//! [`Commit`] trait.
 
 mod cold_reads;
 mod committer;

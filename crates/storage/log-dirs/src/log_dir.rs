@@ -1,4 +1,4 @@
-//! A log dir of the node, with what works on it: its committer, its flusher, its write-ahead file and its room.
+//! A log directory together with its committer, flusher, write-ahead file and free space tracker.
 
 use crate::{Committer, Deletions, Flusher, Room};
 use parking_lot::Mutex;
@@ -8,34 +8,34 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use types::{Clock, Offset, TopicPartition, Uuid};
 
-/// Hears of what took a log dir offline.
+/// Callback that receives the error that took a log directory offline.
 type OnOffline = Box<dyn Fn(&DiskError) + Send + Sync>;
 
-/// A log dir with its committer.
+/// A log directory and the components that operate on it.
 pub struct LogDirHandle {
-    /// The directory, locked.
+    /// The locked directory.
     pub dir: LogDir,
-    /// Makes what is acknowledged durable.
+    /// The group committer, which makes acknowledged records durable.
     pub committer: Arc<Committer>,
-    /// Where small appends become durable before their segments are synced.
+    /// The write-ahead file, which makes small appends durable before their segments are synced.
     pub write_ahead: Arc<WriteAhead>,
-    /// Syncs segments later.
+    /// The flusher, which syncs segments in the background.
     pub flusher: Arc<Flusher>,
-    /// Deleted segments and topics that are to be removed.
+    /// Deleted segments and partitions awaiting removal.
     pub deletions: Deletions,
-    /// How full its disk is.
+    /// Free space tracker for the directory's disk.
     pub room: Arc<Room>,
     offline: AtomicBool,
-    /// Told when the dir goes offline, once there are partitions in it.
+    /// Called when the directory goes offline. Set once the directory has partitions.
     on_offline: OnceLock<OnOffline>,
-    /// By checkpoint: partitions that are gone, and of which the file may still tell. Held while a checkpoint is made
-    /// and written.
+    /// For each checkpoint file, the removed partitions that it may still list. This lock is held while a checkpoint is
+    /// built and written.
     gone: Mutex<BTreeMap<&'static str, BTreeSet<TopicPartition>>>,
     /// Partitions that are, or were, in the cleaner's checkpoint.
     compacted: Mutex<BTreeSet<TopicPartition>>,
 }
 
-/// Checkpoints that the next start believes of a partition of the name.
+/// Checkpoint files whose entries the next start applies to any partition with a matching name.
 const BELIEVED: [&str; 4] = [
     checkpoint_name::RECOVERY_POINT,
     checkpoint_name::HIGH_WATERMARK,
@@ -44,7 +44,8 @@ const BELIEVED: [&str; 4] = [
 ];
 
 impl LogDirHandle {
-    /// `reserve_bytes` of its disk are kept from producers. `write_ahead` is that of the dir.
+    /// Creates the handle for `dir` and its `write_ahead` file. `reserve_bytes` of disk space are withheld from
+    /// producers.
     pub fn new(dir: LogDir, clock: Arc<dyn Clock>, write_ahead: WriteAhead, reserve_bytes: i64) -> Self {
         Self {
             room: Arc::new(Room::new(reserve_bytes)),
@@ -60,15 +61,16 @@ impl LogDirHandle {
         }
     }
 
-    /// Leaves the dir as after a crash, and to the next node. To be called once no thread reads or writes there any
-    /// more: a request to another node that is under way may still hold this.
+    /// Releases the directory to the next node, leaving it as it would be after a crash. Call this once no thread reads
+    /// or writes it anymore. Dropping is not enough, because an in-flight request to another node may still hold this
+    /// handle.
     pub fn abandon(&self) {
         self.committer.abandon();
         self.dir.release();
     }
 
-    /// A partition of this name is gone, while the checkpoints may still tell of it. Called once the node's partitions
-    /// lack it.
+    /// Records that a partition was removed but may still be listed in the checkpoint files. Call this after removing
+    /// it from the node's partitions.
     pub fn note_gone(&self, tp: &TopicPartition) {
         let mut gone = self.gone.lock();
         let was_compacted = self.compacted.lock().contains(tp);
@@ -77,18 +79,20 @@ impl LogDirHandle {
         }
     }
 
-    /// The cleaner's checkpoint tells of these partitions, or is about to.
+    /// Records that the cleaner's checkpoint lists these partitions, or is about to.
     pub fn note_compacted<'a>(&self, all: impl Iterator<Item = &'a TopicPartition>) {
         self.compacted.lock().extend(all.cloned());
     }
 
-    /// Removes all partitions that are gone from the checkpoints, before one of the name `tp` is made anew. Else the
-    /// new log would inherit the old one's recovery point, which makes damage of a torn tail, its log start, which
-    /// hides records, and its high watermark, which shows uncommitted ones.
+    /// Purges all removed partitions from the checkpoint files before partition `tp` is recreated.
+    ///
+    /// Otherwise the new log would inherit the old one's recovery point, which makes a torn tail look like corruption;
+    /// its log start offset, which hides records; and its high watermark, which exposes uncommitted records.
     pub fn forget_gone(&self, tp: &TopicPartition) -> Result<(), LogError> {
         let mut all_gone = self.gone.lock();
         for name in BELIEVED {
-            // All at once: a topic of ten thousand partitions that is made again would write the file as often.
+            // Purge all at once, or recreating a topic with ten thousand partitions would rewrite the file that many
+            // times.
             let Some(gone) = all_gone.get(name).filter(|gone| gone.contains(tp)) else { continue };
             let mut checkpoint = OffsetCheckpoint::load(self.dir.disk().as_ref(), &self.dir.path().join(name))?;
             let told = checkpoint.0.len();
@@ -101,13 +105,13 @@ impl LogDirHandle {
         Ok(())
     }
 
-    /// Voids what the write-ahead file holds of a partition that has left this dir. It may come back to a folder of the
-    /// same name and topic id, and a crash must not put the old records into that one.
+    /// Invalidates the write-ahead entries of a partition that has left this directory. The partition may return with
+    /// the same directory name and topic ID, and crash recovery must not replay the old records into it.
     pub fn forget_written_ahead(&self, tp: &TopicPartition, topic_id: Uuid) -> Result<(), DiskError> {
         self.write_ahead.cut(&WriteAheadKey { folder: tp.to_string().into(), topic_id }, Offset::ZERO, 0)
     }
 
-    /// Makes a checkpoint of the partitions that there are, and writes it.
+    /// Builds a checkpoint of the current partitions with `make` and writes it.
     pub fn store_checkpoint(
         &self,
         name: &str,
@@ -121,7 +125,7 @@ impl LogDirHandle {
         Ok(checkpoint)
     }
 
-    /// Looks whether the dir is still there, and how much room there is for producers.
+    /// Checks that the directory still exists, and measures the space available to producers.
     pub fn measure(&self) {
         if let Err(error) = self.dir.check_present() {
             return self.fail(&error);
@@ -135,19 +139,20 @@ impl LogDirHandle {
         }
     }
 
-    /// `tell` is called when the dir goes offline; only the first call of this method counts.
+    /// Registers `tell` to be called when the directory goes offline. Only the first registration takes effect.
     pub fn on_offline(&self, tell: impl Fn(&DiskError) + Send + Sync + 'static) {
         self.on_offline.get_or_init(|| Box::new(tell));
     }
 
-    /// Something of the dir could not be made durable: from now on nothing of it is, and its committer takes it offline
-    /// (R25).
+    /// Reports a failure to persist data in this directory. Nothing in it is committed afterward, and the committer
+    /// takes it offline.
     pub fn fail(&self, error: &DiskError) {
         self.write_ahead.fail(error);
         self.committer.break_with(error);
     }
 
-    /// Passes the result of a change of the dir's folders on; an error of the disk takes the whole dir offline (R21).
+    /// Passes through the result of an operation on the directory's contents. A disk error takes the whole log
+    /// directory offline.
     pub fn failing<T>(&self, done: Result<T, impl Into<LogError>>) -> Result<T, LogError> {
         done.map_err(Into::into).inspect_err(|error| {
             if let LogError::Disk(error) = error {
@@ -156,12 +161,13 @@ impl LogDirHandle {
         })
     }
 
-    /// Whether the dir has failed.
+    /// Returns whether the directory has failed.
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Acquire)
     }
 
-    /// Takes the dir offline for good: every partition in it answers KAFKA_STORAGE_ERROR, others go on.
+    /// Takes the directory offline until the next restart. Its partitions respond with `KAFKA_STORAGE_ERROR`; other
+    /// directories are unaffected.
     pub fn set_offline(&self, error: &DiskError) {
         self.offline.store(true, Ordering::Release);
         let dir = self.dir.path().display();
@@ -171,13 +177,13 @@ impl LogDirHandle {
         }
     }
 
-    /// The dir has failed before it had a partition: it is offline from the start.
+    /// Marks the directory as offline at startup, before it has any partitions.
     pub fn fail_at_start(&self, error: &DiskError) {
         self.offline.store(true, Ordering::Release);
         self.committer.break_with(error);
     }
 
-    /// The room on its disk; `None` when the system does not say.
+    /// Returns the disk's total and usable space, or `None` if it cannot be determined.
     pub fn space(&self) -> Option<Space> {
         self.dir.disk().space(self.dir.path()).ok()
     }

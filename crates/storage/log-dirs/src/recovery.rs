@@ -1,7 +1,7 @@
-//! How far a starting node is with the recovery of its logs: for its log lines, `/readyz` and the metrics.
+//! Tracks log recovery progress at startup, for log messages, `/readyz` and metrics.
 //!
-//! Several threads report at once; what they count is only ever shown. It does not know what a log is, nor who recovers
-//! it.
+//! Several threads report concurrently. The counters are only for display, and this module knows nothing about the logs
+//! or who recovers them.
 
 use parking_lot::Mutex;
 use partition_log::{Recovery, RecoveryWatch};
@@ -10,16 +10,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use telemetry::Metrics;
 use types::{Clock, Monotonic};
 
-/// How often a line in the log says how far it is, in milliseconds.
+/// Interval between progress log messages, in milliseconds.
 const LINE_INTERVAL_MS: i64 = 2_000;
-/// Bytes after which a recovery of a log looks whether a line is due.
+/// Number of scanned bytes between checks for whether a progress message is due.
 const LOOK_BYTES: u64 = 4 << 20;
 
-/// How far the recovery is.
+/// Progress of log recovery.
 pub struct RecoveryProgress {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    /// Logs that a crash left, and those that are recovered or given up.
+    /// Number of logs that need recovery. `done` counts those that are recovered or have failed.
     logs: AtomicU64,
     done: AtomicU64,
     walked_bytes: AtomicU64,
@@ -29,7 +29,7 @@ pub struct RecoveryProgress {
 }
 
 impl RecoveryProgress {
-    /// Nothing found yet.
+    /// Creates a tracker with no logs to recover.
     pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>) -> Self {
         let began = clock.monotonic();
         Self {
@@ -44,19 +44,19 @@ impl RecoveryProgress {
         }
     }
 
-    /// Where it is told to as well.
+    /// Returns the metrics that progress is reported to.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
     }
 
-    /// So many more logs are to be recovered.
+    /// Adds to the number of logs that need recovery.
     pub fn found(&self, logs: usize) {
         let logs = u64::try_from(logs).unwrap_or(u64::MAX);
         self.logs.fetch_add(logs, Ordering::Relaxed);
         self.metrics.remaining_logs_to_recover.add(i64::try_from(logs).unwrap_or(i64::MAX));
     }
 
-    /// One of them is recovered, or cannot be.
+    /// Records that the recovery of one log has finished or failed.
     pub fn one_is_done(&self, recovery: &Recovery) {
         self.done.fetch_add(1, Ordering::Relaxed);
         self.cut_bytes.fetch_add(recovery.truncated_bytes, Ordering::Relaxed);
@@ -64,13 +64,13 @@ impl RecoveryProgress {
         self.say_if_due();
     }
 
-    /// The node's progress in one line, for its answer to a readiness probe.
+    /// Returns a one-line status for the readiness probe.
     pub fn text(&self) -> String {
         let (logs, done) = (self.logs.load(Ordering::Relaxed), self.done.load(Ordering::Relaxed));
         if done < logs { format!("recovering {done} of {logs} logs") } else { "starting".to_owned() }
     }
 
-    /// Says what it came to, if there was anything to recover.
+    /// Logs a summary if any log needed recovery.
     pub fn conclude(&self) {
         let logs = self.logs.load(Ordering::Relaxed);
         if logs == 0 {
@@ -84,7 +84,7 @@ impl RecoveryProgress {
 
     fn say_if_due(&self) {
         let now = self.clock.monotonic();
-        // Another thread that holds the lock writes the line.
+        // If another thread holds the lock, that thread logs the message.
         let Some(mut next) = self.next_line.try_lock() else { return };
         if now < *next {
             return;
@@ -119,7 +119,7 @@ mod tests {
     use test_util::ManualClock;
 
     #[test]
-    fn what_is_left_is_counted_down() {
+    fn remaining_logs_and_segments_are_counted_down() {
         let progress = RecoveryProgress::new(Arc::new(ManualClock::default()), Arc::default());
         assert_eq!(progress.text(), "starting");
         progress.found(3);

@@ -1,9 +1,9 @@
-//! Room on a log dir's disk: producers are refused before it is full, so that whatever makes room again still can be
-//! written.
+//! Free space tracking for a log directory: rejects producers before the disk is full, so that the writes needed to
+//! free space can still succeed.
 //!
-//! A write that meets a full disk takes its log dir offline, and with it the deletions, commits and snapshots that need
-//! a few bytes of their own. So a reserve is kept from producers. It is measured by housekeeping and counted down in
-//! between; internal topics and the metadata log do not ask.
+//! A write to a full disk takes the log directory offline, which also stops the deletions, commits and snapshots that
+//! need a few bytes themselves. A reserve is therefore withheld from producers. Housekeeping measures the free space
+//! periodically, and appends count it down in between. Internal topics and the metadata log are exempt.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use types::{ErrorCode, Refusal};
@@ -11,21 +11,23 @@ use types::{ErrorCode, Refusal};
 /// Counts the bytes that producers may still write to a log dir before its reserve is touched.
 #[derive(Debug)]
 pub struct Room {
-    /// Bytes kept from producers; 0 keeps none.
+    /// Bytes withheld from producers. 0 disables the reserve.
     reserve_bytes: i64,
-    /// Bytes left, since the last measurement. Below 0 everything is refused.
+    /// Bytes that producers may still write, counted down from the last measurement. If negative, all batches are
+    /// rejected.
     left: AtomicI64,
-    /// A batch was refused since: smaller ones that the producer sent after it must not come before it.
+    /// Whether a batch was rejected since the last measurement. Smaller batches sent after it must not overtake it.
     has_refused: AtomicBool,
 }
 
 impl Room {
-    /// A dir that was not measured yet has room.
+    /// Creates a tracker that accepts all writes until the first measurement.
     pub fn new(reserve_bytes: i64) -> Self {
         Self { reserve_bytes, left: AtomicI64::new(i64::MAX), has_refused: AtomicBool::new(false) }
     }
 
-    /// Takes over what the disk says. True when that ends or begins a shortage, which is then worth a word.
+    /// Updates the free space from a disk measurement. Returns true if a shortage starts or ends, so that the caller
+    /// can log it.
     pub fn measure(&self, usable_bytes: u64) -> bool {
         if self.reserve_bytes == 0 {
             return false;
@@ -37,15 +39,16 @@ impl Room {
         (before <= 0) != (left <= 0)
     }
 
-    /// Whether producers are refused.
+    /// Returns whether producers are being rejected.
     pub fn is_full(&self) -> bool {
         self.left.load(Ordering::Relaxed) <= 0
     }
 
-    /// Takes `bytes` for a producer's batch. Once one is refused, all are until the next measurement.
+    /// Claims `bytes` for a producer's batch. After one batch is rejected, all are rejected until the next measurement.
     ///
     /// # Errors
-    /// KAFKA_STORAGE_ERROR, upon which clients try again later.
+    ///
+    /// Returns `KAFKA_STORAGE_ERROR`, which clients retry.
     pub fn take(&self, bytes: usize) -> Result<(), Refusal> {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         if self.left.load(Ordering::Relaxed) >= bytes && !self.has_refused.load(Ordering::Relaxed) {
@@ -68,7 +71,7 @@ mod tests {
     use types::ErrorCode;
 
     #[test]
-    fn the_reserve_is_kept_and_room_comes_back() {
+    fn reserve_is_enforced_until_space_is_freed() {
         let room = Room::new(1_000);
         assert!(room.take(1 << 40).is_ok(), "not measured yet");
         assert!(!room.measure(1_500));
@@ -82,10 +85,10 @@ mod tests {
         assert!(room.take(4_000).is_ok());
     }
 
-    /// A new producer's second batch, taken while its first was refused, would make the first one out of order for
-    /// good.
+    /// If a new producer's second batch were accepted after its first was rejected, the first would be permanently out
+    /// of sequence.
     #[test]
-    fn what_was_sent_after_a_refused_batch_does_not_come_before_it() {
+    fn later_batch_does_not_overtake_rejected_batch() {
         let room = Room::new(1_000);
         room.measure(1_500);
         assert!(room.take(501).is_err());
@@ -95,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_reserve_nothing_is_refused() {
+    fn nothing_is_rejected_without_reserve() {
         let room = Room::new(0);
         assert!(!room.measure(0));
         assert!(room.take(1 << 30).is_ok());

@@ -1,16 +1,16 @@
-//! A segment as something that a connection can send.
+//! Adapts a segment file so that a connection can send it.
 
 use network::SendFile;
 use partition_log::SegmentReader;
 use std::io;
 use std::os::fd::BorrowedFd;
 
-/// A segment's file, until it is removed from the disk.
+/// A segment file, readable until it is removed from disk.
 #[derive(Debug)]
 pub struct SegmentFile {
-    /// Keeps the file open, but not on the disk.
+    /// The reader, which keeps the file open but does not prevent its removal.
     pub file: SegmentReader,
-    /// From here on it was written lately.
+    /// Position from which the data was written recently and is assumed to be in the page cache.
     pub recent_from: u64,
 }
 
@@ -20,12 +20,12 @@ impl SendFile for SegmentFile {
     }
 
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
-        // A file that is gone is not worth waiting for: sending it fails at once.
+        // Do not wait for a removed file: sending it fails immediately.
         position >= self.recent_from || self.file.get().is_none_or(|file| file.is_in_memory(position, len))
     }
 
     fn read_ahead(&self, position: u64, len: usize) {
-        // After an error the connection reads the range itself, and tells the error if it meets it too.
+        // On error, the connection reads the range itself and reports the error if it recurs.
         let _met_again = self.file.get().map(|file| file.read_ahead(position, len));
     }
 

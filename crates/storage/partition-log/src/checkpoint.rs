@@ -1,4 +1,5 @@
-//! Kafka's checkpoint files: a version, a count, then that many lines; and the four of them at the top of a log dir.
+//! Kafka's checkpoint file format (a version, a count, then that many lines) and the four offset checkpoints in a log
+//! directory.
 
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
@@ -7,27 +8,28 @@ use std::fmt::Write;
 use std::path::Path;
 use types::{Offset, TopicPartition};
 
-/// Names of the offset checkpoints at the top of a log dir.
+/// File names of the offset checkpoints in a log directory.
 pub mod checkpoint_name {
-    /// Up to where each log is known to be on disk.
+    /// Each log's recovery point: the offset up to which it is known to be on disk.
     pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
     /// Each log's high watermark.
     pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
-    /// Log starts that no segment's name tells.
+    /// Log start offsets that cannot be derived from a segment's name.
     pub const LOG_START: &str = "log-start-offset-checkpoint";
-    /// Up to where each log is compacted.
+    /// The offset up to which each log is compacted.
     pub const CLEANER: &str = "cleaner-offset-checkpoint";
 }
 
-/// Offsets by partition, as one of the top-level files holds them.
+/// The contents of an offset checkpoint file: one offset per partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetCheckpoint(pub BTreeMap<TopicPartition, Offset>);
 
 impl OffsetCheckpoint {
-    /// Reads a file; a missing one is empty.
+    /// Reads a checkpoint file. A missing file is treated as empty.
     ///
     /// # Errors
-    /// Disk errors, and a malformed file.
+    ///
+    /// Fails on a disk error or if the file is malformed.
     pub fn load(disk: &dyn Disk, path: &Path) -> Result<OffsetCheckpoint, LogError> {
         let mut offsets = BTreeMap::new();
         for [topic, partition, offset] in read::<3>(disk, path)? {
@@ -40,10 +42,11 @@ impl OffsetCheckpoint {
         Ok(OffsetCheckpoint(offsets))
     }
 
-    /// Writes a file, whole or not at all.
+    /// Writes a checkpoint file atomically.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn store(&self, disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
         let mut lines = Lines::new(0);
         for (tp, offset) in &self.0 {
@@ -53,7 +56,7 @@ impl OffsetCheckpoint {
     }
 }
 
-/// The text of a checkpoint file.
+/// Builder for the text of a checkpoint file.
 pub(crate) struct Lines {
     version: u32,
     count: usize,
@@ -76,8 +79,10 @@ impl Lines {
     }
 }
 
-/// The words of each line of a checkpoint file of version 0. There are no lines when the file is missing, or empty as
-/// Kafka first makes it. Kafka fills it later by replacing the whole file, so a torn one is never empty.
+/// Reads a version 0 checkpoint file and returns the fields of each line.
+///
+/// A missing or empty file has no lines. Kafka creates the file empty and later replaces it whole, so an empty file is
+/// never the result of a torn write.
 pub(crate) fn read<const WORDS: usize>(disk: &dyn Disk, path: &Path) -> Result<Vec<[String; WORDS]>, LogError> {
     let Some(bytes) = disk.read(path).map_err(DiskError::on("read", path))? else { return Ok(Vec::new()) };
     let wrong = |what: &str| LogError::Malformed { path: path.to_owned(), what: what.to_owned() };
@@ -123,9 +128,9 @@ mod tests {
         assert_eq!(OffsetCheckpoint::load(&disk, &path).unwrap(), checkpoint);
     }
 
-    /// Kafka 4.4.0 that was killed in its first minute leaves three of its four files so.
+    /// Kafka 4.4.0 leaves three of its four checkpoint files empty if it is killed in its first minute.
     #[test]
-    fn a_file_that_kafka_has_made_and_not_written_yet_is_empty() {
+    fn empty_file_created_by_kafka_loads_as_empty() {
         let disk = FaultyMemDisk::new(1);
         let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT);
         disk.open(&path, OpenMode::Write).unwrap();
@@ -133,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn r22_a_torn_or_foreign_file_is_an_error_that_names_it() {
+    fn torn_or_malformed_file_is_an_error() {
         let disk = FaultyMemDisk::new(1);
         let path = Path::new("/c");
         for text in ["\n", "1\n0\n", "0\n", "0\n2\na 0 0\n", "0\n1\na 0\n", "0\n1\na x 0\n", "\u{1}\u{2}"] {

@@ -1,14 +1,16 @@
-//! Compaction: of each key the newest record stays (`cleanup.policy=compact`).
+//! Log compaction (`cleanup.policy=compact`): retains the latest record of each key.
 //!
-//! A cleaning reads the part of a log that was never cleaned and notes the newest offset of each key; then it writes
-//! all segments anew up to there, without what is superseded. It works on files that nobody appends to, and holds no
-//! lock of the log but to plan, and to put each new segment into the place of the old ones
-//! ([`Log::plan_cleaning`](crate::Log::plan_cleaning), [`Log::take_cleaned`](crate::Log::take_cleaned)). Batch by
-//! batch, its result is that of Kafka's cleaner.
+//! The cleaner scans the dirty part of a log to find the latest offset of each key, then rewrites all segments up to
+//! that point without the superseded records. It works only on closed segments, and holds the log's lock only to plan
+//! and to swap each new segment in ([`Log::plan_cleaning`](crate::Log::plan_cleaning),
+//! [`Log::take_cleaned`](crate::Log::take_cleaned)). Its output matches that of Kafka's cleaner batch for batch.
 //!
-//! Invariants: nothing above the last stable offset is touched. An aborted record supersedes nothing. The last batch of
-//! a producer that the broker still knows stays, if only its header. A marker stays as long as a batch of its
-//! transaction.
+//! Invariants:
+//!
+//! - Nothing above the last stable offset is modified.
+//! - An aborted record never supersedes another record.
+//! - The last batch of a producer that the broker still tracks is retained, if only as an empty header.
+//! - A transaction marker is retained as long as any batch of its transaction is.
 
 mod key_map;
 mod segment;
@@ -30,115 +32,116 @@ use std::sync::Arc;
 use transactions::Transactions;
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// Bytes that are read at a time.
+/// Read size in bytes.
 const READ: usize = 1 << 20;
 
-/// Limits of a cleaning.
+/// Parameters of the cleaner's key map.
 #[derive(Clone, Copy, Debug)]
 pub struct CleanLimits {
-    /// Memory for the map of keys (`log.cleaner.dedupe.buffer.size`).
+    /// Maximum size of the key map in bytes (`log.cleaner.dedupe.buffer.size`).
     pub map_bytes_max: usize,
-    /// A secret that no producer knows, so that none can make keys that are taken for another's.
+    /// Secret hash key, which prevents producers from crafting keys that collide with others.
     pub secret: (u64, u64),
 }
 
-/// How a cleaning shares its disk and its cores with producers.
+/// Throttles compaction so that it shares disk and CPU with producers.
 pub trait Pace {
-    /// Said before the disk is asked for something. Producers may wait for what the file system holds meanwhile.
+    /// Called before a disk operation, during which producers may block on the file system.
     fn at_disk(&self);
-    /// Said once `bytes` were read or written. It may wait before it returns.
+    /// Called after `bytes` were read or written. May block to throttle the cleaner.
     fn rest(&self, bytes: u64);
 }
 
-/// A segment as it is before a cleaning.
+/// An input segment of a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
     pub(crate) base: Offset,
-    /// Where the next one begins.
+    /// Base offset of the next segment.
     pub(crate) end: Offset,
     pub(crate) bytes: u64,
-    /// Bytes of its larger index.
+    /// Size in bytes of the segment's larger index.
     pub(crate) index_bytes: u64,
 }
 
-/// The last batch of a producer that the broker remembers; none when a marker is the last that it has written.
+/// The last write of a producer that the broker still tracks. `records_end` is `None` if that write was a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastOf {
     pub(crate) epoch: ProducerEpoch,
     pub(crate) records_end: Option<Offset>,
 }
 
-/// The part of a log that is to be cleaned, as it was when that was planned.
+/// Snapshot of the part of a log to compact, taken when the compaction was planned.
 #[derive(Clone, Debug)]
 pub struct CleaningPlan {
     pub(crate) folder: Folder,
     pub(crate) config: Arc<LogConfig>,
     pub(crate) now: Timestamp,
     pub(crate) sources: Vec<Source>,
-    /// From here on it was never cleaned.
+    /// The first dirty offset.
     pub(crate) dirty_from: Offset,
     pub(crate) producers: BTreeMap<ProducerId, LastOf>,
     pub(crate) aborted: Vec<TxnEntry>,
-    /// How often the log was cut before.
+    /// The log's truncation count at planning time.
     pub(crate) cuts: u64,
 }
 
 impl CleaningPlan {
-    /// The offset that it ends before.
+    /// Returns the exclusive end offset of the range to compact.
     #[must_use]
     pub fn end(&self) -> Offset {
         self.sources.last().map_or(self.dirty_from, |last| last.end)
     }
 
-    /// Bytes that are read.
+    /// Returns the total size of the input segments in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.sources.iter().map(|source| source.bytes).sum()
     }
 }
 
-/// A new segment, under names that do not count yet.
+/// A compacted segment that still has its temporary `.cleaned` file names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanedSegment {
-    /// Its first offset, and that of the first segment that it replaces.
+    /// Base offset, equal to that of the first segment it replaces.
     pub(crate) base: Offset,
-    /// It replaces those that begin before this.
+    /// Exclusive upper bound on the base offsets of the segments it replaces.
     pub(crate) end: Offset,
     pub(crate) size: u64,
     pub(crate) has_aborted: bool,
 }
 
-/// How much a cleaning has done.
+/// I/O statistics of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleaningTally {
-    /// Bytes read of old segments.
+    /// Bytes read from input segments.
     pub read_bytes: u64,
-    /// Bytes written to new ones.
+    /// Bytes written to new segments.
     pub written_bytes: u64,
 }
 
-/// A cleaning under way.
+/// A compaction in progress.
 pub struct Cleaning<'a> {
     disk: Arc<dyn Disk>,
     pace: &'a dyn Pace,
     plan: CleaningPlan,
     keys: KeyMap,
-    /// The same for records that were never cleaned, if there is room for it.
+    /// Bitmap of the latest offsets in the dirty range, if it fits in the memory limit.
     newest: Option<NewestOffsets>,
-    /// Up to here the newest offset of each key is known, exclusive.
+    /// Exclusive offset up to which the key map is complete.
     known_to: Offset,
     transactions: Transactions,
-    /// The sources that are left.
+    /// Indexes of the input segments that remain to be rewritten.
     left: Range<usize>,
     scratch: Scratch,
     tally: CleaningTally,
 }
 
 impl<'a> Cleaning<'a> {
-    /// Reads what was never cleaned, for the newest offset of each key.
+    /// Starts a compaction by scanning the dirty range for the latest offset of each key.
     ///
     /// # Errors
-    /// Those of the disk, and damage.
+    ///
+    /// Fails on a disk error or a corrupt batch.
     pub fn begin(
         disk: Arc<dyn Disk>,
         plan: CleaningPlan,
@@ -160,7 +163,7 @@ impl<'a> Cleaning<'a> {
         };
         cleaning.note_keys()?;
         cleaning.newest = cleaning.keys.newest_before(cleaning.known_to);
-        // Whole segments are written anew, with the one that the map was full in.
+        // Segments are rewritten whole, including the one in which the map filled up.
         let known = cleaning.plan.sources.partition_point(|source| source.base < cleaning.known_to);
         cleaning.left = 0..known;
         cleaning.transactions = Transactions::new(cleaning.plan.aborted.clone());
@@ -187,7 +190,7 @@ impl<'a> Cleaning<'a> {
         Ok(())
     }
 
-    /// Notes the keys of a batch; false when there is no room for them.
+    /// Adds the keys of a batch to the map. Returns false if the map is full.
     fn note_batch(&mut self, batch: &BatchView<'_>) -> Result<bool, ReadError> {
         let (header, from) = (&batch.header, self.plan.dirty_from);
         if header.is_control() {
@@ -210,11 +213,12 @@ impl<'a> Cleaning<'a> {
         Ok(true)
     }
 
-    /// Writes the next new segment; `None` when all is done. Each is to be taken into the log before the next is asked
-    /// for.
+    /// Writes the next compacted segment, or returns `None` when finished. Swap each segment into the log before
+    /// requesting the next.
     ///
     /// # Errors
-    /// Those of the disk, and damage.
+    ///
+    /// Fails on a disk error or a corrupt batch.
     pub fn next_segment(&mut self) -> Result<Option<CleanedSegment>, ReadError> {
         let group = self.next_group();
         let Some(first) = group.first().copied() else { return Ok(None) };
@@ -241,19 +245,19 @@ impl<'a> Cleaning<'a> {
         Ok(CleanedSegment { base: first.base, end, size, has_aborted })
     }
 
-    /// Up to where the log is clean once all new segments are in it.
+    /// Returns the offset up to which the log is clean once all new segments are swapped in.
     #[must_use]
     pub fn clean_to(&self) -> Offset {
         self.known_to
     }
 
-    /// How much was done by now.
+    /// Returns the I/O statistics so far.
     #[must_use]
     pub fn tally(&self) -> CleaningTally {
         self.tally
     }
 
-    /// Neighbours whose sizes, as they are now, fit one segment.
+    /// Takes the next run of adjacent segments whose sizes before compaction fit in one segment.
     fn next_group(&mut self) -> Vec<Source> {
         let sources = &self.plan.sources[self.left.clone()];
         let Some(first) = sources.first() else { return Vec::new() };
@@ -274,7 +278,7 @@ impl<'a> Cleaning<'a> {
         group
     }
 
-    /// Writes what is left of a batch.
+    /// Filters a batch and writes what remains of it.
     fn rewrite(&mut self, batch: &BatchView<'_>, new: &mut NewSegment<'_>) -> Result<(), ReadError> {
         let header = &batch.header;
         let now = self.plan.now;
@@ -308,18 +312,18 @@ impl<'a> Cleaning<'a> {
     }
 }
 
-/// Keeps the newest record of each key, and all of a marker's batch.
+/// Record filter that retains the latest record of each key and all records of control batches.
 struct Newest<'a> {
     keys: &'a KeyMap,
     newest: Option<&'a NewestOffsets>,
-    /// Records from here on stay as they are: no later ones are known.
+    /// Offset from which records are not deduplicated, because the key map does not cover them.
     known_to: Offset,
     now: Timestamp,
     header: &'a BatchHeader,
-    /// The batch is of an aborted transaction, or a marker that nothing needs.
+    /// Whether the whole batch is discarded: it is aborted, or is a marker that is no longer needed.
     is_void: bool,
     kept: Vec<bool>,
-    /// Records that the keys decide about, with their places among all.
+    /// Records that need a key map lookup, each with its index in `kept`.
     sought: Vec<(usize, Sought)>,
 }
 
@@ -328,7 +332,7 @@ impl Judge for Newest<'_> {
         let keeps = !self.is_void && (self.header.is_control() || !is_over(self.header, record, self.now));
         let is_known = keeps && !self.header.is_control() && record.offset < self.known_to;
         let Some(key) = record.key.filter(|_| is_known) else {
-            // A record without a key was written before the topic was compacted.
+            // A record without a key was written before compaction was enabled for the topic.
             return self.kept.push(keeps && !is_known);
         };
         let is_newest = self.newest.and_then(|newest| newest.has(record.offset));
@@ -347,13 +351,13 @@ impl Judge for Newest<'_> {
     }
 }
 
-/// Whether it is a tombstone that every reader has had time to see.
+/// Returns whether the record is a tombstone whose delete horizon has passed.
 fn is_over(header: &BatchHeader, record: &RecordView<'_>, now: Timestamp) -> bool {
     record.value.is_none() && header.has_delete_horizon() && header.base_timestamp <= now
 }
 
-/// Whether the batch is the last that its producer has written: it tells the sequence, or the epoch, that the next one
-/// has to follow.
+/// Returns whether the batch is its producer's last, which carries the sequence number or epoch that the next batch is
+/// validated against.
 fn is_last_of_producer(producers: &BTreeMap<ProducerId, LastOf>, header: &BatchHeader) -> bool {
     let last = producers.get(&header.producer_id).filter(|_| header.has_producer_id());
     last.is_some_and(|last| match last.records_end {
@@ -362,7 +366,7 @@ fn is_last_of_producer(producers: &BTreeMap<ProducerId, LastOf>, header: &BatchH
     })
 }
 
-/// Whether a marker commits; `None` for a control batch of another kind, or one without its record.
+/// Returns whether a marker is a commit. Returns `None` for other control batches and for a marker without its record.
 fn commits(batch: &BatchView<'_>) -> Option<bool> {
     let mut scratch = Vec::new();
     let record = batch.records(&mut scratch, 1 << 20).ok()?.next()?.ok()?;
@@ -373,7 +377,7 @@ fn commits(batch: &BatchView<'_>) -> Option<bool> {
     }
 }
 
-/// The batches of a segment's file, read from its start.
+/// Sequential reader of the batches in a segment file.
 struct SourceBatches<'a> {
     pace: &'a dyn Pace,
     file: Arc<dyn DiskFile>,
@@ -381,7 +385,7 @@ struct SourceBatches<'a> {
     bytes: u64,
     position: u64,
     buffer: Vec<u8>,
-    /// Where the next batch begins in the buffer.
+    /// Position of the next batch in the buffer.
     at: usize,
 }
 
@@ -395,7 +399,7 @@ impl Source {
 }
 
 impl SourceBatches<'_> {
-    /// The next batch, its checksum verified.
+    /// Returns the next batch after verifying its checksum.
     fn next(&mut self) -> Result<Option<BatchView<'_>>, ReadError> {
         if self.at == self.buffer.len() && self.position >= self.bytes {
             return Ok(None);
@@ -410,7 +414,7 @@ impl SourceBatches<'_> {
         Ok(Some(batch))
     }
 
-    /// Brings `len` bytes from the next batch's start on into the buffer, as far as the file has them.
+    /// Buffers at least `len` bytes from the start of the next batch, or up to the end of the file.
     fn hold(&mut self, len: usize) -> Result<(), DiskError> {
         if self.buffer.len() - self.at >= len || self.position >= self.bytes {
             return Ok(());
@@ -421,8 +425,8 @@ impl SourceBatches<'_> {
         let left = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX);
         let wanted = READ.max(len - held).min(left);
         self.buffer.resize(held + wanted, 0);
-        // Records in memory stay there: they are read twice, and a disk that is read makes producers wait for their
-        // syncs. Those that come from the disk have no other readers, and need not push the newest ones out of memory.
+        // Keep cached data cached: it is read twice, and disk reads delay producers' syncs. Data that came from disk
+        // has no other readers, so drop it rather than let it evict recent records.
         self.pace.at_disk();
         let is_cold = !self.file.is_in_memory(self.position, wanted);
         let read =

@@ -1,5 +1,5 @@
-//! Group commit of one log dir: everything that its logs have written becomes durable in one round; and the flush of
-//! whole logs, after which recovery need not look at them.
+//! Syncing for one log directory: group commit, which makes all its logs' writes durable in one round, and flushing of
+//! whole logs, after which recovery can skip them.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
@@ -7,38 +7,40 @@ use crate::ticket::{FlushTicket, SyncTicket};
 use crate::write_ahead::{WriteAhead, end_of_slice};
 use std::path::{Path, PathBuf};
 
-/// Up to this many dirty files are synced one by one, unless the round is small (docs/rfcs/0002-write-ahead.md has
-/// what was measured).
+/// Maximum number of dirty files that are synced directly instead of through the write-ahead file, unless the round is
+/// small. See docs/rfcs/0002-write-ahead.md for measurements.
 const FILES_MAX: usize = 2;
-/// In a busy log dir, a round of up to this many bytes goes to the write-ahead file even for one segment. A segment
-/// grows, so its sync has to write its length too.
+/// In a busy log directory, a round of up to this many bytes uses the write-ahead file even for a single segment,
+/// because syncing a growing segment must also write its length.
 const SMALL_ROUND_BYTES_MAX: u64 = 128 << 10;
-/// Up to this many files, or folders, are synced one by one where there is no write-ahead file to take them.
+/// Maximum number of files or directories synced individually when the write-ahead file cannot be used. Beyond this,
+/// the whole file system is synced.
 const SYNCS_MAX: usize = 8;
-/// A round with more bytes a segment than this is bound by the device, and writing them twice would cost more than a
-/// sync.
+/// Maximum average bytes per segment for a round to use the write-ahead file. Larger rounds are limited by device
+/// throughput, so writing the data twice costs more than a sync.
 const BYTES_PER_FILE_MAX: u64 = 256 << 10;
-/// A write-back follows a growing file this far, so that its round ends.
+/// Maximum number of newly appended bytes that a write-back follows, so that its round ends.
 const GROWTH_BYTES_MAX: u64 = 16 << 20;
 
 /// How a round was made durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Committed {
-    /// Nothing was to be done.
+    /// There was nothing to sync.
     Nothing,
     /// Each file was synced.
     Files,
-    /// By one sync of the write-ahead file.
+    /// The write-ahead file was synced once.
     WriteAhead,
-    /// By one sync of the file system.
+    /// The whole file system was synced once.
     FileSystem,
 }
 
-/// Makes all of `tickets` durable. `root` is the log dir that they belong to.
+/// Makes all `tickets` durable. `root` is their log directory.
 ///
 /// # Errors
-/// The first disk error of the log dir, in this round or anywhere else as far as its `write_ahead` was told. It must
-/// not be retried: the next sync would succeed without the lost pages (R25).
+///
+/// Returns the first disk error of the log directory, whether it occurred in this round or was reported to
+/// `write_ahead` from elsewhere. Do not retry: the next sync would succeed even though pages were lost.
 pub fn commit(
     disk: &dyn Disk,
     root: &Path,
@@ -119,8 +121,8 @@ fn sync_each<'a>(disk: &dyn Disk, root: &Path, tickets: impl Iterator<Item = &'a
     Ok(())
 }
 
-/// As [`write_back`], with the next slice under way, so that the device does not idle between two. It goes on with the
-/// bytes that are appended meanwhile: the sync that follows would write those in one piece.
+/// Writes back a range like [`write_back`], but keeps the next slice in flight so that the device does not idle between
+/// slices. Also covers bytes appended in the meantime, which the following sync would otherwise write in one piece.
 fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::io::Result<()> {
     let end_max = end + GROWTH_BYTES_MAX;
     file.begin_write_back(from, end_of_slice(from, end) - from)?;
@@ -143,19 +145,23 @@ fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<Committed, DiskError>
     Ok(Committed::FileSystem)
 }
 
-/// The first half of a flush: the files of all tickets. Then each log is told by [`crate::Log::name_flushed`].
+/// Performs the first half of a flush: syncs the files of all tickets. Afterward, call [`crate::Log::name_flushed`] on
+/// each log.
 ///
 /// # Errors
-/// The first disk error, which must not be retried (R25).
+///
+/// Returns the first disk error. A failed sync must not be retried.
 pub fn flush_files(disk: &dyn Disk, root: &Path, tickets: &[FlushTicket]) -> Result<(), DiskError> {
     let files: Vec<&PathBuf> = tickets.iter().flat_map(|ticket| &ticket.files).collect();
     sync_named(disk, root, &files)
 }
 
-/// Makes the bytes and lengths of files of the log dir `root` durable, many of them with one sync.
+/// Makes the contents and lengths of files in the log directory `root` durable. Many files are covered by one file
+/// system sync.
 ///
 /// # Errors
-/// The first disk error, which must not be retried (R25).
+///
+/// Returns the first disk error. A failed sync must not be retried.
 pub fn sync_files(disk: &dyn Disk, root: &Path, files: &[PathBuf]) -> Result<(), DiskError> {
     sync_named(disk, root, &files.iter().collect::<Vec<_>>())
 }
@@ -167,7 +173,7 @@ fn sync_named(disk: &dyn Disk, root: &Path, files: &[&PathBuf]) -> Result<(), Di
     for path in files {
         match disk.open(path, OpenMode::Read) {
             Ok(file) => file.sync_data().map_err(DiskError::on("sync", path))?,
-            // Retention or a deletion took it meanwhile: nobody misses its bytes.
+            // Retention or a deletion removed the file in the meantime, so its data is no longer needed.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(error) => return Err(DiskError::on("open", path)(error)),
         }
@@ -175,10 +181,11 @@ fn sync_named(disk: &dyn Disk, root: &Path, files: &[&PathBuf]) -> Result<(), Di
     Ok(())
 }
 
-/// The second half of a flush: the names. Then each log is told by [`crate::Log::on_flushed`].
+/// Performs the second half of a flush: syncs the directories. Afterward, call [`crate::Log::on_flushed`] on each log.
 ///
 /// # Errors
-/// The first disk error, which must not be retried (R25).
+///
+/// Returns the first disk error. A failed sync must not be retried.
 pub fn flush_names(disk: &dyn Disk, root: &Path, tickets: &[FlushTicket]) -> Result<(), DiskError> {
     let dirs = distinct(tickets.iter().flat_map(|ticket| &ticket.dirs));
     if dirs.len() > SYNCS_MAX {
@@ -187,8 +194,8 @@ pub fn flush_names(disk: &dyn Disk, root: &Path, tickets: &[FlushTicket]) -> Res
     dirs.iter().try_for_each(|dir| sync_folder(disk, dir))
 }
 
-/// Makes the names of a log's folder durable. A folder that is gone was renamed since, with its topic's removal:
-/// nothing in it matters any more, and the log dir is none the worse.
+/// Syncs a partition directory. A missing directory is not an error: it was renamed when its topic was deleted, so its
+/// contents no longer matter.
 fn sync_folder(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     match disk.sync_dir(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -1,52 +1,52 @@
-//! A deletion that is not carried out yet: files or a folder, renamed, that are removed after a while
-//! (`file.delete.delay.ms`).
+//! Pending deletions: renamed files or directories that are removed after `file.delete.delay.ms`.
 //!
-//! Until then consumers that were reading them read on. The removal takes the files away from them: a file that
-//! somebody has open keeps its disk space, and a consumer that is slow or paused may have an answer half read for
-//! minutes.
+//! Until then, consumers that were reading the files can continue. The removal closes the files even if they are still
+//! being read, because an open file keeps its disk space and a slow or paused consumer may leave a response half read
+//! for minutes.
 
 use crate::disk::{Disk, OpenFile};
 use crate::error::DiskError;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Files that a log gives up, because they are to be removed.
+/// Open files that a log has released for removal.
 #[derive(Debug, Default)]
 pub struct GivenUp(pub(crate) Vec<Arc<OpenFile>>);
 
-/// Something that was renamed and is to be removed.
+/// Renamed files or a renamed directory awaiting removal.
 #[derive(Debug)]
 pub struct Deletion {
-    /// The renamed files, or the renamed folder of a partition.
+    /// The renamed files, or the renamed partition directory.
     pub paths: Vec<PathBuf>,
-    /// How long to keep them, in milliseconds.
+    /// Delay before removal, in milliseconds.
     pub delay_ms: i64,
     is_folder: bool,
     files: GivenUp,
 }
 
 impl Deletion {
-    /// Segments' files.
+    /// Creates the deletion of segment files.
     pub(crate) fn of_files(paths: Vec<PathBuf>, files: GivenUp, delay_ms: i64) -> Deletion {
         Deletion { paths, delay_ms, is_folder: false, files }
     }
 
-    /// A partition's folder with all that is in it. `files` are those that its log had open.
+    /// Creates the deletion of a partition directory and its contents. `files` are the files that its log had open.
     #[must_use]
     pub fn of_folder(path: PathBuf, files: GivenUp, delay_ms: i64) -> Deletion {
         Deletion { paths: vec![path], delay_ms, is_folder: true, files }
     }
 
-    /// Whether somebody is in the middle of reading it.
+    /// Returns whether any of the files is currently being read.
     #[must_use]
     pub fn is_read(&self) -> bool {
         self.files.0.iter().any(|file| file.is_read())
     }
 
-    /// Removes it, also from under those who read it. A path that is gone already is fine.
+    /// Removes the files, even if they are still being read. Paths that no longer exist are ignored.
     ///
     /// # Errors
-    /// The first disk error; the rest is removed nevertheless.
+    ///
+    /// Returns the first disk error. The remaining paths are still removed.
     pub fn remove(&self, disk: &dyn Disk) -> Result<(), DiskError> {
         self.files.0.iter().for_each(|file| file.revoke());
         let mut failed = None;

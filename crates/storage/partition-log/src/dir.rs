@@ -1,4 +1,4 @@
-//! A log dir: its lock, identity, checkpoints, clean-shutdown marker, and the partitions in it.
+//! A log directory: its lock, identity, checkpoints, clean shutdown marker and partitions.
 
 use crate::checkpoint::{OffsetCheckpoint, checkpoint_name};
 use crate::disk::{Disk, DiskLock};
@@ -13,19 +13,19 @@ const META: &str = "meta.properties";
 const CLEAN: &str = ".kafka_cleanshutdown";
 const LOCK: &str = ".lock";
 
-/// The identity of a log dir: `meta.properties`, version 1.
+/// The identity of a log directory, stored in `meta.properties` (version 1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster_id: String,
-    /// The node.
+    /// The node ID.
     pub node_id: i32,
-    /// The dir itself (KIP-858); missing in dirs formatted before Kafka 3.7.
+    /// The directory ID (KIP-858). Missing in directories formatted before Kafka 3.7.
     pub directory_id: Option<Uuid>,
 }
 
 impl MetaProperties {
-    /// The file's text.
+    /// Returns the contents of the file.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = format!("#\nversion=1\ncluster.id={}\nnode.id={}\n", self.cluster_id, self.node_id);
@@ -35,10 +35,11 @@ impl MetaProperties {
         text
     }
 
-    /// Reads a file's text.
+    /// Parses the contents of the file.
     ///
     /// # Errors
-    /// A sentence that says what is missing.
+    ///
+    /// Returns a message that names the missing or invalid property.
     pub fn parse(text: &str) -> Result<MetaProperties, String> {
         let value = |key: &str| {
             let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
@@ -60,10 +61,11 @@ impl MetaProperties {
         Ok(MetaProperties { cluster_id: value("cluster.id").ok_or("cluster.id is missing")?, node_id, directory_id })
     }
 
-    /// Reads the file of a log dir; `None` when the dir is not formatted.
+    /// Reads the file from a log directory. Returns `None` if the directory is not formatted.
     ///
     /// # Errors
-    /// Disk errors; a malformed file.
+    ///
+    /// Fails on a disk error or if the file is malformed.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>, LogError> {
         let path = dir.join(META);
         let Some(bytes) = disk.read(&path).map_err(DiskError::on("read", &path))? else { return Ok(None) };
@@ -71,44 +73,47 @@ impl MetaProperties {
         parsed.map(Some).map_err(|what| LogError::Malformed { path, what })
     }
 
-    /// Writes the file of a log dir.
+    /// Writes the file to a log directory.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let path = dir.join(META);
         disk.replace(&path, self.to_text().as_bytes()).map_err(DiskError::on("write", &path))
     }
 }
 
-/// The marker that a clean stop leaves.
+/// The marker written by a clean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanShutdown {
-    /// The broker's epoch when it stopped (KIP-966), -1 when unknown.
+    /// The broker epoch at shutdown (KIP-966), or -1 if unknown.
     pub broker_epoch: i64,
 }
 
-/// A partition's folder.
+/// A partition directory, classified by its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionDir {
     /// In use.
     Live(TopicPartition),
     /// Renamed for removal.
     Deleted(TopicPartition),
-    /// A copy that another log dir is to take over (KIP-113).
+    /// A future replica that is being moved between log directories (KIP-113).
     Future(TopicPartition),
-    /// Found where the metadata says that it does not belong (KIP-858).
+    /// A stray replica, which according to the metadata does not belong here (KIP-858).
     Stray(TopicPartition),
 }
 
-/// Folders that a file system makes in its top folder, where a log dir often is. They are nobody's data.
+/// Directories that a file system creates at its root, which is often used as a log directory. They contain no user
+/// data.
 const OF_THE_FILE_SYSTEM: [&str; 1] = ["lost+found"];
 
-/// Whether a folder holds nothing that somebody has put there, so that it may become a log dir; one that is missing
-/// does not.
+/// Returns whether a directory has no user content and can therefore become a log directory. A missing directory counts
+/// as blank.
 ///
 /// # Errors
-/// Disk errors.
+///
+/// Fails on a disk error.
 pub fn is_blank(disk: &dyn Disk, path: &Path) -> Result<bool, DiskError> {
     match disk.names(path) {
         Ok(names) => Ok(names.iter().all(|(name, _)| OF_THE_FILE_SYSTEM.contains(&name.as_str()))),
@@ -117,7 +122,7 @@ pub fn is_blank(disk: &dyn Disk, path: &Path) -> Result<bool, DiskError> {
     }
 }
 
-/// Reads the name of a folder; `None` when it is no partition's.
+/// Parses a directory name. Returns `None` if it is not a partition directory.
 #[must_use]
 pub fn parse_partition_dir(name: &str) -> Option<PartitionDir> {
     let live = |name: &str| {
@@ -141,41 +146,42 @@ pub fn parse_partition_dir(name: &str) -> Option<PartitionDir> {
     live(name).map(PartitionDir::Live)
 }
 
-/// The state of a log dir as it was found.
+/// The state of a log directory when it was opened.
 #[derive(Clone, Debug)]
 pub struct LogDirState {
-    /// The marker of a clean stop; it is removed before the first write (R20).
+    /// The clean shutdown marker, which must be removed before the first write.
     pub clean: Option<CleanShutdown>,
     /// Recovery points by partition.
     pub recovery_points: OffsetCheckpoint,
     /// High watermarks by partition.
     pub high_watermarks: OffsetCheckpoint,
-    /// Log starts by partition.
+    /// Log start offsets by partition.
     pub log_starts: OffsetCheckpoint,
-    /// Up to where Kafka's cleaner has compacted each log.
+    /// Cleaner checkpoints by partition: the offset up to which each log is compacted.
     pub compacted: OffsetCheckpoint,
-    /// Partitions' folders, by name.
+    /// Partition directories with their names.
     pub partitions: Vec<(String, PartitionDir)>,
-    /// Folders that are no partition's and are left alone, without those of the file system.
+    /// Unrecognized directories, which are left untouched. Excludes those created by the file system.
     pub unknown: Vec<String>,
 }
 
-/// One log dir in use by this process.
+/// A log directory in use by this process.
 #[derive(Debug)]
 pub struct LogDir {
     disk: Arc<dyn Disk>,
-    /// Shared with the logs in it.
+    /// The directory's path, shared with the logs in it.
     path: Arc<Path>,
     meta: MetaProperties,
     lock: Mutex<Option<Box<dyn DiskLock>>>,
 }
 
 impl LogDir {
-    /// Locks a formatted log dir and reads what is in it. When it was not closed, all of it is on disk before this
-    /// returns.
+    /// Locks a formatted log directory and reads its state. After an unclean shutdown, all its data is synced to disk
+    /// before this returns.
     ///
     /// # Errors
-    /// Disk errors; a dir that is not formatted, or in use.
+    ///
+    /// Fails on a disk error, or if the directory is not formatted or is already in use.
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<(LogDir, LogDirState), LogError> {
         let meta = MetaProperties::load(disk.as_ref(), path)?;
         let meta = meta.ok_or_else(|| LogError::NotFormatted(path.to_owned()))?;
@@ -195,9 +201,9 @@ impl LogDir {
         };
         let names = disk.names(path).map_err(DiskError::on("list", path))?;
         let folders: Vec<String> = names.into_iter().filter(|(_, is_dir)| *is_dir).map(|(name, _)| name).collect();
-        // A process that was killed leaves what it had not synced in the page cache. Recovery would find it there, and
-        // readers see it, until a power cut takes it back: so it becomes durable before it is read. One sync for all,
-        // since it is not known what is dirty.
+        // A killed process leaves its unsynced data in the page cache. Recovery and consumers would see that data, but
+        // a power loss could still discard it, so make it durable before it is read. Sync the whole file system,
+        // because the dirty files are unknown.
         if state.clean.is_none() && !folders.is_empty() {
             disk.sync_filesystem(path).map_err(DiskError::on("sync the file system of", path))?;
         }
@@ -211,79 +217,85 @@ impl LogDir {
         Ok((LogDir { disk, path: Arc::from(path), meta, lock }, state))
     }
 
-    /// A log dir that could not be opened: unlocked, and not to be touched. Its id is not known.
+    /// Creates a placeholder for a log directory that could not be opened. It is not locked, has no directory ID and
+    /// must not be accessed.
     #[must_use]
     pub fn unopened(disk: Arc<dyn Disk>, path: &Path, cluster_id: &str, node_id: i32) -> LogDir {
         let meta = MetaProperties { cluster_id: cluster_id.to_owned(), node_id, directory_id: None };
         LogDir { disk, path: Arc::from(path), meta, lock: Mutex::default() }
     }
 
-    /// Leaves the dir to the next process, or the next node of this one: nothing is read or written there any more.
+    /// Releases the directory lock for another process, or another node in this process. The directory must not be
+    /// accessed afterward.
     pub fn release(&self) {
         self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Readies a dir that was not stopped cleanly, before any of its logs is opened: what its write-ahead file holds is
-    /// put at its place, for good. To be called once the marker is removed.
+    /// Durably replays the write-ahead file into the segments after an unclean shutdown. Call this after removing the
+    /// clean shutdown marker and before opening any log.
     ///
     /// # Errors
-    /// Disk errors; a damaged write-ahead file.
+    ///
+    /// Fails on a disk error or if the write-ahead file is corrupt.
     pub fn recover(&self) -> Result<Replayed, LogError> {
         replay(self.disk.as_ref(), &self.path)
     }
 
-    /// Removes a write-ahead file beside the marker of a clean stop: another program took over in between, and closed
-    /// the logs. True when there was one.
+    /// Removes a write-ahead file found alongside a clean shutdown marker, which means that another program has since
+    /// used the directory and closed the logs. Returns whether there was one.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn drop_write_ahead(&self) -> Result<bool, DiskError> {
         crate::write_ahead::remove(self.disk.as_ref(), &self.path)
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The folder of a partition in it.
+    /// Returns the subdirectory of a partition.
     #[must_use]
     pub fn folder(&self, tp: &TopicPartition) -> Folder {
         Folder::new(&self.path, &tp.to_string())
     }
 
-    /// A folder in it.
+    /// Returns the subdirectory with the given name.
     #[must_use]
     pub fn folder_named(&self, name: &str) -> Folder {
         Folder::new(&self.path, name)
     }
 
-    /// Its identity.
+    /// Returns the contents of `meta.properties`.
     #[must_use]
     pub fn meta(&self) -> &MetaProperties {
         &self.meta
     }
 
-    /// The disk that it is on.
+    /// Returns the disk that holds the directory.
     #[must_use]
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
     }
 
-    /// Gives a dir that was formatted before KIP-858 its id.
+    /// Assigns an ID to a directory that was formatted before KIP-858.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn set_directory_id(&mut self, id: Uuid) -> Result<(), DiskError> {
         self.meta.directory_id = Some(id);
         self.meta.store(self.disk.as_ref(), &self.path)
     }
 
-    /// Removes the marker of a clean stop: from here on a crash needs recovery (R20).
+    /// Removes the clean shutdown marker, so that a later crash triggers recovery.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn mark_in_use(&self) -> Result<(), DiskError> {
         let path = self.path.join(CLEAN);
         match self.disk.remove_file(&path) {
@@ -293,10 +305,11 @@ impl LogDir {
         }
     }
 
-    /// Writes the marker of a clean stop, after all logs were closed.
+    /// Writes the clean shutdown marker. Call this after all logs are closed.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn mark_clean(&self, marker: CleanShutdown) -> Result<(), DiskError> {
         let path = self.path.join(CLEAN);
         let text = serde_json::json!({ "version": 0, "brokerEpoch": marker.broker_epoch }).to_string();
@@ -306,25 +319,28 @@ impl LogDir {
     /// Writes one of the offset checkpoints; see [`checkpoint_name`].
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn store_checkpoint(&self, name: &str, offsets: &OffsetCheckpoint) -> Result<(), DiskError> {
         offsets.store(self.disk.as_ref(), &self.path.join(name))
     }
 
-    /// Whether what is at the path is still this log dir: beneath a disk that is unmounted, or where a folder was
-    /// removed, is none, and what was written there would be gone with the next start.
+    /// Checks that the log directory still exists at its path. If the disk was unmounted or the directory removed, data
+    /// written there would be gone on the next start.
     ///
     /// # Errors
-    /// When its `meta.properties` is not there, or the disk does not say.
+    ///
+    /// Fails if `meta.properties` is missing or cannot be accessed.
     pub fn check_present(&self) -> Result<(), DiskError> {
         let meta = self.path.join(META);
         self.disk.file_len(&meta).map(drop).map_err(DiskError::on("find", &meta))
     }
 
-    /// Whether there is a folder of a partition's name.
+    /// Returns whether the directory of partition `tp` exists.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn has_folder(&self, tp: &TopicPartition) -> Result<bool, DiskError> {
         let path = self.folder(tp).path();
         match self.disk.names(&path) {
@@ -334,25 +350,28 @@ impl LogDir {
         }
     }
 
-    /// Renames a partition's folder and returns its new path: `delete` for removal, `stray` for one that no topic owns.
-    /// `unique` makes the name unique. The new name is durable after [`LogDir::sync_names`].
+    /// Renames a partition directory and returns its new path. `why` is the suffix: `delete` for removal, or `stray`
+    /// for a partition that belongs to no topic. `unique` makes the name unique. The rename is durable after
+    /// [`LogDir::sync_names`].
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn rename_aside(&self, tp: &TopicPartition, unique: Uuid, why: &str) -> Result<PathBuf, DiskError> {
         let from = self.folder(tp).path();
         let suffix = format!("-{}.{:032x}-{why}", tp.partition, unique.0);
-        // A folder's name has at most 255 bytes, so a long topic's name is cut, as Kafka cuts it.
+        // Directory names are limited to 255 bytes, so truncate a long topic name as Kafka does.
         let topic = &tp.topic[..tp.topic.len().min(255 - suffix.len())];
         let to = self.path.join(format!("{topic}{suffix}"));
         self.disk.rename(&from, &to).map_err(DiskError::on("rename", &from))?;
         Ok(to)
     }
 
-    /// Makes the names of all folders durable.
+    /// Syncs the log directory, making the names of its subdirectories durable.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn sync_names(&self) -> Result<(), DiskError> {
         self.disk.sync_dir(&self.path).map_err(DiskError::on("sync", &self.path))
     }
@@ -361,7 +380,7 @@ impl LogDir {
 fn read_clean(disk: &dyn Disk, dir: &Path) -> Result<Option<CleanShutdown>, LogError> {
     let path = dir.join(CLEAN);
     let Some(bytes) = disk.read(&path).map_err(DiskError::on("read", &path))? else { return Ok(None) };
-    // Kafka before 4.0 left the file empty; only its presence counts then.
+    // Kafka before 4.0 left the file empty, in which case only its presence matters.
     let json: Option<serde_json::Value> = serde_json::from_slice(&bytes).ok();
     let broker_epoch = json.and_then(|json| json.get("brokerEpoch")?.as_i64()).unwrap_or(-1);
     Ok(Some(CleanShutdown { broker_epoch }))

@@ -1,4 +1,4 @@
-//! The one seam to the file system: low and dumb, so that a test can stand a faulty disk in its place.
+//! The file system abstraction. It is deliberately low-level, so that tests can substitute a disk that injects faults.
 
 use std::fmt::Debug;
 use std::io::{self, IoSlice};
@@ -17,117 +17,128 @@ pub use wrapper::{DiskFileWrapper, DiskWrapper};
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// It must exist and is only read.
+    /// Opens an existing file read-only.
     Read,
-    /// It must exist.
+    /// Opens an existing file for reading and writing.
     Existing,
-    /// It is made when missing.
+    /// Opens the file for reading and writing, creating it if missing.
     Write,
-    /// It is made when missing and emptied when not.
+    /// Creates the file, or truncates it if it exists.
     Truncate,
 }
 
-/// One name in a folder.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
-    /// The name alone.
+    /// The file name, without its directory.
     pub name: String,
-    /// Whether it is a folder.
+    /// Whether the entry is a directory.
     pub is_dir: bool,
-    /// Bytes, for a file.
+    /// The file size in bytes.
     pub len: u64,
 }
 
-/// Room on a disk, in bytes.
+/// Disk space, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// All of it.
+    /// Total capacity.
     pub total_bytes: u64,
-    /// Bytes that this process may still use.
+    /// Free space available to this process.
     pub usable_bytes: u64,
 }
 
-/// Held as long as a log dir is in use.
+/// A file lock, held while a log directory is in use.
 pub trait DiskLock: Send + Sync + Debug {}
 
 /// An open file.
 pub trait DiskFile: Send + Sync + Debug {
-    /// Reads into `buf` at `position`; fewer bytes only at the end of the file.
+    /// Reads into `buf` at `position`. Returns fewer bytes than requested only at the end of the file.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
-    /// Writes all of `bufs`, one after another, at `position`.
+    /// Writes all of `bufs` consecutively, starting at `position`.
     ///
     /// # Errors
-    /// Those of the system; some bytes may have been written.
+    ///
+    /// Returns any I/O error. Some bytes may have been written.
     fn write_all_at(&self, bufs: &[&[u8]], position: u64) -> io::Result<()>;
-    /// Makes the file's bytes and length durable.
+    /// Makes the file's contents and length durable.
     ///
     /// # Errors
-    /// Those of the system; the bytes must then be taken for lost (fsyncgate).
+    ///
+    /// Returns any I/O error. The unsynced data must then be considered lost (fsyncgate).
     fn sync_data(&self) -> io::Result<()>;
-    /// Cuts or extends the file.
+    /// Truncates or extends the file.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// The file's length.
+    /// Returns the file's length in bytes.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn len(&self) -> io::Result<u64>;
-    /// Whether the file is empty.
+    /// Returns whether the file is empty.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Whether a range can be read without waiting for a device; true where the system does not say.
+    /// Returns whether a range can be read without blocking on the device. Returns true if this cannot be determined.
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         let _ = (position, len);
         true
     }
-    /// Brings a range into memory; returns when it is there.
+    /// Loads a range into the page cache and waits until it is there.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
         let _ = (position, len);
         Ok(())
     }
-    /// Hands the written bytes of a range to the device, and returns when it has taken them. They are not durable
-    /// before [`DiskFile::sync_data`].
+    /// Writes the dirty pages of a range to the device and waits until it has accepted them. They are not durable until
+    /// [`DiskFile::sync_data`].
     ///
     /// # Errors
-    /// As of a sync. The system tells each error once, so the sync that follows would not report it (R25).
+    ///
+    /// Treat an error like a failed sync. The kernel reports each error only once, so the following sync would not
+    /// report it.
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         let _ = (position, len);
         Ok(())
     }
-    /// As [`DiskFile::write_back`], but does not wait for the device.
+    /// Starts a write-back like [`DiskFile::write_back`], but does not wait for the device.
     ///
     /// # Errors
-    /// As [`DiskFile::write_back`].
+    ///
+    /// Fails in the same cases as [`DiskFile::write_back`].
     fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
         let _ = (position, len);
         Ok(())
     }
-    /// Says that a range will not be read again soon, so that it need not push other pages out of memory. A hint,
-    /// without effect where the system knows none. Up to 2 MiB before the range may go with it.
+    /// Advises that a range will not be read again soon, so that it does not evict other pages from the page cache. Has
+    /// no effect on systems without such advice. Up to 2 MiB before the range may also be dropped.
     fn drop_behind(&self, position: u64, len: usize) {
         let _ = (position, len);
     }
-    /// Lets go of what is in memory and not waiting to be written, so that the next read tells what the device holds.
-    /// After a sync that failed, memory holds what the device never got, marked as written (fsyncgate).
+    /// Drops the file's clean pages from the page cache, so that the next read returns what is on the device. After a
+    /// failed sync, the cache holds pages that are marked clean but never reached the device (fsyncgate).
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn drop_cache(&self) -> io::Result<()> {
         Ok(())
     }
-    /// The system's handle, for sendfile; `None` for a file that is none of the system's.
+    /// Returns the file descriptor for `sendfile`, or `None` if this is not an operating system file.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
 }
 
@@ -136,96 +147,112 @@ pub trait Disk: Send + Sync + Debug {
     /// Opens a file.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
-    /// Opens a segment's file. A disk that bounds how many are open may close it again once the reader that this
-    /// returns is dropped.
+    /// Opens a segment file. A disk that limits the number of open segments may close it once the returned reader is
+    /// dropped.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {
         self.open(path, mode).map(first_reader)
     }
-    /// Makes a folder and those above it; one that exists is fine.
+    /// Creates a directory and any missing parents. Succeeds if it already exists.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
-    /// The entries of a folder, in order of name.
+    /// Returns the entries of a directory, sorted by name.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn list(&self, path: &Path) -> io::Result<Vec<Entry>>;
-    /// The names in a folder, in order, and whether each is a folder's. Lengths cost a call of the system each, and are
-    /// left out.
+    /// Returns the sorted names in a directory, each with whether it is a directory. Omits file sizes, which cost one
+    /// system call each.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
         Ok(self.list(path)?.into_iter().map(|entry| (entry.name, entry.is_dir)).collect())
     }
-    /// The bytes of a file.
+    /// Returns the size of a file in bytes.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.open(path, OpenMode::Read)?.len()
     }
-    /// When a file was last written to, by the system's wall clock.
+    /// Returns a file's modification time, by the system's wall clock.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn modified(&self, path: &Path) -> io::Result<Timestamp>;
-    /// Renames a file or folder, replacing a file of the new name.
+    /// Renames a file or directory, replacing any file with the new name.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a folder with all that is in it.
+    /// Removes a directory and its contents.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Makes the names in a folder durable.
+    /// Syncs a directory, making its entries durable.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Makes everything on the folder's file system durable.
+    /// Syncs the entire file system that contains `path`.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn sync_filesystem(&self, path: &Path) -> io::Result<()>;
-    /// From here on [`Disk::sync_filesystem`] with this folder tells of every write that failed. Without it, one that
-    /// somebody else was told of is passed over, as for a file that is opened after the error (errseq). For a folder
-    /// that another log dir shares its file system with.
+    /// Ensures that [`Disk::sync_filesystem`] on this directory reports every write error from now on. Otherwise it
+    /// would miss an error that was already reported to another caller, just as a file opened after the error does
+    /// (errseq). Needed if the directory shares its file system with another log directory.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn watch_filesystem(&self, path: &Path) -> io::Result<()> {
         let _ = path;
         Ok(())
     }
-    /// The room on the folder's file system.
+    /// Returns the total and usable space of the file system that contains `path`.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn space(&self, path: &Path) -> io::Result<Space>;
-    /// Locks a file for this process; `None` when another holds it.
+    /// Locks a file for this process. Returns `None` if it is already locked.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>>;
 
-    /// All bytes of a file; `None` when there is none.
+    /// Reads a whole file. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let file = match self.open(path, OpenMode::Read) {
             Ok(file) => file,
@@ -239,11 +266,12 @@ pub trait Disk: Send + Sync + Debug {
         Ok(Some(bytes))
     }
 
-    /// Replaces a small file so that after a crash it is the old or the new one, whole (R22): write, sync, rename, sync
-    /// the folder.
+    /// Atomically replaces a small file, so that a crash leaves either the old or the new version intact. Writes and
+    /// syncs a temporary file, renames it, and syncs the directory.
     ///
     /// # Errors
-    /// Those of the system.
+    ///
+    /// Returns any I/O error.
     fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let folder = path.parent().ok_or_else(|| io::Error::other("a file has a folder"))?;
         let mut temporary = path.as_os_str().to_owned();
@@ -257,16 +285,16 @@ pub trait Disk: Send + Sync + Debug {
     }
 }
 
-/// The reader of a file that was just opened.
+/// Returns a reader for a newly opened file.
 fn first_reader(file: Arc<dyn DiskFile>) -> SegmentReader {
     OpenFile::new(file).read().expect("a newly opened file is not shared yet")
 }
 
-/// Buffers of one write: a header and a payload, and some more. Further ones go with the next write.
+/// Maximum number of buffers per write: a header, a payload and a few more. Additional buffers go into the next write.
 const SLICES_MAX: usize = 4;
 
-/// The pieces of `bufs` as system slices, from `skip` bytes on and no more than `take` bytes. Allocates nothing: every
-/// append comes here.
+/// Returns I/O slices for at most `take` bytes of `bufs`, skipping the first `skip` bytes. Does not allocate, because
+/// every append calls it.
 fn slices<'a>(bufs: &[&'a [u8]], mut skip: usize, mut take: usize) -> ([IoSlice<'a>; SLICES_MAX], usize) {
     let mut out = [IoSlice::new(&[]); SLICES_MAX];
     let mut count = 0;

@@ -1,4 +1,5 @@
-//! Where each leader epoch began in a log (KIP-101): the `leader-epoch-checkpoint` file and the questions asked of it.
+//! The leader epoch cache (KIP-101): the start offset of each leader epoch in a log, stored in
+//! `leader-epoch-checkpoint`.
 
 use crate::checkpoint::{self, Lines};
 use crate::disk::{Disk, OpenMode};
@@ -6,31 +7,33 @@ use crate::error::{DiskError, LogError};
 use std::path::{Path, PathBuf};
 use types::{LeaderEpoch, Offset};
 
-/// An epoch and its first offset.
+/// A leader epoch and its start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// The first offset appended in it.
+    /// The first offset appended in this epoch.
     pub start: Offset,
 }
 
-/// The epochs of one log; both columns ascend strictly.
+/// The leader epoch history of one log. Epochs and start offsets are both strictly increasing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochs {
     entries: Vec<EpochEntry>,
 }
 
-/// The file's name in a partition's folder.
+/// Name of the checkpoint file in a partition directory.
 pub(crate) const FILE: &str = "leader-epoch-checkpoint";
-/// Not the name that [`Disk::replace`] uses, so that one cannot overtake the other.
+/// Name of the temporary file. Differs from the one that [`Disk::replace`] uses, so that the two writes cannot
+/// interfere.
 const BESIDE: &str = "leader-epoch-checkpoint.new.tmp";
 
 impl LeaderEpochs {
-    /// Reads the file of a partition's folder; a missing one is empty.
+    /// Reads the checkpoint file from a partition directory. A missing file is treated as empty.
     ///
     /// # Errors
-    /// Disk errors, and a malformed file.
+    ///
+    /// Fails on a disk error or if the file is malformed.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<LeaderEpochs, LogError> {
         let path = dir.join(FILE);
         let mut epochs = LeaderEpochs::default();
@@ -44,10 +47,11 @@ impl LeaderEpochs {
         Ok(epochs)
     }
 
-    /// Writes the file of a partition's folder.
+    /// Writes the checkpoint file to a partition directory.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let path: PathBuf = dir.join(FILE);
         disk.replace(&path, self.to_text().as_bytes()).map_err(DiskError::on("write", &path))
@@ -61,8 +65,8 @@ impl LeaderEpochs {
         lines.finish()
     }
 
-    /// The first part of [`LeaderEpochs::store`], so that many logs' files can be synced at once: writes beside the
-    /// file.
+    /// Writes the checkpoint to a temporary file and returns its path. This is the first step of
+    /// [`LeaderEpochs::store`], split out so that the files of many logs can be synced together.
     pub(crate) fn store_beside(&self, disk: &dyn Disk, dir: &Path) -> Result<PathBuf, DiskError> {
         let path = dir.join(BESIDE);
         let file = disk.open(&path, OpenMode::Truncate).map_err(DiskError::on("create", &path))?;
@@ -70,45 +74,45 @@ impl LeaderEpochs {
         Ok(path)
     }
 
-    /// The second part, once what was written beside is synced: puts it in the file's place. The folder is to be synced
-    /// then.
+    /// Renames the synced temporary file over the checkpoint file. The caller must then sync the directory.
     pub(crate) fn take_place(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let path = dir.join(BESIDE);
         disk.rename(&path, &dir.join(FILE)).map_err(DiskError::on("rename", &path))
     }
 
-    /// Notes that `epoch` begins at `start`; true when that is news. Entries that it contradicts are dropped.
+    /// Records that `epoch` starts at `start`, dropping any conflicting entries. Returns true if this added an entry.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || self.entries.last().is_some_and(|last| last.epoch == epoch && start >= last.start) {
             return false;
         }
         self.entries.retain(|entry| entry.epoch < epoch && entry.start < start);
-        // Most logs see one epoch or a few: a vector's first growth would hold four.
+        // Most logs have only one or a few epochs, and a vector's first growth would allocate four.
         self.entries.reserve_exact(1);
         self.entries.push(EpochEntry { epoch, start });
         true
     }
 
-    /// All entries, oldest first.
+    /// Returns all entries, oldest first.
     #[must_use]
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
-    /// The newest epoch.
+    /// Returns the latest epoch.
     #[must_use]
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// The epoch that `offset` was, or would be, appended in.
+    /// Returns the epoch in which `offset` was, or would be, appended.
     #[must_use]
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.entries.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
     }
 
-    /// The largest epoch that is at most `epoch`, and where it ended (KIP-279); `None` when the log knows none so old,
-    /// or `epoch` is newer than all it knows.
+    /// Returns the largest epoch that is at most `epoch`, with its end offset (KIP-279). If `epoch` is older than all
+    /// entries, it is returned with the start offset of the first one. Returns `None` if there are no entries, or
+    /// `epoch` is negative or newer than the latest.
     #[must_use]
     pub fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
         let latest = self.latest()?;
@@ -121,19 +125,20 @@ impl LeaderEpochs {
         let next = self.entries.iter().position(|entry| entry.epoch > epoch)?;
         match next.checked_sub(1) {
             Some(at) => Some((self.entries[at].epoch, self.entries[next].start)),
-            // Older than all that is left: everything of it ended where the first known epoch begins.
+            // An epoch older than all remaining entries ends where the first known epoch starts.
             None => Some((epoch, self.entries[next].start)),
         }
     }
 
-    /// Forgets what lies at or above `end`; true when something did.
+    /// Removes the entries that start at or after `end`. Returns true if any were removed.
     pub fn truncate_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start < end);
         before != self.entries.len()
     }
 
-    /// Forgets what lies below `start`, but for the epoch that holds it; true when something changed.
+    /// Removes the entries before `start`, except the one that contains it, which is moved up to `start`. Returns true
+    /// if anything changed.
     pub fn truncate_start(&mut self, start: Offset) -> bool {
         let covering = self.entries.iter().rposition(|entry| entry.start <= start);
         let Some(at) = covering else { return false };

@@ -1,76 +1,79 @@
-//! Faults of a log dir, and refusals of a log.
+//! Errors of log directories and of log operations.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset};
 
-/// The disk said no. Takes the log dir offline and is never retried into silence (R21, R25).
+/// An I/O error. It takes the log directory offline and is never retried, because a retry could hide data loss.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{action} {path}: {source}", path = path.display())]
 pub struct DiskError {
     /// The action that failed.
     pub action: &'static str,
-    /// On what.
+    /// The affected file or directory.
     pub path: PathBuf,
-    /// The system's error.
+    /// The underlying I/O error.
     pub source: Arc<std::io::Error>,
 }
 
 impl DiskError {
-    /// For `map_err`: what was being done to which file or folder.
+    /// Returns a `map_err` closure that attaches the action and path to an I/O error.
     pub fn on<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error) -> DiskError + use<'a> {
         move |source| DiskError { action, path: path.to_owned(), source: Arc::new(source) }
     }
 
-    /// As [`DiskError::on`], for a path that is only made when it is needed: the hot paths allocate nothing for it.
+    /// Works like [`DiskError::on`], but builds the path lazily so that hot paths do not allocate.
     pub(crate) fn at(action: &'static str, path: impl FnOnce() -> PathBuf) -> impl FnOnce(std::io::Error) -> DiskError {
         move |source| DiskError { action, path: path(), source: Arc::new(source) }
     }
 }
 
-/// Why a log cannot be opened or maintained.
+/// An error while opening or maintaining a log.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LogError {
-    /// The disk said no.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Bytes below the recovery point are damaged: they were synced once, so they are not thrown away (R26).
+    /// Data below the recovery point is corrupt. It was synced earlier, so it is reported rather than truncated.
     #[error("{path} is corrupt at byte {position}, in data that was already synced: {what}", path = path.display())]
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Where.
+        /// The byte position of the corruption.
         position: u64,
-        /// The damage, in words.
+        /// A description of the corruption.
         what: String,
     },
-    /// A text file of the log dir does not say what it should.
+    /// A text file in the log directory is malformed.
     #[error("{path} is malformed: {what}", path = path.display())]
     Malformed {
-        /// The file.
+        /// The malformed file.
         path: PathBuf,
-        /// The fault, and how to mend it.
+        /// What is wrong and how to fix it.
         what: String,
     },
-    /// A log dir without `meta.properties`.
+    /// The log directory has no `meta.properties`.
     #[error("the log dir {path} is not formatted: run `thalweg storage format`", path = .0.display())]
     NotFormatted(PathBuf),
-    /// A log dir that another process has locked.
+    /// Another process has locked the log directory.
     #[error("another process uses the log dir {path}", path = .0.display())]
     InUse(PathBuf),
 }
 
 impl LogError {
-    /// `path` does not say what it should, with what is wrong and what to do.
+    /// Creates an error for a malformed file. `what` describes the problem and how to fix it.
     pub fn malformed(path: impl Into<PathBuf>, what: impl std::fmt::Display) -> LogError {
         LogError::Malformed { path: path.into(), what: what.to_string() }
     }
 
-    /// The fault that takes the log dir offline without the node's others. As in Kafka, a dir that was not formatted or
-    /// that is in use has not failed: somebody has made a mistake, and the node does not start.
+    /// Converts this into a failure that takes only this log directory offline.
+    ///
+    /// As in Kafka, a directory that is unformatted or in use has not failed. That is an operator error, and the node
+    /// does not start.
     ///
     /// # Errors
-    /// `self`, when it is no fault of the log dir.
+    ///
+    /// Returns `self` if it is not a log directory failure.
     pub fn into_dir_fault(self) -> Result<DiskError, LogError> {
         let unreadable = |path: &Path, what: String| {
             let source = Arc::new(std::io::Error::new(std::io::ErrorKind::InvalidData, what));
@@ -84,56 +87,56 @@ impl LogError {
     }
 }
 
-/// Why a batch was not appended.
+/// An error while appending a batch.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The disk said no, now or before: the log takes nothing more.
+    /// A disk operation failed, now or earlier, and the log accepts no more appends.
     #[error("the log is offline: {0}")]
     Offline(DiskError),
-    /// The producer's epoch is older than one seen before (KIP-98).
+    /// The batch failed producer validation, for example because its producer epoch is stale (KIP-98).
     #[error(transparent)]
     Producer(#[from] crate::ProducerRefusal),
-    /// Batches that the answer depends on cannot be read back.
+    /// Earlier batches that are needed to validate this one are corrupt.
     #[error("the producer's earlier batches in the log are corrupt: {0}")]
     Damaged(record::BatchError),
-    /// A replicated batch does not follow the log's end.
+    /// A replicated batch does not start at the log end offset.
     #[error("a batch at offset {got} cannot follow the log's end at {expected}")]
     NotContiguous {
-        /// The log's end.
+        /// The log end offset.
         expected: Offset,
         /// The batch's base offset.
         got: Offset,
     },
-    /// The bytes are no batch.
+    /// The bytes are not a valid record batch.
     #[error("the batch is malformed: {0}")]
     Malformed(#[from] record::BatchError),
-    /// The batch's epoch is older than the log's.
+    /// The batch's leader epoch is older than the log's.
     #[error("epoch {got} is older than the log's, {current}")]
     StaleEpoch {
-        /// The log's newest epoch.
+        /// The log's latest leader epoch.
         current: LeaderEpoch,
-        /// The batch's.
+        /// The batch's leader epoch.
         got: LeaderEpoch,
     },
 }
 
-/// Why an offset cannot be read.
+/// An error while reading from a log.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The offset is below the log's start or above its end.
+    /// The offset is below the log start offset or above the log end offset.
     #[error("offset {offset} is out of range ({start} to {end})")]
     OutOfRange {
-        /// The offset that was asked for.
+        /// The requested offset.
         offset: Offset,
-        /// The log's start.
+        /// The log start offset.
         start: Offset,
-        /// The log's end.
+        /// The log end offset.
         end: Offset,
     },
-    /// The disk said no.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The bytes at the offset are no batch.
+    /// The bytes at the offset are not a valid record batch.
     #[error("the log is corrupt: {0}")]
     Corrupt(#[from] record::BatchError),
 }

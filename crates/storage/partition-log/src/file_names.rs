@@ -1,19 +1,19 @@
-//! The names of a log's files.
+//! File names of log segments.
 
 use std::path::{Path, PathBuf};
 use types::Offset;
 
-/// The name of a file of the segment that begins at `base`.
+/// Returns the name of a file of the segment with base offset `base`.
 pub(crate) fn name(base: Offset, suffix: &str) -> String {
     format!("{:020}.{suffix}", base.0)
 }
 
-/// A file of the segment that begins at `base`, in the partition's folder `dir`.
+/// Returns the path of a segment file in the partition directory `dir`.
 pub(crate) fn path(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
     dir.join(name(base, suffix))
 }
 
-/// The base offset that a segment's file name tells, and its suffix.
+/// Parses a segment file name into its base offset and suffix.
 #[must_use]
 pub fn offset_of_file(name: &str) -> Option<(Offset, &str)> {
     let (digits, suffix) = name.split_once('.')?;

@@ -1,13 +1,13 @@
-//! A partition's folder: the path of its log dir, which all logs of the dir share, and the folder's own name.
+//! The path of a partition directory, stored as a shared log directory path plus the directory's own name.
 //!
-//! A node may have a hundred thousand partitions, and a log dir's path may be long, so no log keeps a copy of the path.
-//! A file's path is composed when the file is opened, or when an error names it.
+//! A node can have a hundred thousand partitions and the log directory path can be long, so logs do not store their own
+//! copies of it. A file's path is built only when the file is opened or named in an error.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::Offset;
 
-/// Where the files of one log are.
+/// The directory that contains one log's files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Folder {
     log_dir: Arc<Path>,
@@ -15,31 +15,31 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// The folder `name` in `log_dir`, whose path is shared.
+    /// Creates the path of directory `name` in `log_dir`, sharing the log directory's path.
     #[must_use]
     pub fn new(log_dir: &Arc<Path>, name: &str) -> Folder {
         Folder { log_dir: Arc::clone(log_dir), name: Arc::from(name) }
     }
 
-    /// The log dir's path.
+    /// Returns the log directory's path.
     #[must_use]
     pub fn log_dir(&self) -> &Arc<Path> {
         &self.log_dir
     }
 
-    /// The folder's own name, such as `rides-7`.
+    /// Returns the directory's name, such as `rides-7`.
     #[must_use]
     pub fn name(&self) -> &Arc<str> {
         &self.name
     }
 
-    /// The folder's whole path.
+    /// Returns the directory's full path.
     #[must_use]
     pub fn path(&self) -> PathBuf {
         self.log_dir.join(&*self.name)
     }
 
-    /// The path of a file in the folder.
+    /// Returns the path of a file in the directory.
     #[must_use]
     pub fn join(&self, file: &str) -> PathBuf {
         let mut path = PathBuf::with_capacity(self.log_dir.as_os_str().len() + self.name.len() + file.len() + 2);
@@ -47,13 +47,14 @@ impl Folder {
         path
     }
 
-    /// The path of a file of the segment that begins at `base`.
+    /// Returns the path of a file of the segment with base offset `base`.
     pub(crate) fn file(&self, base: Offset, suffix: &str) -> PathBuf {
         self.join(&crate::file_names::name(base, suffix))
     }
 }
 
-/// A folder whose log dir's path nobody else shares: for a node's only log of its kind, and for tools and tests.
+/// Creates a directory whose log directory path is not shared. Intended for a node's only log of a kind, and for tools
+/// and tests.
 impl From<&Path> for Folder {
     fn from(path: &Path) -> Folder {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -74,7 +75,7 @@ mod tests {
     use types::Offset;
 
     #[test]
-    fn paths_are_composed_as_the_file_system_has_them() {
+    fn composed_paths_match_original() {
         for path in ["/d/t-0", "t-0", "a/b/t-0", "/t-0"] {
             let folder = Folder::from(Path::new(path));
             assert_eq!((folder.path().as_path(), &**folder.name()), (Path::new(path), "t-0"));

@@ -1,8 +1,8 @@
-//! The sparse indexes beside a segment: offset to position, timestamp to offset, and the aborted transactions.
+//! A segment's indexes: the sparse offset index and time index, and the aborted transaction index.
 //!
-//! New entries gather in memory and are written in order, a page at a time; old ones are looked up by reading, never by
-//! mapping: a mapped sparse file costs milliseconds and megabytes. The page that was looked up last stays in memory, so
-//! that a reader who goes on where it was costs no system call. There is no checksum, as in Kafka: a doubtful index is
+//! New entries are buffered in memory and written in order, one page at a time. Older entries are looked up with reads
+//! instead of `mmap`, because mapping a sparse file costs milliseconds and megabytes. The last page read stays in
+//! memory, so a sequential reader needs no system call. As in Kafka, indexes have no checksum; a suspect index is
 //! rebuilt.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
@@ -10,16 +10,16 @@ use crate::error::DiskError;
 use std::path::{Path, PathBuf};
 use types::{Offset, ProducerId, Timestamp};
 
-/// Entries that gather in memory before they are written, and that are read at once: one page of offset entries.
+/// Number of entries buffered before a write, and read at a time. Equals one page of offset index entries.
 const TAIL_MAX: usize = 512;
-/// Bytes of the largest page, of time entries.
+/// Size in bytes of the largest page, that of the time index.
 const PAGE_BYTES_MAX: usize = TAIL_MAX * 12;
 
 /// An entry of a sparse index.
 pub(crate) trait IndexEntry: Copy {
-    /// Bytes of an entry.
+    /// Size of an entry in bytes.
     const SIZE: usize;
-    /// The value that entries are ordered and looked up by.
+    /// Returns the value by which entries are ordered and looked up.
     fn key(self) -> i64;
     fn put(self, out: &mut Vec<u8>);
     fn get(bytes: &[u8]) -> Self;
@@ -28,9 +28,9 @@ pub(crate) trait IndexEntry: Copy {
 /// An entry of an `.index` file: 8 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetEntry {
-    /// Last offset of a batch, from the segment's base.
+    /// Last offset of a batch, relative to the segment's base offset.
     pub relative_offset: i32,
-    /// Where the batch begins in the `.log` file.
+    /// Position of the batch in the `.log` file.
     pub position: i32,
 }
 
@@ -39,7 +39,7 @@ pub struct OffsetEntry {
 pub struct TimeEntry {
     /// Largest timestamp of the segment so far.
     pub timestamp: Timestamp,
-    /// Last offset of the batch that has it, from the segment's base.
+    /// Last offset of the batch with that timestamp, relative to the segment's base offset.
     pub relative_offset: i32,
 }
 
@@ -48,11 +48,11 @@ pub struct TimeEntry {
 pub struct TxnEntry {
     /// The transaction's producer.
     pub producer_id: ProducerId,
-    /// Its first offset.
+    /// The transaction's first offset.
     pub first_offset: Offset,
-    /// The offset of its abort marker.
+    /// The offset of the transaction's abort marker.
     pub last_offset: Offset,
-    /// The last stable offset when it was aborted.
+    /// The last stable offset at the time of the abort.
     pub last_stable_offset: Offset,
 }
 
@@ -89,7 +89,7 @@ impl IndexEntry for TimeEntry {
 }
 
 impl TxnEntry {
-    /// Bytes of an entry.
+    /// Size of an entry in bytes.
     pub const SIZE: usize = 34;
 
     pub(crate) fn put(self, out: &mut Vec<u8>) {
@@ -99,7 +99,7 @@ impl TxnEntry {
         }
     }
 
-    /// The entries of a file's bytes; a cut last entry is left out.
+    /// Parses the entries of a file, ignoring an incomplete last entry.
     pub fn all(bytes: &[u8]) -> impl Iterator<Item = TxnEntry> {
         bytes.chunks_exact(Self::SIZE).map(|entry| {
             let number = |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("eight bytes"));
@@ -114,10 +114,10 @@ impl TxnEntry {
 }
 
 impl OffsetEntry {
-    /// Bytes of an entry in its file.
+    /// Size of an entry in bytes.
     pub const BYTES: usize = <Self as IndexEntry>::SIZE;
 
-    /// The entries of a file's bytes, without the zeros that a file allocated ahead ends in.
+    /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
     pub fn all(bytes: &[u8]) -> Vec<OffsetEntry> {
         ascending(bytes.chunks_exact(Self::SIZE).map(Self::get))
@@ -125,10 +125,10 @@ impl OffsetEntry {
 }
 
 impl TimeEntry {
-    /// Bytes of an entry in its file.
+    /// Size of an entry in bytes.
     pub const BYTES: usize = <Self as IndexEntry>::SIZE;
 
-    /// The entries of a file's bytes, without the zeros that a file allocated ahead ends in.
+    /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
     pub fn all(bytes: &[u8]) -> Vec<TimeEntry> {
         ascending(bytes.chunks_exact(Self::SIZE).map(Self::get))
@@ -150,40 +150,40 @@ fn shorter() -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "the index file is shorter than expected")
 }
 
-/// One sparse index: what is on disk and what still gathers.
+/// A sparse index, consisting of the entries on disk and those still buffered.
 #[derive(Clone, Debug)]
 pub(crate) struct Index<E> {
     on_disk: usize,
     tail: Vec<E>,
     last: Option<E>,
-    /// Where the last look-up on disk ended. Apart, since most logs at rest have none.
+    /// The last index page read from disk. Boxed because most idle logs have none.
     page: Option<Box<Page<E>>>,
 }
 
-/// Entries as they are on disk, from the one at `from` on.
+/// Consecutive entries read from disk, starting at index `from`.
 #[derive(Clone, Debug)]
 struct Page<E> {
     from: usize,
     entries: Vec<E>,
 }
 
-/// Tells from one page where the last entry that meets a condition is.
+/// Result of searching one page for the last entry that satisfies a condition.
 enum InPage<E> {
-    /// It is this one.
+    /// The entry is in the page.
     Found(E),
-    /// It comes before the page, and there may be none.
+    /// The entry is before the page, if it exists.
     Before,
-    /// It is the page's last or comes after it.
+    /// The entry is the page's last one or comes after it.
     After,
 }
 
 impl<E: IndexEntry> Index<E> {
-    /// An index without entries.
+    /// Creates an empty index.
     pub(crate) fn empty() -> Self {
         Self { on_disk: 0, tail: Vec::new(), last: None, page: None }
     }
 
-    /// The index in a file of `len` bytes; its last entry is read. `None` when the file cannot be trusted.
+    /// Opens an index file of `len` bytes and reads its last entry. Returns `None` if the file cannot be trusted.
     pub(crate) fn load(disk: &dyn Disk, path: &Path, len: u64) -> Result<Option<Self>, DiskError> {
         let on_disk = usize::try_from(len).unwrap_or(usize::MAX) / E::SIZE;
         if !len.is_multiple_of(E::SIZE as u64) {
@@ -193,13 +193,13 @@ impl<E: IndexEntry> Index<E> {
         if on_disk > 0 {
             index.last = Some(index.read_entry(disk, path, on_disk - 1)?);
         }
-        // A file that was allocated ahead and never trimmed ends in zeros.
+        // A file that was preallocated and never trimmed ends in zeros.
         let trusted = index.last.is_none_or(|last| last.key() > 0 || on_disk == 1);
         Ok(trusted.then_some(index))
     }
 
-    /// The first entries of a file of `len` bytes, as long as `holds` holds and there are entries, of which those that
-    /// hold come first. The zeros that a file allocated ahead ends in are none.
+    /// Loads the leading entries of a `len`-byte file for which `holds` is true. All such entries must precede the
+    /// others. The trailing zeros of a preallocated file are not entries.
     pub(crate) fn load_while(
         disk: &dyn Disk,
         path: &Path,
@@ -223,7 +223,7 @@ impl<E: IndexEntry> Index<E> {
         Ok(index)
     }
 
-    /// Cuts the file, which has `len` bytes, after the entries that were loaded.
+    /// Truncates the file, currently `len` bytes long, to the loaded entries.
     pub(crate) fn cut_file(&self, disk: &dyn Disk, path: &Path, len: u64) -> Result<(), DiskError> {
         let kept = (self.on_disk * E::SIZE) as u64;
         if kept == len {
@@ -251,12 +251,12 @@ impl<E: IndexEntry> Index<E> {
         self.last
     }
 
-    /// Bytes of the index, written or not.
+    /// Returns the size of the index in bytes, including buffered entries.
     pub(crate) fn bytes(&self) -> u64 {
         ((self.on_disk + self.tail.len()) * E::SIZE) as u64
     }
 
-    /// Adds an entry when it is beyond the last.
+    /// Appends an entry if its key is greater than the last one's.
     pub(crate) fn append(
         &mut self,
         disk: &dyn Disk,
@@ -271,7 +271,7 @@ impl<E: IndexEntry> Index<E> {
         if self.tail.len() >= TAIL_MAX { self.flush(disk, &path()) } else { Ok(()) }
     }
 
-    /// Writes what gathers. The file is not synced: after a crash the index is rebuilt.
+    /// Writes the buffered entries. Does not sync the file, because the index is rebuilt after a crash.
     pub(crate) fn flush(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
         if self.tail.is_empty() {
             return Ok(());
@@ -285,7 +285,7 @@ impl<E: IndexEntry> Index<E> {
         Ok(())
     }
 
-    /// The last entry whose key is at most `key`.
+    /// Returns the last entry whose key is at most `key`.
     pub(crate) fn floor(
         &mut self,
         disk: &dyn Disk,
@@ -295,7 +295,7 @@ impl<E: IndexEntry> Index<E> {
         self.floor_by(disk, path, |entry| entry.key() <= key)
     }
 
-    /// The last entry of those at the beginning for which `holds` holds.
+    /// Returns the last of the leading entries for which `holds` is true.
     pub(crate) fn floor_by(
         &mut self,
         disk: &dyn Disk,
@@ -322,7 +322,7 @@ impl<E: IndexEntry> Index<E> {
         }
         let path = &path();
         let file = disk.open(path, OpenMode::Read).map_err(DiskError::on("open", path))?;
-        // Most look-ups that leave the page go on to the next one.
+        // Most lookups that miss the cached page continue on the next one.
         if let (InPage::After, Some(page)) = (self.in_page(&holds), &self.page) {
             let next = page.from + page.entries.len() - 1;
             self.load_page(file.as_ref(), path, next)?;
@@ -344,7 +344,7 @@ impl<E: IndexEntry> Index<E> {
         Ok(found.checked_sub(1).map(|at| entries[at]))
     }
 
-    /// The last entry before `key` and the one after it, when what is in memory tells.
+    /// Returns the last entry before `key` and its successor, if both are in memory.
     pub(crate) fn known_around(&self, key: i64) -> Option<(E, E)> {
         let page = self.page.as_deref().map_or(&[][..], |page| &page.entries);
         [self.tail.as_slice(), page].into_iter().find_map(|entries| {
@@ -378,12 +378,12 @@ impl<E: IndexEntry> Index<E> {
         Ok(&page.entries)
     }
 
-    /// Lets the page of the last look-up go.
+    /// Drops the cached page.
     pub(crate) fn release(&mut self) {
         self.page = None;
     }
 
-    /// Drops the entries for which `beyond` holds, from the end.
+    /// Removes the trailing entries for which `beyond` is true.
     pub(crate) fn truncate(
         &mut self,
         disk: &dyn Disk,

@@ -1,9 +1,13 @@
-//! Kafka's log dirs, to the byte: segments with their indexes, producer state, leader epochs, checkpoints, recovery,
-//! retention.
+//! Partition logs in Kafka's exact on-disk format: segments and their indexes, producer state, leader epochs,
+//! checkpoints, recovery and retention.
 //!
-//! Invariants: a crash may take records at or above the recovery point, and recovery never truncates below it. An IO
-//! error fences its log for good. Nothing here spawns a thread, reads a clock or talks to anything but a [`Disk`]. The
-//! crate knows batches, not who sends or reads them.
+//! Invariants:
+//!
+//! - A crash can lose only records at or above the recovery point, and recovery never truncates below it.
+//! - An I/O error takes its log offline permanently.
+//!
+//! This crate spawns no threads, reads no clock, and does all I/O through a [`Disk`]. It handles record batches and
+//! knows nothing about producers' or consumers' connections.
 
 mod checkpoint;
 mod clean;

@@ -1,8 +1,11 @@
-//! The log of one partition: an ordered run of segments.
+//! The log of one partition: an ordered sequence of segments.
 //!
-//! Invariants: offsets ascend without reuse; the log start never passes the high watermark it was given; after an IO
-//! error the log takes nothing more (R21, R24); what lies below the recovery point is never truncated, only reported
-//! (R26).
+//! Invariants:
+//!
+//! - Offsets increase and are not reused.
+//! - The log start offset never passes the high watermark supplied by the caller.
+//! - After an I/O error, the log accepts no more appends.
+//! - Corruption below the recovery point is reported, never truncated.
 
 mod aborted;
 mod clean;
@@ -45,32 +48,33 @@ pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
 /// Options for opening a log.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// The partition's folder.
+    /// The partition directory.
     pub folder: Folder,
-    /// Its settings, shared with the topic's other logs.
+    /// The log configuration, shared with the topic's other logs.
     pub config: Arc<LogConfig>,
-    /// Up to where the log is known to be on disk.
+    /// The offset up to which the log is known to be on disk.
     pub recovery_point: Offset,
-    /// The log start of the checkpoint.
+    /// The checkpointed log start offset.
     pub log_start: Offset,
-    /// Below it the log was compacted, whatever the topic's policy is by now; 0 when it never was.
+    /// The offset below which the log has been compacted, regardless of the topic's current cleanup policy. 0 if it
+    /// never was.
     pub compacted_to: Offset,
-    /// Whether the log dir was stopped cleanly, so that nothing has to be scanned.
+    /// Whether the log directory was shut down cleanly, so that no recovery scan is needed.
     pub clean: bool,
 }
 
 /// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// Offset of its first record.
+    /// Offset of the batch's first record.
     pub first_offset: Offset,
-    /// Offset of its last record.
+    /// Offset of the batch's last record.
     pub last_offset: Offset,
-    /// Its append time under LogAppendTime, else [`Timestamp::NONE`].
+    /// The append time if the topic uses `LogAppendTime`, otherwise [`Timestamp::NONE`].
     pub log_append_time: Timestamp,
-    /// The log's start.
+    /// The log start offset.
     pub log_start_offset: Offset,
-    /// The batch repeats one that is in the log already; nothing was written.
+    /// Whether the batch duplicates one already in the log, in which case nothing was written.
     pub duplicate: bool,
 }
 
@@ -80,107 +84,108 @@ pub struct Log {
     disk: Arc<dyn Disk>,
     folder: Folder,
     config: Arc<LogConfig>,
-    /// At least one; the last is the active one.
+    /// The segments in offset order. Never empty; the last one is the active segment.
     segments: Vec<Segment>,
-    /// The first offset that is here.
+    /// The local log start offset.
     log_start: Offset,
-    /// Where the log starts, when its first records are in tiered storage only: below `log_start`.
+    /// The log start offset if the first records exist only in tiered storage. Always below `log_start`.
     tiered_start: Option<Offset>,
-    /// Up to where tiered storage holds the log; see `tiered`.
+    /// The offset up to which the log has been uploaded to tiered storage; see `tiered`.
     tiered_to: Offset,
     log_end: Offset,
     recovery_point: Offset,
-    /// Below it the log is clean. See [`LogOptions::compacted_to`].
+    /// The first dirty offset for compaction. See [`LogOptions::compacted_to`].
     compacted_to: Offset,
     producers: ProducerStates,
     epochs: LeaderEpochs,
-    /// Files beside the segments that the next flush syncs, since below the recovery point they are trusted: the base
-    /// offset in the file's name, and its suffix.
+    /// Index and snapshot files that the next flush must sync, because they are trusted below the recovery point. Each
+    /// is identified by base offset and suffix.
     unsynced: Vec<(Offset, &'static str)>,
-    /// Names of segments, or of what the next start needs to know whose they are, that are not on disk yet.
+    /// Whether the partition directory has unsynced entries for segments or for the file that identifies their topic.
     names_dirty: bool,
-    /// The folder was made, and its own name is not on disk yet.
+    /// Whether the partition directory was created but its entry in the log directory is not synced yet.
     folder_is_new: bool,
-    /// The epochs' file lacks an epoch that records were appended in. It is written with the next flush: recovery reads
-    /// the epochs of what is not flushed back from the batches.
+    /// Whether the leader epoch checkpoint lacks an epoch that has records. It is written by the next flush; until
+    /// then, recovery rebuilds the epochs from the batches.
     epochs_dirty: bool,
-    /// An epoch has begun that no record was appended in yet.
+    /// Whether the latest leader epoch has no records yet.
     epoch_pending: bool,
-    /// Something was written since the log was opened or flushed.
+    /// Whether anything was written since the log was opened or last flushed.
     touched: bool,
-    /// The log was flushed since it was opened or closed. A flush leaves out files that only a close writes.
+    /// Whether the log was flushed since it was opened or closed. A flush omits files that only a close writes.
     unclosed: bool,
-    /// The snapshot that the last flush wrote of the producers; the next one replaces it.
+    /// Offset of the producer snapshot written by the last flush. The next flush replaces it.
     flushed_snapshot: Option<Offset>,
-    /// How often the log was cut: a sync that began before says nothing of what was appended after.
+    /// Truncation counter. A sync that started before a truncation does not cover records appended after it.
     cuts: u64,
-    /// Where the log's bytes may be made durable before its segments are synced, as bytes of which topic.
+    /// The write-ahead file that can make appends durable before the segments are synced, and the topic ID to tag them
+    /// with.
     write_ahead: Option<(Arc<WriteAhead>, Uuid)>,
-    /// The newest record that was found since the log start was moved; see `newest`.
+    /// Cached search for the maximum timestamp since the log start offset moved; see `newest`.
     walked: Option<Box<newest::Walked>>,
-    /// The error after which nothing is taken any more.
+    /// The error that took the log offline.
     offline: Option<Box<DiskError>>,
 }
 
 impl Log {
-    /// The partition's folder.
+    /// Returns the partition directory.
     #[must_use]
     pub fn folder(&self) -> &Folder {
         &self.folder
     }
 
-    /// The first offset that can be read, here or from tiered storage.
+    /// Returns the log start offset: the first offset readable locally or from tiered storage.
     #[must_use]
     pub fn log_start(&self) -> Offset {
         self.tiered_start.unwrap_or(self.log_start)
     }
 
-    /// The offset that the next record gets.
+    /// Returns the log end offset, which the next record will get.
     #[must_use]
     pub fn log_end(&self) -> Offset {
         self.log_end
     }
 
-    /// Up to where the log is known to be on disk.
+    /// Returns the offset up to which the log is known to be on disk.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point
     }
 
-    /// Where its leader epochs began.
+    /// Returns the leader epoch history.
     #[must_use]
     pub fn epochs(&self) -> &LeaderEpochs {
         &self.epochs
     }
 
-    /// Its producers.
+    /// Returns the producer state.
     #[must_use]
     pub fn producers(&self) -> &ProducerStates {
         &self.producers
     }
 
-    /// Its settings.
+    /// Returns the log configuration.
     #[must_use]
     pub fn config(&self) -> &LogConfig {
         &self.config
     }
 
-    /// New settings, from the next append or retention pass on.
+    /// Replaces the configuration, effective from the next append or retention check.
     pub fn reconfigure(&mut self, config: impl Into<Arc<LogConfig>>) {
         self.config = config.into();
         if !self.config.tiered {
-            // From now on the log is what is here.
+            // Without tiered storage, the log consists only of its local segments.
             (self.tiered_start, self.tiered_to) = (None, Offset::ZERO);
         }
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of all segments in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.size).sum()
     }
 
-    /// How many segments there are.
+    /// Returns the number of segments.
     #[must_use]
     pub fn segment_count(&self) -> usize {
         self.segments.len()
@@ -192,21 +197,22 @@ impl Log {
         self.segments.last().map_or(self.log_end, |segment| segment.base)
     }
 
-    /// Why the log takes nothing any more, if so.
+    /// Returns the error that took the log offline, if any.
     #[must_use]
     pub fn offline(&self) -> Option<&DiskError> {
         self.offline.as_deref()
     }
 
-    /// Takes the log offline: its disk has failed elsewhere.
+    /// Takes the log offline because of a disk failure detected elsewhere.
     pub fn fail(&mut self, error: DiskError) {
         self.offline.get_or_insert_with(|| Box::new(error));
     }
 
-    /// Appends a validated batch as the leader: it gets the next offsets and `epoch`.
+    /// Appends a validated batch as the leader, assigning it the next offsets and `epoch`.
     ///
     /// # Errors
-    /// See [`AppendError`]; after a disk error the log is offline.
+    ///
+    /// See [`AppendError`]. A disk error takes the log offline.
     pub fn append(
         &mut self,
         now: Timestamp,
@@ -216,11 +222,13 @@ impl Log {
         self.append_as_leader(now, batch, epoch, Write::Through)
     }
 
-    /// As [`Log::append`], of a batch that is confirmed only after its commit or [`Log::write_out`]. Its bytes may
-    /// stay in memory until the log is read or asked for a ticket, so that many small batches cost one write.
+    /// Appends like [`Log::append`], but may buffer the batch in memory until the log is read or a sync ticket is
+    /// taken, so that many small batches cost one write. Acknowledge the batch only after its commit or
+    /// [`Log::write_out`].
     ///
     /// # Errors
-    /// As [`Log::append`]. An error of the write itself is that of the later call.
+    ///
+    /// Fails in the same cases as [`Log::append`]. A write error is returned by the later call that does the write.
     pub fn append_buffered(
         &mut self,
         now: Timestamp,
@@ -230,16 +238,17 @@ impl Log {
         self.append_as_leader(now, batch, epoch, Write::Buffered)
     }
 
-    /// Whether [`Log::append_buffered`] has left batches in memory.
+    /// Returns whether batches from [`Log::append_buffered`] are still buffered.
     #[must_use]
     pub fn has_buffered(&self) -> bool {
         self.segments.last().is_some_and(|segment| !segment.unwritten().is_empty())
     }
 
-    /// Writes what [`Log::append_buffered`] has left in memory.
+    /// Writes the batches buffered by [`Log::append_buffered`].
     ///
     /// # Errors
-    /// Disk errors, after which the log is offline.
+    ///
+    /// Fails on a disk error, which takes the log offline.
     pub fn write_out(&mut self) -> Result<(), DiskError> {
         let segment = self.segments.last_mut().expect("a log has a segment");
         segment.write_out(self.disk.as_ref(), &self.folder).inspect_err(|error| self.fail(error.clone()))
@@ -296,7 +305,7 @@ impl Log {
         self.or_offline(|log| log.write_or_fail(now, bytes, header, write))
     }
 
-    /// Runs a step of an append. Its error takes the log offline.
+    /// Runs one step of an append, and takes the log offline if it fails.
     fn or_offline<T>(&mut self, step: impl FnOnce(&mut Log) -> Result<T, DiskError>) -> Result<T, AppendError> {
         step(self).map_err(|error| {
             self.fail(error.clone());
@@ -315,10 +324,11 @@ impl Log {
             self.roll_at(self.log_end)?;
         }
         if header.base_offset > self.log_end && !self.active().segment.can_hold(header.last_offset()) {
-            // The leader's cleaner has left a gap that is wider than a segment's 32-bit relative offsets.
+            // Compaction on the leader left a gap that exceeds a segment's 32-bit relative offsets.
             self.roll_at(header.base_offset)?;
         }
-        // R04: the epoch's start is known after a crash, from the file or from its first record.
+        // The epoch's start offset survives a crash: it is recovered from the checkpoint or from the epoch's first
+        // batch.
         let is_new = self.epochs.assign(header.leader_epoch, header.base_offset);
         self.epochs_dirty |= std::mem::take(&mut self.epoch_pending) || is_new;
         self.touched = true;
@@ -329,7 +339,7 @@ impl Log {
         self.note_producer(header, bytes, now)
     }
 
-    /// Folds a batch that was written into the producers' state, and an abort into the transaction index.
+    /// Applies a written batch to the producer state, and adds an abort to the transaction index.
     fn note_producer(&mut self, header: &BatchHeader, bytes: &[&[u8]], now: Timestamp) -> Result<(), DiskError> {
         match self.fold_producer(header, bytes, now) {
             Some(aborted) => self.append_aborted(self.segments.len() - 1, aborted),
@@ -337,8 +347,8 @@ impl Log {
         }
     }
 
-    /// Folds a batch that was appended at `now` into the producers' state; returns the transaction that it aborts. Only
-    /// of a marker the bytes are looked at.
+    /// Applies a batch appended at `now` to the producer state, and returns the transaction that it aborts, if any.
+    /// `bytes` is read only for markers.
     fn fold_producer(&mut self, header: &BatchHeader, bytes: &[&[u8]], now: Timestamp) -> Option<TxnEntry> {
         if !header.has_producer_id() {
             return None;
@@ -368,8 +378,8 @@ impl Log {
         if segment.size == 0 {
             return Ok(false);
         }
-        // A place is kept for the time that closes the segment: Kafka maps no more than `segment.index.bytes`, and does
-        // not start when the active segment's index is longer.
+        // Reserve room for the final time index entry written on roll. Kafka maps at most `segment.index.bytes` and
+        // fails to start if the active segment's index is larger.
         if segment.size + header.size as u64 > config.segment_bytes
             || !segment.can_hold(header.last_offset())
             || segment.offsets.bytes() + 8 > config.segment_index_bytes
@@ -381,8 +391,8 @@ impl Log {
             crate::ReadError::Disk(error) => error,
             other => DiskError::on("read", &folder.path())(std::io::Error::other(other.to_string())),
         })?;
-        // By the records' own times, so that old ones may be copied in without a segment for each; by the clock where
-        // they have none.
+        // Measure age by record timestamps, so that copying in old records does not roll a segment for each. Use the
+        // clock if the records have no timestamps.
         let age = match first.filter(|first| first.0 >= 0) {
             Some(first) => header.max_timestamp.millis_since(first),
             None => now.millis_since(segment.begun_by(now)),
@@ -390,10 +400,11 @@ impl Log {
         Ok(age > config.segment_ms)
     }
 
-    /// Begins a new segment at the log's end, if the active one has records.
+    /// Starts a new segment at the log end offset, unless the active segment is empty.
     ///
     /// # Errors
-    /// Disk errors, after which the log is offline.
+    ///
+    /// Fails on a disk error, which takes the log offline.
     pub fn roll(&mut self) -> Result<(), DiskError> {
         if self.active().segment.size == 0 {
             return Ok(());
@@ -412,8 +423,8 @@ impl Log {
         segment.flush_indexes(disk.as_ref(), folder, true)?;
         let rolled = segment.base;
         if may_have_holes {
-            // R20: if a power cut kept the next segment and took the end of this one, recovery could not tell that hole
-            // from the cleaner's. So this segment is on disk before the next one exists.
+            // If a power loss kept the next segment but lost the tail of this one, recovery could not distinguish that
+            // gap from one left by compaction. So sync this segment before creating the next.
             let synced = segment.file(disk.as_ref(), folder)?.sync_data();
             synced.map_err(DiskError::at("sync", || folder.file(rolled, "log")))?;
         }
@@ -425,21 +436,23 @@ impl Log {
         Ok(())
     }
 
-    /// Once the recovery point has passed a segment its indexes are trusted, so they are synced with the segment.
+    /// Schedules a segment's indexes to be synced by the next flush, because they are trusted once the recovery point
+    /// passes the segment.
     fn sync_indexes_of(&mut self, base: Offset) {
         for suffix in ["index", "timeindex"] {
             self.sync_with_flush(base, suffix);
         }
     }
 
-    /// Lets the next flush sync a file. By name: a log at rest holds no descriptor.
+    /// Schedules a file to be synced by the next flush. Files are tracked by name, because an idle log holds no
+    /// descriptors.
     fn sync_with_flush(&mut self, base: Offset, suffix: &'static str) {
         if !self.unsynced.contains(&(base, suffix)) {
             self.unsynced.push((base, suffix));
         }
     }
 
-    /// Writes the producers' state before `offset`, also when there is none, as Kafka does.
+    /// Writes a snapshot of the producer state before `offset`. Like Kafka, writes one even if the state is empty.
     fn store_producers(&mut self, offset: Offset) -> Result<(), DiskError> {
         let file_path = self.folder.file(offset, SNAPSHOT);
         let file =
@@ -449,29 +462,29 @@ impl Log {
         Ok(())
     }
 
-    /// Lets ended transactions below the high watermark go.
+    /// Releases completed transactions below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.producers.on_high_watermark(high_watermark);
     }
 
-    /// Forgets idle producers.
+    /// Expires idle producer IDs.
     pub fn expire_producers(&mut self, now: Monotonic) {
         self.producers.expire(now, self.config.producer_id_expiration_ms);
     }
 
-    /// Lets the descriptors of clean segments go.
+    /// Closes the file descriptors of segments with no unsynced data.
     pub fn release_files(&mut self) {
         self.segments.iter_mut().for_each(Segment::release);
     }
 
-    /// Notes that `epoch` begins at the log's end. It is written with the first record of the epoch: an epoch without
-    /// records says nothing that a log without it does not.
+    /// Records that `epoch` starts at the log end offset. The entry is persisted only with the epoch's first record,
+    /// because an empty epoch carries no information.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch_pending |= self.epochs.assign(epoch, self.log_end);
     }
 
-    /// Forgets an epoch that has begun and that no record was appended in. A leader that has to follow another may
-    /// still get records of an earlier epoch.
+    /// Removes the latest epoch if it has no records. A leader that becomes a follower may still receive records from
+    /// an earlier epoch.
     pub fn forget_empty_epoch(&mut self) {
         if std::mem::take(&mut self.epoch_pending) {
             self.epochs.truncate_end(self.log_end);
@@ -479,13 +492,13 @@ impl Log {
     }
 }
 
-/// The active segment with the folder that its files are in.
+/// The active segment and its partition directory.
 struct Active<'l> {
     segment: &'l mut Segment,
     folder: &'l Folder,
 }
 
-/// When a batch whose newest time is `newest` was appended, if its topic says so.
+/// Returns `newest` as the append time if the batch uses `LogAppendTime`.
 fn append_time(header: &BatchHeader, newest: Timestamp) -> Timestamp {
     match header.timestamp_type() {
         TimestampType::LogAppendTime => newest,
@@ -493,7 +506,7 @@ fn append_time(header: &BatchHeader, newest: Timestamp) -> Timestamp {
     }
 }
 
-/// The coordinator's epoch of a transaction marker, and whether it commits.
+/// Returns a transaction marker's coordinator epoch and whether it is a commit.
 fn read_marker(header: &BatchHeader, bytes: &[&[u8]]) -> Option<(i32, bool)> {
     let whole: Vec<u8> = bytes.concat();
     assert!(whole.len() >= BATCH_OVERHEAD);
@@ -510,7 +523,7 @@ fn read_marker(header: &BatchHeader, bytes: &[&[u8]]) -> Option<(i32, bool)> {
     Some((marker.coordinator_epoch, commits))
 }
 
-/// A fault that is not the disk's.
+/// Creates a corruption error.
 fn corrupt(path: PathBuf, position: u64, what: impl std::fmt::Display) -> LogError {
     LogError::Corrupt { path, position, what: what.to_string() }
 }

@@ -1,6 +1,6 @@
-//! The settings of a log.
+//! Log configuration.
 
-/// The settings of a log, from its topic's configs.
+/// The configuration of a log, derived from its topic configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
     /// `segment.bytes`.
@@ -11,15 +11,15 @@ pub struct LogConfig {
     pub segment_index_bytes: u64,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u64,
-    /// `retention.ms`, or `local.retention.ms` of a tiered topic; -1 for ever.
+    /// `retention.ms`, or `local.retention.ms` for a tiered topic. -1 means no time limit.
     pub retention_ms: i64,
-    /// `retention.bytes`, or `local.retention.bytes` of a tiered topic; -1 for any size.
+    /// `retention.bytes`, or `local.retention.bytes` for a tiered topic. -1 means no size limit.
     pub retention_bytes: i64,
-    /// `remote.storage.enable`: retention drops only segments that tiered storage holds.
+    /// `remote.storage.enable`. If true, retention deletes only segments that are in tiered storage.
     pub tiered: bool,
-    /// `cleanup.policy` contains `delete`.
+    /// Whether `cleanup.policy` contains `delete`.
     pub delete: bool,
-    /// `cleanup.policy` contains `compact`: offsets may be missing.
+    /// Whether `cleanup.policy` contains `compact`, in which case offsets may have gaps.
     pub compact: bool,
     /// `min.cleanable.dirty.ratio`, in millionths.
     pub min_cleanable_millionths: u64,
@@ -31,16 +31,17 @@ pub struct LogConfig {
     pub delete_retention_ms: i64,
     /// `file.delete.delay.ms`.
     pub file_delete_delay_ms: i64,
-    /// `producer.id.expiration.ms`, counted by [`ProducerStates::expire`].
+    /// `producer.id.expiration.ms`, enforced by [`ProducerStates::expire`].
     pub producer_id_expiration_ms: i64,
-    /// `max.decompressed.message.bytes`: what one record of a compressed batch may hold when it is looked up by time.
+    /// `max.decompressed.message.bytes`: the maximum size of one record of a compressed batch during a timestamp
+    /// lookup.
     pub decompressed_bytes_max: usize,
-    /// Nothing, but in negative controls.
+    /// Safety checks to disable. Used only by negative controls in tests.
     pub disabled_checks: DisabledSafetyChecks,
 }
 
 impl Default for LogConfig {
-    /// Kafka's defaults.
+    /// Returns Kafka's defaults.
     fn default() -> Self {
         Self {
             segment_bytes: 1 << 30,
@@ -64,15 +65,16 @@ impl Default for LogConfig {
     }
 }
 
-/// Measures of recovery that are left out, so that a test can show that it would notice. The product leaves out none.
+/// Switches that disable safety measures, so that a test can show that it detects their absence. All measures are
+/// enabled in production.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DisabledSafetyChecks {
-    /// Indexes above the recovery point are taken as they are found.
+    /// Trust the indexes above the recovery point instead of rebuilding them.
     pub skip_index_rebuild: types::NegativeControl,
-    /// A torn tail stays where it is.
+    /// Leave a torn tail in place.
     pub skip_torn_tail_truncation: types::NegativeControl,
-    /// Producers are what the last snapshot says.
+    /// Use the last producer snapshot without replaying later batches.
     pub skip_producer_replay: types::NegativeControl,
-    /// The cleaner takes the records of aborted transactions for committed ones.
+    /// Make the cleaner treat aborted records as committed.
     pub skip_aborted_record_check: types::NegativeControl,
 }

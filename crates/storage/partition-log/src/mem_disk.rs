@@ -1,9 +1,9 @@
-//! A disk in memory that can fail, tear and crash, for tests and simulation. One seed gives one outcome.
+//! An in-memory disk with fault injection, for tests and simulation. It is deterministic for a given seed.
 //!
-//! A file has durable bytes and an ordered list of what was done since its last sync; a folder likewise has names. A
-//! power cut keeps what was synced and any part of the rest: torn and reordered writes, lengths that have grown over
-//! zeros, names that are lost. Faults can be put in at a chosen operation: errors of reads, writes and syncs, a full
-//! disk, flipped bits, and the power cut itself.
+//! Each file has durable contents and an ordered list of changes since its last sync, and each directory has the same
+//! for its entries. A power loss keeps what was synced and an arbitrary part of the rest, which can mean torn and
+//! reordered writes, files extended with zeros, and lost directory entries. Faults can be injected at a chosen
+//! operation: read, write and sync errors, a full disk, bit flips and power loss.
 
 mod file;
 mod names;
@@ -18,23 +18,23 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use types::{SeededRng, Timestamp};
 
-/// The room of a disk that is not limited.
+/// Free space of a disk without a limit, in bytes.
 const ROOM: u64 = 1 << 39;
 
-/// Files and folders in memory.
+/// An in-memory file system with fault injection.
 #[derive(Clone, Debug)]
 pub struct FaultyMemDisk {
     shared: Arc<Mutex<Shared>>,
 }
 
-/// A fault that strikes one operation.
+/// A fault that affects one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
-    /// A sync fails as on ext4: what it was to write is taken for written, and the next sync succeeds (fsyncgate).
+    /// A sync fails as on ext4: its dirty pages are marked clean, and the next sync succeeds (fsyncgate).
     Sync,
     /// A write fails with nothing written.
     Write,
-    /// A write fails after a part of it.
+    /// A write fails after writing part of its data.
     ShortWrite,
     /// A read fails.
     Read,
@@ -46,23 +46,23 @@ struct Shared {
     files: Vec<File>,
     names: Names,
     locked: BTreeSet<PathBuf>,
-    /// Operations left until every write and sync fails; `None` for never.
+    /// Number of operations left before every write and sync fails. `None` means never.
     fails_after: Option<u64>,
-    /// Faults, each with the number of operations of its kind that are still done before it strikes.
+    /// Pending faults, each with the number of matching operations to allow before it triggers.
     faults: Vec<(DiskFault, u64)>,
-    /// How many faults have struck.
+    /// Number of faults triggered so far.
     struck: u64,
-    /// Writes, syncs and changes of names so far.
+    /// Number of writes, syncs and directory changes so far.
     operations: u64,
-    /// Reads so far.
+    /// Number of reads so far.
     reads: u64,
-    /// Before which of them the power is cut.
+    /// Value of `operations` at which a power loss is simulated.
     cut_at: Option<u64>,
-    /// The disk that the cut left.
+    /// The disk state left by that power loss.
     cut: Option<FaultyMemDisk>,
-    /// Bytes by which files may still grow.
+    /// Free space in bytes.
     room: u64,
-    /// The time that a file gets when it is written to.
+    /// The modification time assigned to written files.
     now: Timestamp,
 }
 
@@ -86,7 +86,7 @@ impl Drop for MemLock {
     }
 }
 
-/// A poisoned lock only says that a test has failed already.
+/// Locks a mutex, ignoring poisoning, which only means that a test has already failed.
 fn hold<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -114,7 +114,7 @@ impl Shared {
         }
     }
 
-    /// Counts a write or sync; an error once the disk has failed.
+    /// Counts a write or sync, and returns an error if the disk has failed.
     fn touch(&mut self) -> io::Result<()> {
         if self.cut_at == Some(self.operations) {
             self.cut = Some(self.after_power_cut());
@@ -130,7 +130,7 @@ impl Shared {
         }
     }
 
-    /// Whether one of `kinds` strikes this operation, which is of all of them.
+    /// Returns the fault that triggers on this operation, if any. The operation matches all of `kinds`.
     fn strikes(&mut self, kinds: &[DiskFault]) -> Option<DiskFault> {
         let mut struck = None;
         self.faults.retain_mut(|(kind, left)| {
@@ -198,95 +198,96 @@ impl Shared {
 }
 
 impl FaultyMemDisk {
-    /// How many hold it: clones of it, and open files.
+    /// Returns the number of references to the disk, from clones and open files.
     #[cfg(test)]
     pub(crate) fn holders(&self) -> usize {
         Arc::strong_count(&self.shared)
     }
 
-    /// An empty disk.
+    /// Creates an empty disk.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { shared: Arc::new(Mutex::new(Shared::new(seed))) }
     }
 
-    /// Lets `operations` more writes and syncs succeed, and none after; `None` heals the disk.
+    /// Lets `operations` more writes and syncs succeed and fails all later ones. `None` clears the failure.
     pub fn fail_after(&self, operations: Option<u64>) {
         hold(&self.shared).fails_after = operations;
     }
 
-    /// Lets `fault` strike once, after `operations` more operations that it could strike.
+    /// Injects `fault` once, after `operations` more matching operations.
     pub fn inject(&self, fault: DiskFault, operations: u64) {
         hold(&self.shared).faults.push((fault, operations));
     }
 
-    /// Takes back the faults that have not struck.
+    /// Removes the faults that have not triggered yet.
     pub fn clear_faults(&self) {
         hold(&self.shared).faults.clear();
     }
 
-    /// How many faults have struck so far.
+    /// Returns the number of faults triggered so far.
     #[must_use]
     pub fn faults_struck(&self) -> u64 {
         hold(&self.shared).struck
     }
 
-    /// Lets files grow by `bytes` and no more; `None` for as much as they like.
+    /// Limits the free space to `bytes`. `None` removes the limit.
     pub fn limit_room(&self, bytes: Option<u64>) {
         hold(&self.shared).room = bytes.unwrap_or(ROOM);
     }
 
-    /// Sets the clock that files which are written to from now on are marked with.
+    /// Sets the modification time for subsequent writes.
     pub fn set_time(&self, now: Timestamp) {
         hold(&self.shared).now = now;
     }
 
-    /// Cuts the power before the operation after `operations` more. The program on this disk does not notice;
-    /// [`FaultyMemDisk::take_cut`] gives what the cut left.
+    /// Schedules a power loss after `operations` more operations. Code that uses this disk is unaffected;
+    /// [`FaultyMemDisk::take_cut`] returns the state that the power loss left.
     pub fn cut_power_after(&self, operations: u64) {
         let mut shared = hold(&self.shared);
         shared.cut_at = Some(shared.operations + operations);
     }
 
-    /// The disk that the cut left, once it has happened.
+    /// Returns the disk state left by the scheduled power loss, if it has occurred.
     #[must_use]
     pub fn take_cut(&self) -> Option<FaultyMemDisk> {
         hold(&self.shared).cut.take()
     }
 
-    /// Writes, syncs and changes of names so far.
+    /// Returns the number of writes, syncs and directory changes so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         hold(&self.shared).operations
     }
 
-    /// Reads so far.
+    /// Returns the number of reads so far.
     #[must_use]
     pub fn reads(&self) -> u64 {
         hold(&self.shared).reads
     }
 
-    /// The disk as it is found after a power cut now: synced names with their synced bytes, and any part of what was
-    /// not synced.
+    /// Returns the disk as it would be after a power loss now: everything synced, plus an arbitrary part of the rest.
     #[must_use]
     pub fn crash(&self) -> FaultyMemDisk {
         hold(&self.shared).after_power_cut()
     }
 
-    /// Replaces a file's bytes unnoticed, as a failing disk would.
+    /// Silently replaces a file's contents, as a failing disk would.
     ///
     /// # Panics
-    /// When there is no such file.
+    ///
+    /// Panics if the file does not exist.
     pub fn overwrite(&self, path: &Path, bytes: &[u8]) {
         let mut shared = hold(&self.shared);
         let Some(Node::File(number)) = shared.names.get(path) else { panic!("{} does not exist", path.display()) };
         shared.files[number] = File::synced_with(bytes.to_vec(), shared.now);
     }
 
-    /// Flips a bit of a file, in memory and on the platter.
+    /// Flips one bit of a file, in both its cached and its durable contents.
     ///
     /// # Panics
-    /// When there is no such file.
+    ///
+    /// Panics if the file does not exist.
     pub fn flip_bit(&self, path: &Path, at: usize, bit: u32) {
         let mut shared = hold(&self.shared);
         let Some(Node::File(number)) = shared.names.get(path) else { panic!("{} does not exist", path.display()) };
@@ -417,8 +418,8 @@ impl Disk for FaultyMemDisk {
         let fails = shared.strikes(&[DiskFault::Sync]).is_some();
         let Shared { files, rng, names, .. } = &mut *shared;
         if fails {
-            // Only this folder's files fail. The system would also report the error to a later sync of another folder's
-            // file, but this disk reports an error once.
+            // Fail only the files under this directory. A real kernel would also report the error to a later sync of a
+            // file in another directory, but this disk reports each error once.
             names.files_below(path)?.into_iter().for_each(|number| files[number].fail_sync(rng));
             return Err(eio("syncfs"));
         }

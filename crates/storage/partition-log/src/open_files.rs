@@ -1,22 +1,21 @@
-//! A bound on how many segments are open at once, so that ten thousand partitions need no ten thousand descriptors.
+//! Limits the number of open segments, so that ten thousand partitions do not need ten thousand file descriptors.
 //!
-//! A log keeps an [`OpenFile`] of a segment, which may be closed when the log asks for it again: the file is then
-//! opened once more by its name. The bound closes about the file that was not asked for the longest, by a clock over
-//! marks of use, so that asking takes no lock that others need. Files that somebody reads or syncs at the moment come
-//! on top.
+//! A log keeps an [`OpenFile`] for each segment and reopens the file by name if it has been closed. Files are evicted
+//! in approximately least recently used order by the CLOCK algorithm, so an access takes no shared lock. Files that are
+//! currently being read or synced may exceed the limit.
 //!
-//! The bound only knows the files and owns none: a file is closed with its log, and with its removal, whether it was
-//! used lately or not.
+//! The limiter holds only weak references. A file is closed when its log is dropped or the file is removed, regardless
+//! of recent use.
 //!
-//! A file with unsynced bytes may be closed, too. The bytes are the kernel's by then, and the commit opens the file
-//! again, as a flush does.
+//! A file with unsynced data can be closed too. The kernel already has that data, and a commit or flush reopens the
+//! file to sync it.
 
 use crate::disk::{Disk, DiskWrapper, OpenFile, OpenMode, SegmentReader};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-/// A poisoned lock only says that a thread has panicked: what it guards is whole at every moment.
+/// Locks a mutex. Poisoning is ignored, because the guarded state is always consistent.
 fn hold<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
     lock.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -28,13 +27,13 @@ struct Clock {
 }
 
 impl Clock {
-    /// Whether the file at the hand may be closed, or is closed already.
+    /// Returns whether the file at the clock hand can be evicted or is already closed.
     fn is_spare(&self) -> bool {
         self.files[self.hand].upgrade().is_none_or(|file| file.is_closed() || !file.take_use())
     }
 }
 
-/// A disk that has at most so many segments open, and those that somebody reads or syncs at the moment.
+/// A disk that limits the number of open segments. Segments that are being read or synced may exceed the limit.
 #[derive(Debug)]
 pub struct BoundedDisk {
     disk: Arc<dyn Disk>,
@@ -43,7 +42,7 @@ pub struct BoundedDisk {
 }
 
 impl BoundedDisk {
-    /// `disk`, with at most `files_max` segments open, at least one.
+    /// Wraps `disk` with a limit of `files_max` open segments (at least one).
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, files_max: usize) -> Self {
         Self { disk, files_max: files_max.max(1), clock: Mutex::default() }
@@ -56,7 +55,7 @@ impl BoundedDisk {
             clock.files.push(file);
             return;
         }
-        // Once around at most: a mark that the hand has taken is only set again by a log that asks meanwhile.
+        // Sweep at most once: a cleared use flag is set again only if a log accesses the file in the meantime.
         for _ in 0..clock.files.len() {
             if clock.is_spare() {
                 break;

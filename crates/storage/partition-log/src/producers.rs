@@ -1,8 +1,9 @@
-//! The producer state of a log (KIP-98). It holds the last batches of each idempotent producer, so that a retry is
-//! answered with its first offsets and a gap is refused. It also holds the open transactions, so that the last stable
-//! offset is known.
+//! Producer state of a log (KIP-98).
 //!
-//! The state is a fold over the log's batches; snapshots in Kafka's format only shorten the fold.
+//! Tracks the last batches of each idempotent producer, so that a retry gets its original offsets and a sequence gap is
+//! rejected. Also tracks open transactions, which determine the last stable offset.
+//!
+//! The state is derived by replaying the log's batches. Snapshots, in Kafka's format, only shorten the replay.
 
 mod snapshot;
 mod transactions;
@@ -14,21 +15,21 @@ use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Ti
 pub(crate) use snapshot::SUFFIX as SNAPSHOT;
 pub use transactions::NewTransaction;
 
-/// Batches remembered of each producer: what `max.in.flight.requests.per.connection` may be at most.
+/// Number of batches retained per producer, which is the maximum allowed `max.in.flight.requests.per.connection`.
 const BATCHES_MAX: usize = 5;
 
-/// A batch that a producer has appended.
+/// Metadata of a batch appended by a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerBatch {
-    /// Sequence number of its first record; -1 when only the last is known, as after loading a snapshot.
+    /// Sequence number of the first record. -1 if only the last is known, as can be the case after loading a snapshot.
     pub first_sequence: i32,
-    /// Sequence number of its last record.
+    /// Sequence number of the last record.
     pub last_sequence: i32,
-    /// Offset of its first record.
+    /// Offset of the first record.
     pub first_offset: Offset,
-    /// Offset of its last record.
+    /// Offset of the last record.
     pub last_offset: Offset,
-    /// Its max timestamp.
+    /// The batch's max timestamp.
     pub timestamp: Timestamp,
 }
 
@@ -47,23 +48,24 @@ impl ProducerBatch {
 /// The state of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerEntry {
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
-    /// Its last batches, oldest first; at most five.
+    /// The producer's last five batches at most, oldest first.
     pub batches: VecDeque<ProducerBatch>,
-    /// Timestamp of what it last wrote: its own clock's.
+    /// Timestamp of the producer's last write, by the producer's clock.
     pub last_timestamp: Timestamp,
-    /// When it was last heard of, by the broker's clock.
+    /// Time of the producer's last activity, by the broker's clock.
     pub(crate) last_heard: Timestamp,
-    /// Epoch of the coordinator that wrote its last marker; -1 when none did.
+    /// Epoch of the coordinator that wrote the producer's last marker, or -1 if there is none.
     pub coordinator_epoch: i32,
-    /// First offset of its open transaction.
+    /// First offset of the producer's open transaction.
     pub txn_first_offset: Option<Offset>,
     last_marker: transactions::LastMarker,
-    /// Since when nothing was heard of it: the first look for idle producers after it was heard of last; `None` before
-    /// that look.
+    /// Start of the idle period: the time of the first expiration check after the producer's last activity. `None`
+    /// until that check.
     idle_since: Option<Monotonic>,
-    /// Read from a snapshot, which keeps the last batch only: the log may hold more of the window than is known here.
+    /// Whether the entry came from a snapshot, which keeps only the last batch, so that the log may hold more of the
+    /// window.
     pub(crate) is_partial: bool,
 }
 
@@ -82,56 +84,56 @@ impl ProducerEntry {
         }
     }
 
-    /// Sequence number of the last record, -1 when there is none.
+    /// Returns the sequence number of the last record, or -1 if there is none.
     #[must_use]
     pub fn last_sequence(&self) -> i32 {
         self.batches.back().map_or(-1, |batch| batch.last_sequence)
     }
 }
 
-/// Why a producer's batch is refused.
+/// The reason why a producer's batch is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerRefusal {
-    /// A newer incarnation of the producer has written.
+    /// The producer is fenced: a newer producer epoch has written to the log.
     #[error("epoch {got} of producer {id} is older than {current}, which has written since")]
     Fenced {
-        /// The producer.
+        /// The producer ID.
         id: ProducerId,
-        /// The newest epoch.
+        /// The current producer epoch.
         current: ProducerEpoch,
-        /// The batch's epoch.
+        /// The batch's producer epoch.
         got: ProducerEpoch,
     },
-    /// Batches are missing before this one, or it is an old one that is no longer remembered.
+    /// There is a sequence gap before this batch, or it is an old batch that is no longer tracked.
     #[error("out-of-order sequence {got} from producer {id}; the last sequence was {last}")]
     OutOfOrder {
-        /// The producer.
+        /// The producer ID.
         id: ProducerId,
-        /// Sequence number of its last record.
+        /// Sequence number of the producer's last record.
         last: i32,
-        /// The batch's first sequence number.
+        /// The batch's base sequence.
         got: i32,
     },
-    /// A transactional batch, and no transaction that its coordinator knows to write here.
+    /// The batch is transactional, but the coordinator knows of no open transaction that includes this partition.
     #[error("producer {id} has no open transaction that includes this partition")]
     NoTransaction {
-        /// The producer.
+        /// The producer ID.
         id: ProducerId,
     },
-    /// A batch beside the open transaction of its producer.
+    /// The batch is not transactional, but its producer has an open transaction.
     #[error("producer {id} sent a non-transactional batch during an open transaction")]
     NotTransactional {
-        /// The producer.
+        /// The producer ID.
         id: ProducerId,
     },
-    /// A newer coordinator has ended a transaction of the producer.
+    /// The coordinator is fenced: a newer coordinator has written a marker for this producer.
     #[error("epoch {got} of the coordinator of producer {id} is older than {current}, which has written since")]
     CoordinatorFenced {
-        /// The producer.
+        /// The producer ID.
         id: ProducerId,
-        /// The newest epoch.
+        /// The current coordinator epoch.
         current: i32,
-        /// The marker's epoch.
+        /// The marker's coordinator epoch.
         got: i32,
     },
 }
@@ -150,18 +152,20 @@ impl From<ProducerRefusal> for Refusal {
     }
 }
 
-/// The producers of one log.
+/// The state of all producers of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerStates {
     producers: BTreeMap<ProducerId, ProducerEntry>,
     /// Open transactions by their first offset.
     open: BTreeMap<Offset, ProducerId>,
-    /// Ended transactions whose marker the high watermark has not passed: first offset and the marker's.
+    /// Completed transactions whose marker is not yet below the high watermark, as a map from first offset to marker
+    /// offset.
     ended: BTreeMap<Offset, Offset>,
 }
 
 impl ProducerStates {
-    /// The producers whose batches all lie before `offset`, so that a log that begins there cannot learn of them.
+    /// Returns the producers whose batches are all before `offset`, which a log starting there cannot learn about by
+    /// replay.
     #[must_use]
     pub fn before(&self, offset: Offset) -> ProducerStates {
         let is_before = |(_, entry): &(&ProducerId, &ProducerEntry)| {
@@ -174,12 +178,13 @@ impl ProducerStates {
         ProducerStates { producers, open, ended: BTreeMap::new() }
     }
 
-    /// Checks a batch against what is known.
+    /// Validates a batch's producer epoch and sequence number.
     ///
     /// # Errors
-    /// See [`ProducerRefusal`]. A retry is no error: the batch that it repeats is returned.
+    ///
+    /// See [`ProducerRefusal`]. A duplicate is not an error: the original batch is returned.
     pub fn check(&self, header: &BatchHeader) -> Result<Option<ProducerBatch>, ProducerRefusal> {
-        // Records that a coordinator writes in a producer's name have no sequence, and were checked before.
+        // Records that a coordinator writes on behalf of a producer have no sequence number and are already validated.
         if !header.has_producer_id() || header.base_sequence < 0 {
             return Ok(None);
         }
@@ -208,8 +213,8 @@ impl ProducerStates {
         if follows { Ok(None) } else { Err(ProducerRefusal::OutOfOrder { id, last, got }) }
     }
 
-    /// Folds a batch of the log in, which was appended at `now`. `marker` is the coordinator's epoch and whether it
-    /// commits, for a transaction marker. Returns the transaction that the marker ended: its first offset.
+    /// Applies a batch that was appended at `now`. For a transaction marker, `marker` holds the coordinator epoch and
+    /// whether it is a commit. Returns the first offset of the transaction that the marker completed, if any.
     pub fn apply(&mut self, header: &BatchHeader, marker: Option<(i32, bool)>, now: Timestamp) -> Option<Offset> {
         if !header.has_producer_id() {
             return None;
@@ -244,7 +249,8 @@ impl ProducerStates {
         None
     }
 
-    /// The first offset of a transaction that is open, or ended by a marker at or above `high_watermark`.
+    /// Returns the first unstable offset: the start of the earliest transaction that is open or whose marker is at or
+    /// above `high_watermark`.
     #[must_use]
     pub fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
         let ended = self.ended.iter().find(|(_, marker)| **marker >= high_watermark).map(|(first, _)| *first);
@@ -252,20 +258,20 @@ impl ProducerStates {
         open.into_iter().chain(ended).min()
     }
 
-    /// Whether producers that are still remembered have written transactions.
+    /// Returns whether any tracked producer has written a transaction.
     #[must_use]
     pub fn has_transactions(&self) -> bool {
         self.producers.values().any(|entry| entry.coordinator_epoch >= 0 || entry.txn_first_offset.is_some())
     }
 
-    /// Forgets ended transactions whose marker the high watermark has passed.
+    /// Drops completed transactions whose marker is below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         if !self.ended.is_empty() {
             self.ended.retain(|_, marker| *marker >= high_watermark);
         }
     }
 
-    /// The producer has sent a batch again that it had sent before.
+    /// Records a duplicate batch as producer activity.
     pub(crate) fn on_repeated(&mut self, id: ProducerId, now: Timestamp) {
         if let Some(entry) = self.producers.get_mut(&id) {
             entry.last_heard = now;
@@ -273,12 +279,12 @@ impl ProducerStates {
         }
     }
 
-    /// Forgets producers without an open transaction of which nothing was heard for `expiration_ms`.
+    /// Removes producers that have no open transaction and have been idle for `expiration_ms`.
     ///
-    /// No timestamp of a record counts, as it does in Kafka: a producer of old records would be forgotten while it
-    /// writes, and its next retry be appended twice. Nor does the wall clock, which may jump. Of a producer that is
-    /// read back after a start nobody can say when it was heard of, since Kafka may have written the snapshot, so it
-    /// counts as heard of then.
+    /// Unlike in Kafka, record timestamps are not used: a producer of old records would expire while it is writing, and
+    /// its next retry would be duplicated. The wall clock is not used either, because it can jump. A producer loaded at
+    /// startup counts as active at that time, because Kafka may have written the snapshot and its last activity is
+    /// unknown.
     pub fn expire(&mut self, now: Monotonic, expiration_ms: i64) {
         let is_live = |entry: &mut ProducerEntry| {
             let idle_since = *entry.idle_since.get_or_insert(now);
@@ -287,15 +293,15 @@ impl ProducerStates {
         self.producers.retain(|_, entry| is_live(entry));
     }
 
-    /// A producer of which only a part is known: its epoch, the first offset that is known, and how many batches are
-    /// missing.
+    /// For a producer with an incomplete window, returns its epoch, the first known offset and the number of missing
+    /// batches.
     pub(crate) fn partial(&self, id: ProducerId) -> Option<(ProducerEpoch, Offset, usize)> {
         let entry = self.producers.get(&id).filter(|entry| entry.is_partial)?;
         let first = entry.batches.front()?;
         Some((entry.epoch, first.first_offset, BATCHES_MAX.saturating_sub(entry.batches.len())))
     }
 
-    /// Completes a window with the batches, oldest first, that the log holds before those that are known.
+    /// Completes a producer's window with the batches that precede the known ones, given oldest first.
     pub(crate) fn complete(&mut self, id: ProducerId, earlier: impl DoubleEndedIterator<Item = BatchHeader>) {
         let Some(entry) = self.producers.get_mut(&id) else { return };
         entry.is_partial = false;
@@ -304,12 +310,12 @@ impl ProducerStates {
         }
     }
 
-    /// All producers, by id.
+    /// Returns all producers, ordered by ID.
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
         self.producers.iter().map(|(id, entry)| (*id, entry))
     }
 
-    /// Whether nothing is known.
+    /// Returns whether no producers are tracked.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty()

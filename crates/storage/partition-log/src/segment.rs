@@ -1,7 +1,7 @@
-//! One segment: a `.log` file and its indexes.
+//! A log segment: a `.log` file and its indexes.
 //!
-//! The file is opened when first needed and may be let go while idle, so that a resting partition holds no descriptor;
-//! or be closed under the segment when too many are open.
+//! The file is opened on first use. It can be released while idle, so that an idle partition holds no descriptor, or be
+//! closed externally when too many files are open.
 
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, SegmentReader};
 use crate::error::{DiskError, ReadError};
@@ -12,84 +12,84 @@ use record::{BATCH_OVERHEAD, BatchError, BatchHeader};
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
-/// Bytes read at a time while looking for a batch.
+/// Read size in bytes when scanning for a batch.
 const SCAN: usize = 4 * 1024;
-/// Entries of an index that are at least this far apart stand for a batch each, as long as the interval was not set
-/// larger.
+/// Index entries at least this many bytes apart correspond to one batch each, unless the index interval is larger.
 const LARGE: u64 = 4 * SCAN as u64;
 
-/// Bytes at the end of the log that count as recent.
+/// Number of bytes at the end of the log that are assumed to be in the page cache.
 const RECENT_BYTES: u64 = 4 << 20;
 
-/// Batches up to this size may wait in a segment's buffer. To copy a larger one costs more than its own write.
+/// Maximum size of a buffered batch. Copying a larger one costs more than writing it separately.
 const BUFFERED_BATCH_BYTES_MAX: usize = 16 << 10;
-/// The most that the buffer holds.
+/// Maximum size of the write buffer in bytes.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
-/// A new buffer has room for so many batches like its first. Producers have five in flight, and the first is mostly
-/// written at once.
+/// Initial buffer capacity, in batches the size of the first. Producers have five batches in flight, and the first is
+/// usually written immediately.
 const BUFFERED_BATCHES_USUAL: usize = 4;
 
-/// When the bytes of an append reach the file.
+/// When the bytes of an append are written to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Write {
-    /// Before it returns, in one write with the buffered ones if it is small.
+    /// Before the append returns. A small batch is written together with the buffered ones.
     Through,
-    /// At the latest when the file is read or synced next, in one write with those that follow.
+    /// No later than the next read or sync, together with the batches that follow.
     Buffered,
-    /// With [`Segment::write_last`], or never after [`Segment::fail`]. The caller has to call one of the two before
-    /// any other use of the file.
+    /// By [`Segment::write_last`], or never after [`Segment::fail`]. The caller must call one of the two before any
+    /// other use of the file.
     ByCaller,
 }
 
-/// A batch's place in a segment.
+/// A batch header and its position in a segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Located {
     pub(crate) position: u64,
     pub(crate) header: BatchHeader,
 }
 
-/// The last batches of a segment, which its file lacks yet.
+/// The segment's last batches, which are not written to its file yet.
 #[derive(Debug, Default)]
 struct Unwritten {
     bytes: Vec<u8>,
-    /// The error of their write, which is not tried again (R25).
+    /// The error from writing the batches. A failed write is never retried.
     failure: Option<DiskError>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
-    /// Bytes of whole batches in the `.log` file, and in `unwritten`.
+    /// Size in bytes of all complete batches, in the `.log` file and in `unwritten`.
     pub(crate) size: u64,
-    /// Every use of the file writes these first. Few segments have any, so the rest keep room for a pointer only.
+    /// Buffered batches, written before any other use of the file. Boxed because few segments have any.
     unwritten: Option<Box<Unwritten>>,
     pub(crate) offsets: Index<OffsetEntry>,
     pub(crate) times: Index<TimeEntry>,
     bytes_since_index: u64,
-    /// Largest timestamp and the last offset of its batch; not known yet for a segment that was only listed.
+    /// The largest timestamp and the last offset of its batch. `None` until computed, for a segment loaded from a
+    /// directory listing.
     max_timestamp: Option<(Timestamp, Offset)>,
-    /// Max timestamp of the first batch, which the age of the segment counts from.
+    /// Max timestamp of the first batch, from which the segment's age is measured.
     first_timestamp: Option<Timestamp>,
-    /// Where that is none: when the first batch was appended that this process knows of; `NONE` before.
+    /// Time of this process's first append, used for the age if the first batch has no timestamp. `NONE` until then.
     begun: Timestamp,
     file: Option<Arc<OpenFile>>,
-    /// Where the first batch begins that was appended since the segment was opened; `u64::MAX` when none was.
+    /// Position of the first batch appended since the segment was opened, or `u64::MAX` if there is none.
     appended_from: u64,
-    /// Where the bytes begin that no ticket was made for yet.
+    /// Position of the first byte not yet covered by a sync ticket.
     dirty_from: Option<u64>,
     /// Whether bytes were written since the last flush.
     pub(crate) is_unflushed: bool,
-    /// Whether there may be a `.txnindex` file: most logs know of no transaction, and no fetch need look.
+    /// Whether a `.txnindex` file may exist. Most logs have no transactions, so their fetches skip the lookup.
     pub(crate) has_aborted: bool,
 }
 
-/// As [`Segment::can_hold`], of a segment that begins at `base`.
+/// Returns [`Segment::can_hold`] for a segment with base offset `base`.
 pub(crate) fn is_in_reach(base: Offset, offset: Offset) -> bool {
     offset.0.checked_sub(base.0).is_some_and(|relative| (0..=i64::from(i32::MAX)).contains(&relative))
 }
 
 impl Segment {
-    /// A new, empty segment; its files are made at once, so that Kafka finds them.
+    /// Creates an empty segment. All its files are created immediately, so that Kafka can find them.
     pub(crate) fn create(disk: &dyn Disk, folder: &Folder, base: Offset) -> Result<Segment, DiskError> {
         let log = folder.file(base, "log");
         let file = disk.open_segment(&log, OpenMode::Truncate).map_err(DiskError::on("create", &log))?;
@@ -104,7 +104,7 @@ impl Segment {
         })
     }
 
-    /// A segment that a listing showed, with empty indexes.
+    /// Creates a segment from a directory listing, with empty indexes.
     pub(crate) fn listed(base: Offset, size: u64) -> Segment {
         Segment {
             base,
@@ -124,14 +124,14 @@ impl Segment {
         }
     }
 
-    /// The file, for work that is done before the log is asked for anything else.
+    /// Returns the file, for work that finishes before the next operation on the log.
     pub(crate) fn file(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Arc<dyn DiskFile>, DiskError> {
         self.write_out(disk, folder)?;
         self.descriptor(disk, folder)
     }
 
-    /// Writes the buffered batches to the file. Once that has failed, every later call returns the same error. So a
-    /// failure that a read has met also fails the next commit, which takes the log dir offline.
+    /// Writes the buffered batches to the file. After a failure, every later call returns the same error, so a failure
+    /// during a read also fails the next commit and takes the log directory offline.
     pub(crate) fn write_out(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<(), DiskError> {
         let Some(unwritten) = &self.unwritten else { return Ok(()) };
         if let Some(failure) = &unwritten.failure {
@@ -148,12 +148,12 @@ impl Segment {
         written
     }
 
-    /// Its last batches have not reached the file. Every later use of the file returns `error`.
+    /// Records that the last batches could not be written. Every later use of the file returns `error`.
     pub(crate) fn fail(&mut self, error: DiskError) {
         self.unwritten.get_or_insert_default().failure = Some(error);
     }
 
-    /// The buffered batches.
+    /// Returns the buffered batches.
     pub(crate) fn unwritten(&self) -> &[u8] {
         self.unwritten.as_deref().map_or(&[], |unwritten| &unwritten.bytes)
     }
@@ -165,7 +165,7 @@ impl Segment {
         }
     }
 
-    /// The file, for somebody who goes on reading while the log does other things.
+    /// Returns a reader that stays usable during other operations on the log.
     pub(crate) fn reader(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<SegmentReader, DiskError> {
         self.write_out(disk, folder)?;
         match self.file.as_ref().and_then(OpenFile::read) {
@@ -176,31 +176,31 @@ impl Segment {
 
     fn open(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<SegmentReader, DiskError> {
         let log = folder.file(self.base, "log");
-        // Never made here: in the folder of an older topic of the name stands another log by now (R30).
+        // Never create the file here: if the topic was recreated, this directory now belongs to another log.
         let reader = disk.open_segment(&log, OpenMode::Existing).map_err(DiskError::on("open", &log))?;
         self.file = Some(Arc::clone(reader.shared()));
         Ok(reader)
     }
 
-    /// Lets the file and what is kept of the indexes go; they are read again when needed.
+    /// Releases the file and the cached index pages. They are loaded again on demand.
     pub(crate) fn release(&mut self) {
         self.offsets.release();
         self.times.release();
         if self.dirty_from.is_none() {
             self.file.iter().for_each(|file| file.close());
-            // A file that is still read is known here until it is closed: the segment may be deleted before.
+            // Keep the handle until the file's readers have closed it, because the segment may be deleted before then.
             self.file = self.file.take().filter(|file| !file.is_closed());
         }
     }
 
-    /// Gives up the file of a segment that is deleted, and the batches that were still to be written to it.
+    /// Takes the file of a deleted segment and discards its buffered batches.
     pub(crate) fn take_file(&mut self) -> Option<Arc<OpenFile>> {
         self.unwritten = None;
         self.file.take()
     }
 
-    /// The bytes that no ticket was made for yet. The ticket holds no descriptor of its own: a round may be of ten
-    /// thousand logs. With `keeps` it does, for those who cannot open the file again.
+    /// Takes the byte range not yet covered by a sync ticket. The ticket normally holds no descriptor of its own,
+    /// because a round can cover ten thousand logs. With `keeps` it does, for callers that cannot reopen the file.
     pub(crate) fn take_dirty(
         &mut self,
         disk: &dyn Disk,
@@ -216,7 +216,7 @@ impl Segment {
         Ok(Some(UnsyncedWrite { file, base: self.base, from, to: self.size }))
     }
 
-    /// Writes a batch after the last.
+    /// Appends a batch.
     pub(crate) fn append(
         &mut self,
         disk: &dyn Disk,
@@ -227,15 +227,15 @@ impl Segment {
         index_interval: u64,
     ) -> Result<(), DiskError> {
         self.know_max_timestamp(disk, folder)?;
-        // The first batch after a commit is written at once. It is often the only one, and then the committer would
-        // make the writes of all partitions, one after the other.
+        // Write the first batch after a commit immediately. It is often the only one, and the committer would otherwise
+        // do the writes of all partitions sequentially.
         let may_wait = write == Write::Buffered && self.dirty_from.is_some();
         let ends_buffer = write == Write::Through && !self.unwritten().is_empty();
         let is_buffered = (may_wait || ends_buffer) && header.size <= BUFFERED_BATCH_BYTES_MAX;
         if !is_buffered || self.unwritten().len() + header.size > BUFFER_BYTES_MAX {
             self.write_out(disk, folder)?;
         }
-        // Dirty first: a write that fails midway has written something.
+        // Mark the segment dirty first, because a failed write may have written part of the data.
         self.dirty_from.get_or_insert(self.size);
         self.is_unflushed = true;
         self.appended_from = self.appended_from.min(self.size);
@@ -254,13 +254,13 @@ impl Segment {
         if ends_buffer { self.write_out(disk, folder) } else { Ok(()) }
     }
 
-    /// Writes the batches that were appended with [`Write::ByCaller`]. `bytes` are all of them.
+    /// Writes the batches appended with [`Write::ByCaller`]. `bytes` must contain all of them.
     pub(crate) fn write_last(&mut self, disk: &dyn Disk, folder: &Folder, bytes: &[u8]) -> Result<(), DiskError> {
         let written = self.descriptor(disk, folder)?.write_all_at(&[bytes], self.size - bytes.len() as u64);
         written.map_err(DiskError::at("append to", || folder.file(self.base, "log")))
     }
 
-    /// When the segment's first append of this process was: `now`, if it is this one.
+    /// Returns the time of this process's first append to the segment, recording `now` if there was none.
     pub(crate) fn begun_by(&mut self, now: Timestamp) -> Timestamp {
         if self.begun == Timestamp::NONE {
             self.begun = now;
@@ -268,13 +268,15 @@ impl Segment {
         self.begun
     }
 
-    /// From where on the bytes are so new that they are still in memory; the active segment's last MiBs at most.
+    /// Returns the position from which data is recent enough to be in the page cache. This covers at most the last few
+    /// MiB of the active segment.
     pub(crate) fn recent_from(&self, is_active: bool) -> u64 {
         let appended = if is_active { self.appended_from } else { u64::MAX };
         appended.max(self.size.saturating_sub(RECENT_BYTES))
     }
 
-    /// Notes a batch at `position` in the indexes, as Kafka does: an entry once more than the interval has gone by.
+    /// Updates the indexes for a batch at `position`. As in Kafka, adds an entry once more than the index interval has
+    /// been written.
     pub(crate) fn note(
         &mut self,
         disk: &dyn Disk,
@@ -309,7 +311,8 @@ impl Segment {
         self.times.append(disk, || folder.file(self.base, "timeindex"), entry)
     }
 
-    /// Writes buffered batches and both indexes; `last` adds the closing time entry of a rolled or closed segment.
+    /// Writes the buffered batches and both indexes. `last` adds the final time index entry of a rolled or closed
+    /// segment.
     pub(crate) fn flush_indexes(&mut self, disk: &dyn Disk, folder: &Folder, last: bool) -> Result<(), DiskError> {
         self.write_out(disk, folder)?;
         if last {
@@ -319,7 +322,7 @@ impl Segment {
         self.times.flush(disk, &folder.file(self.base, "timeindex"))
     }
 
-    /// The offset that an index entry means.
+    /// Converts a relative offset from an index entry to an absolute offset.
     pub(crate) fn at(&self, relative: i32) -> Offset {
         Offset(self.base.0.saturating_add(relative.into()))
     }
@@ -328,12 +331,12 @@ impl Segment {
         i32::try_from(offset.0 - self.base.0).expect("a segment rolls before its relative offsets exceed 32 bits")
     }
 
-    /// Whether `offset` can still be written relative to the base.
+    /// Returns whether `offset` fits in a 32-bit offset relative to the base offset.
     pub(crate) fn can_hold(&self, offset: Offset) -> bool {
         is_in_reach(self.base, offset)
     }
 
-    /// Reads the header at `position`; `None` at the end.
+    /// Reads the batch header at `position`. Returns `None` at the end of the segment.
     fn header_at(&mut self, disk: &dyn Disk, folder: &Folder, position: u64) -> Result<Option<BatchHeader>, ReadError> {
         if position >= self.size {
             return Ok(None);
@@ -344,7 +347,7 @@ impl Segment {
         Ok(Some(self.whole(position, BatchHeader::parse(&raw[..read])?)?))
     }
 
-    /// The header, if its batch ends within the segment: nobody has to make room for what is not there.
+    /// Checks that the batch ends within the segment, so that a corrupt length cannot cause a huge allocation.
     fn whole(&self, position: u64, header: BatchHeader) -> Result<BatchHeader, ReadError> {
         let left = self.size - position;
         if header.size as u64 <= left {
@@ -354,7 +357,7 @@ impl Segment {
         Err(BatchError::Truncated { needed: header.size, left }.into())
     }
 
-    /// The first batch from `from` on for which `wanted` holds.
+    /// Returns the first batch from position `from` onward for which `wanted` is true.
     pub(crate) fn scan(
         &mut self,
         disk: &dyn Disk,
@@ -365,7 +368,7 @@ impl Segment {
         self.scan_through(&mut [0; SCAN], disk, folder, from, wanted)
     }
 
-    /// As [`Segment::scan`], with reads of the size of `window`, which holds a header at least.
+    /// Works like [`Segment::scan`], but reads through `window`, which must be large enough for a batch header.
     fn scan_through(
         &mut self,
         window: &mut [u8],
@@ -390,7 +393,8 @@ impl Segment {
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
             let header = self.whole(position, BatchHeader::parse(&window[inside..len])?)?;
-            // Readers check the checksum of what they get; a header that ends too early would keep the batch from them.
+            // Consumers verify the CRC of what they receive, but a header whose last offset is too low would make reads
+            // skip the batch.
             let offsets = header.last_offset().0 - header.base_offset.0 + 1;
             if offsets < i64::from(header.record_count) {
                 return Err(ReadError::Corrupt(BatchError::Record { index: 0, what: "more records than offsets" }));
@@ -402,7 +406,7 @@ impl Segment {
         }
     }
 
-    /// The batch that holds `offset`, or the first one after it.
+    /// Returns the batch that contains `offset`, or the first one after it.
     pub(crate) fn locate(
         &mut self,
         disk: &dyn Disk,
@@ -415,8 +419,8 @@ impl Segment {
         self.search(disk, folder, offset, |header| header.last_offset() >= offset)
     }
 
-    /// The batch that holds `offset`, where entries lie so far apart that each stands for one batch: the one before
-    /// need not be read. The index is believed when it names that very batch.
+    /// Fast path for large batches, where each index entry covers one batch, so the preceding batch need not be read.
+    /// Trusts the index entry only if it points to exactly that batch.
     fn locate_large(&mut self, disk: &dyn Disk, folder: &Folder, offset: Offset) -> Result<Option<Located>, ReadError> {
         let Some((before, entry)) = self.offsets.known_around(offset.0 - self.base.0) else { return Ok(None) };
         let (Ok(from), Ok(position)) = (u64::try_from(before.position), u64::try_from(entry.position)) else {
@@ -435,9 +439,10 @@ impl Segment {
         }
     }
 
-    /// The first batch for which `wanted` holds, none of which lies before the one with `offset`. An index has no
-    /// checksum: it is believed where a batch begins that does not lie after `offset`, else the segment is scanned from
-    /// its start. A reader that believed it blindly would skip records.
+    /// Returns the first batch for which `wanted` is true, which must not precede the batch that contains `offset`.
+    ///
+    /// Indexes have no checksum, and trusting a corrupt one would skip records. The index is therefore used only if it
+    /// points to a batch that starts at or before `offset`; otherwise the segment is scanned from its start.
     fn search(
         &mut self,
         disk: &dyn Disk,
@@ -459,7 +464,8 @@ impl Segment {
         }
     }
 
-    /// Where the first batch begins whose base offset is at least `offset`; the segment's size when there is none.
+    /// Returns the position of the first batch whose base offset is at least `offset`, or the segment size if there is
+    /// none.
     pub(crate) fn end_before(&mut self, disk: &dyn Disk, folder: &Folder, offset: Offset) -> Result<u64, ReadError> {
         let found = self.search(disk, folder, offset, |header| header.base_offset >= offset)?;
         Ok(found.map_or(self.size, |found| found.position))
@@ -471,8 +477,7 @@ impl Segment {
         Ok(entry.map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0)))
     }
 
-    /// Where a batch begins that lies at most at `position`: the last one that the index tells, else the segment's
-    /// start.
+    /// Returns the position of the last indexed batch at or before `position`, or 0 if there is none.
     pub(crate) fn batch_before(&mut self, disk: &dyn Disk, folder: &Folder, position: u64) -> Result<u64, DiskError> {
         let begin = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0);
         let base = self.base;
@@ -480,8 +485,7 @@ impl Segment {
         Ok(entry.map_or(0, begin))
     }
 
-    /// Makes the largest timestamp of the batches known, which may not have been read yet: new batches are compared
-    /// with it.
+    /// Ensures that the segment's largest timestamp is loaded, so that new batches can be compared with it.
     fn know_max_timestamp(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<(), DiskError> {
         match self.max_timestamp(disk, folder) {
             Ok(_) => Ok(()),
@@ -492,7 +496,7 @@ impl Segment {
         }
     }
 
-    /// The largest timestamp and the last offset of its batch; `NONE` in an empty segment.
+    /// Returns the largest timestamp and the last offset of its batch. The timestamp is `NONE` for an empty segment.
     pub(crate) fn max_timestamp(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<(Timestamp, Offset), ReadError> {
         if let Some(known) = self.max_timestamp {
             return Ok(known);
@@ -512,8 +516,8 @@ impl Segment {
         Ok(max)
     }
 
-    /// The time that a segment's age counts from: its largest timestamp, or when it was last written to, where its
-    /// records have none.
+    /// Returns the time from which a segment's age is measured: its largest timestamp, or its modification time if the
+    /// records have no timestamps.
     pub(crate) fn newest(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Timestamp, ReadError> {
         let (newest, _) = self.max_timestamp(disk, folder)?;
         if newest.0 >= 0 {
@@ -523,7 +527,7 @@ impl Segment {
         Ok(disk.modified(&log).map_err(DiskError::on("look at", &log))?)
     }
 
-    /// The max timestamp of the first batch; `None` in an empty segment.
+    /// Returns the max timestamp of the first batch, or `None` for an empty segment.
     pub(crate) fn first_timestamp(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Option<Timestamp>, ReadError> {
         if self.first_timestamp.is_none() {
             self.first_timestamp = self.header_at(disk, folder, 0)?.map(|header| header.max_timestamp);
@@ -531,20 +535,20 @@ impl Segment {
         Ok(self.first_timestamp)
     }
 
-    /// The first batch whose max timestamp is at least `time`.
+    /// Returns the first batch whose max timestamp is at least `time`.
     pub(crate) fn locate_time(
         &mut self,
         disk: &dyn Disk,
         folder: &Folder,
         time: Timestamp,
     ) -> Result<Option<Located>, ReadError> {
-        // Entries at most `time - 1` only say that everything up to them is older.
+        // An entry with a timestamp of at most `time - 1` guarantees that everything up to it is older than `time`.
         let base = self.base;
         let entry = self.times.floor(disk, || folder.file(base, "timeindex"), time.0.saturating_sub(1))?;
         let mut position = 0;
         if let Some(entry) = entry {
             let offset = Offset(self.base.0 + i64::from(entry.relative_offset));
-            // As with the other index: the batch that it names must be as it says.
+            // As with the offset index, verify that the batch matches the entry.
             if let Some(batch) = self.locate(disk, folder, offset)?
                 && batch.header.max_timestamp == entry.timestamp
             {
@@ -554,19 +558,19 @@ impl Segment {
         self.scan(disk, folder, position, |header| header.max_timestamp >= time)
     }
 
-    /// Goes on as if everything up to `header`'s batch, which the last index entry names, had been noted here.
+    /// Resumes indexing as if all batches up to `header`, the batch of the last index entry, had been processed.
     pub(crate) fn go_on_after(&mut self, header: &BatchHeader, newest: (Timestamp, Offset)) {
         self.max_timestamp = Some(newest);
         self.bytes_since_index = header.size as u64;
     }
 
-    /// Restores what appending needs after a clean start: where the index entries stopped.
+    /// Restores the number of bytes since the last index entry, which appends need after a clean start.
     pub(crate) fn resume(&mut self) {
         let indexed = self.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         self.bytes_since_index = self.size.saturating_sub(indexed);
     }
 
-    /// Cuts the segment to `size` bytes, which end a batch, dropping what the indexes say of later ones.
+    /// Truncates the segment to `size` bytes, which must be a batch boundary, and removes the later index entries.
     pub(crate) fn truncate(&mut self, disk: &dyn Disk, folder: &Folder, size: u64) -> Result<(), DiskError> {
         let log = folder.file(self.base, "log");
         let file = self.file(disk, folder)?;

@@ -1,21 +1,21 @@
-//! Reads whole batches of a segment's file one by one and checks each: what recovery goes by.
+//! Reads and validates the batches of a segment file one by one, for recovery.
 
 use crate::disk::DiskFile;
 use crate::error::DiskError;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
 use std::path::Path;
 
-/// Bytes of a segment that are read at a time, unless a batch is larger.
+/// Read size in bytes, unless a batch is larger.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// Why there is no batch to go by.
+/// The reason why no valid batch could be read.
 pub(crate) enum BadBatch {
     Disk(DiskError),
-    /// The fault in the bytes.
+    /// The data is corrupt, as described by the message.
     Bytes(String),
 }
 
-/// The bytes of a file around where it is walked.
+/// Read buffer over the part of a file that is being scanned.
 #[derive(Default)]
 pub(crate) struct Window {
     bytes: Vec<u8>,
@@ -23,7 +23,8 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// At least `len` bytes from `position` on, of the `left` that the file should have there; fewer when it has not.
+    /// Returns at least `len` bytes from `position`, or fewer if the file ends earlier. `left` is the expected number
+    /// of bytes remaining in the file.
     fn at(&mut self, file: &dyn DiskFile, position: u64, len: usize, left: usize) -> std::io::Result<&[u8]> {
         let inside = |window: &Self| {
             let skipped = usize::try_from(position.checked_sub(window.start)?).ok()?;
@@ -39,7 +40,7 @@ impl Window {
         read.map(|_| &self.bytes[..])
     }
 
-    /// Reads and checks the whole batch at `position` of a file of `size` bytes.
+    /// Reads and validates the batch at `position` in a file of `size` bytes.
     pub(crate) fn batch(
         &mut self,
         file: &dyn DiskFile,

@@ -1,4 +1,4 @@
-//! Lists of files that are to be synced, on their way from a log to the commit or the flush of its log dir.
+//! Tickets: descriptions of what must be synced, which a log passes to its log directory's commit or flush.
 
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode};
 use crate::error::DiskError;
@@ -7,32 +7,32 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{Offset, Uuid};
 
-/// Names the log that bytes in the write-ahead file belong to: its folder in the log dir, and the id of its topic,
-/// since another topic may get a folder of the same name (R30).
+/// Identifies a log in the write-ahead file by its directory name and topic ID. The ID is needed because a recreated
+/// topic reuses the directory name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteAheadKey {
-    /// The partition's folder.
+    /// The partition directory's name.
     pub folder: Arc<str>,
-    /// The topic, as `partition.metadata` in the folder says.
+    /// The topic ID from the directory's `partition.metadata`.
     pub topic_id: Uuid,
 }
 
-/// Bytes of a segment that were written and are not durable.
+/// A byte range of a segment that is written but not yet durable.
 #[derive(Clone, Debug)]
 pub struct UnsyncedWrite {
-    /// The segment's `.log` file, which may be closed meanwhile unless the ticket has no key.
+    /// The segment's `.log` file. It may be closed before the commit, unless the ticket has no key.
     pub file: Arc<OpenFile>,
     /// The segment's base offset.
     pub base: Offset,
-    /// Where they begin.
+    /// Start position of the range.
     pub from: u64,
-    /// Where they end.
+    /// End position of the range (exclusive).
     pub to: u64,
 }
 
 impl UnsyncedWrite {
-    /// The file, opened again when it was closed meanwhile; `None` when it is gone, with its topic: nobody misses its
-    /// bytes. `root` is the log dir.
+    /// Returns the file, reopening it under the log directory `root` if it was closed. Returns `None` if it was deleted
+    /// with its topic, in which case its data is no longer needed.
     pub(crate) fn file(
         &self,
         disk: &dyn Disk,
@@ -52,28 +52,31 @@ impl UnsyncedWrite {
     }
 }
 
-/// The writes and names that must be synced so that the records of a log are durable up to an offset.
+/// The writes and directories that must be synced to make a log's records durable up to an offset.
 #[derive(Clone, Debug)]
 pub struct SyncTicket {
-    /// Unsynced bytes, a segment each.
+    /// The unsynced byte ranges, one per segment.
     pub writes: Vec<UnsyncedWrite>,
-    /// Folders with unsynced names.
+    /// Directories with unsynced entries.
     pub dirs: Vec<PathBuf>,
-    /// The log's end when the ticket was made.
+    /// The log end offset when the ticket was created.
     pub up_to: Offset,
-    /// How often the log had been cut by then.
+    /// The log's truncation count when the ticket was created.
     pub cuts: u64,
-    /// The number of cuts of all logs in its log dir by then. The write-ahead file refuses a ticket with an older one.
+    /// The truncation count of the whole log directory when the ticket was created. The write-ahead file rejects a
+    /// ticket with an outdated count.
     pub dir_cuts: u64,
-    /// Under which key the bytes may stand in the write-ahead file; `None` for a log that is always synced itself.
+    /// The key under which the data may go into the write-ahead file. `None` for a log whose segments are always synced
+    /// directly.
     pub key: Option<WriteAheadKey>,
-    /// No request waits for these bytes, and there may be many: the syncs of other logs on the device go first.
+    /// Whether this is a low-priority commit: no request waits for it and it may be large, so the syncs of other logs
+    /// on the device go first.
     pub gives_way: bool,
 }
 
 impl SyncTicket {
-    /// Tells the system that the ticket's bytes, which are on disk by now, will not be read soon. Only a ticket that
-    /// gives way does: gigabytes of old records would push the new ones of other partitions out of memory.
+    /// Advises the kernel to drop the ticket's synced data from the page cache. Applies only to low-priority tickets,
+    /// whose gigabytes of old records would otherwise evict the recent records of other partitions.
     pub fn drop_behind(&self) {
         for write in self.writes.iter().filter(|_| self.gives_way) {
             if let Some(file) = write.file.get() {
@@ -83,18 +86,19 @@ impl SyncTicket {
     }
 }
 
-/// The files that must be synced so that recovery need not look at a log below an offset: its segments, indexes,
-/// producers and epochs.
+/// The files that must be synced to advance a log's recovery point: segments, indexes, producer snapshots and the
+/// leader epoch checkpoint.
 #[derive(Clone, Debug)]
 pub struct FlushTicket {
-    /// Files with unsynced bytes: by name, since ten thousand logs are flushed at once and descriptors are few.
+    /// Files with unsynced data. Listed by path, because ten thousand logs can be flushed at once and descriptors are
+    /// limited.
     pub files: Vec<PathBuf>,
-    /// Folders with unsynced names, once [`crate::Log::name_flushed`] was called.
+    /// Directories to sync after [`crate::Log::name_flushed`] has been called.
     pub dirs: Vec<PathBuf>,
-    /// The log's end when the ticket was made.
+    /// The log end offset when the ticket was created.
     pub up_to: Offset,
-    /// How often the log had been cut by then.
+    /// The log's truncation count when the ticket was created.
     pub cuts: u64,
-    /// A new epochs' file waits for its name.
+    /// Whether a new leader epoch checkpoint is waiting to be renamed into place.
     pub renames: bool,
 }

@@ -1,31 +1,30 @@
-//! Tells which topic a partition's folder belongs to, by the topic id in its `partition.metadata`.
+//! Determines which topic a partition directory belongs to, from the topic ID in its `partition.metadata`.
 //!
-//! The file has no checksum. Ids are drawn at random, so two that differ in a byte or two are one that was damaged,
-//! never two topics: a flipped bit must not make a stranger's folder of a topic's records.
+//! The file has no checksum. Topic IDs are random, so two IDs that differ in only one or two bytes indicate corruption,
+//! never two different topics. A flipped bit must not cause a topic's data to be treated as another topic's.
 
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
 use std::path::Path;
 use types::Uuid;
 
-/// The file's name in a partition's folder.
+/// Name of the file in a partition directory.
 pub(crate) const FILE: &str = "partition.metadata";
-/// So many bytes of the file may differ from what it should be for it to be taken for damaged, and not for another
-/// topic's.
+/// Maximum number of differing bytes for the file to count as corrupt rather than as another topic's.
 const DAMAGED_BYTES_MAX: usize = 2;
 
-/// The owner of a partition's folder.
+/// The topic that owns a partition directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// The topic that was asked about.
+    /// The expected topic.
     Asked,
-    /// No topic yet: there is no file, or no folder.
+    /// No topic yet: the file or the directory is missing.
     None,
-    /// Another topic, as one of the same name that was deleted.
+    /// Another topic, such as a deleted one with the same name.
     Other(Uuid),
 }
 
-/// The file's text.
+/// Returns the contents of the file for topic `id`.
 pub(crate) fn text(id: Uuid) -> String {
     format!("version: 0\ntopic_id: {id}")
 }
@@ -34,10 +33,11 @@ fn id_of(text: &str) -> Option<Uuid> {
     text.lines().find_map(|line| line.strip_prefix("topic_id: ")).and_then(|id| id.trim().parse().ok())
 }
 
-/// The topic id in the folder of a partition; `None` where there is none yet.
+/// Reads the topic ID from a partition directory. Returns `None` if the file does not exist.
 ///
 /// # Errors
-/// Disk errors; a file that says no id.
+///
+/// Fails on a disk error or if the file contains no topic ID.
 pub fn topic_id(disk: &dyn Disk, folder: &Path) -> Result<Option<Uuid>, LogError> {
     let file = folder.join(FILE);
     let Some(bytes) = disk.read(&file).map_err(DiskError::on("read", &file))? else { return Ok(None) };
@@ -45,10 +45,11 @@ pub fn topic_id(disk: &dyn Disk, folder: &Path) -> Result<Option<Uuid>, LogError
     id_of(&String::from_utf8_lossy(&bytes)).map(Some).ok_or(malformed)
 }
 
-/// Whether the folder is of the topic `id`.
+/// Determines whether the directory belongs to topic `id`.
 ///
 /// # Errors
-/// Disk errors; a file that is damaged, with what it should say.
+///
+/// Fails on a disk error or if the file is corrupt, in which case the message states the expected contents.
 pub fn owner(disk: &dyn Disk, folder: &Path, id: Uuid) -> Result<Owner, LogError> {
     let file = folder.join(FILE);
     let Some(bytes) = disk.read(&file).map_err(DiskError::on("read", &file))? else { return Ok(Owner::None) };
@@ -70,15 +71,15 @@ pub fn owner(disk: &dyn Disk, folder: &Path, id: Uuid) -> Result<Owner, LogError
     Err(LogError::Malformed { path: file, what })
 }
 
-/// Whether a file is that of the topic `id` but for a few bytes.
+/// Returns whether the file differs from that of topic `id` in only a few bytes.
 pub(crate) fn is_damaged(bytes: &[u8], id: Uuid) -> bool {
     let (found, wanted) = (bytes.trim_ascii_end(), text(id));
     let differ = || found.iter().zip(wanted.as_bytes()).filter(|(found, wanted)| found != wanted).count();
     found.len() == wanted.len() && (1..=DAMAGED_BYTES_MAX).contains(&differ())
 }
 
-/// As [`owner`], by the word of somebody who knows that the folder was of the topic `id`: a file that is damaged counts
-/// as the topic's.
+/// Works like [`owner`] for a caller that knows that the directory belonged to topic `id`: a slightly corrupt file
+/// counts as that topic's.
 pub(crate) fn owner_known(disk: &dyn Disk, folder: &Path, id: Uuid) -> Result<Owner, LogError> {
     match owner(disk, folder, id) {
         Err(LogError::Malformed { path, what }) => {
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_makes_no_other_topic_of_a_folder() {
+    fn bit_flip_is_not_mistaken_for_another_topic() {
         let id = Uuid(0x1f0e_2d3c_4b5a_6978_8796_a5b4_c3d2_e1f0);
         let whole = text(id).into_bytes();
         assert_eq!(owner_of(&whole, id).unwrap(), Owner::Asked);
@@ -114,7 +115,7 @@ mod tests {
                 let mut turned = whole.clone();
                 turned[at] ^= 1 << bit;
                 match owner_of(&turned, id) {
-                    // Not in what counts of the file, or in bits of the last digit that mean nothing.
+                    // The flip is in an ignored part of the file, or in the unused bits of the last digit.
                     Ok(Owner::Asked) => {}
                     Err(LogError::Malformed { what, .. }) => {
                         assert!(what.contains(&format!("`topic_id: {id}`")), "{what}")
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn another_topics_folder_is_told_from_a_damaged_one() {
+    fn other_topic_is_distinguished_from_corruption() {
         let (id, other) = (Uuid::random(&mut SeededRng::new(1)), Uuid::random(&mut SeededRng::new(2)));
         assert_eq!(owner_of(text(other).as_bytes(), id).unwrap(), Owner::Other(other));
         assert_eq!(owner(&FaultyMemDisk::new(1), Path::new("/d/t-0"), id).unwrap(), Owner::None);

@@ -1,6 +1,8 @@
-//! The write-ahead file of a log dir, `thalweg.wal`: when a round has many dirty segments, or is one of many small
-//! ones, the new bytes are written here too and one sync makes all of them durable. The segments are synced later, all
-//! at once, after which the space is used again.
+//! The write-ahead file of a log directory, `thalweg.wal`.
+//!
+//! When a group commit round has many dirty segments, or is one of many small rounds, the new bytes are also written to
+//! this file, so that one sync makes all of them durable. The segments are synced together later, after which the space
+//! is reused ("retiring").
 //!
 //! ```text
 //! control   the first generation whose blocks are live; the same in two slots of 4 KiB, written one after the other
@@ -10,16 +12,19 @@
 //! record    kind, topic id, folder, segment's base offset, position, length, bytes
 //! ```
 //!
-//! The first block of a generation also says how many blocks the one before has.
+//! The first block of a generation also records the block count of the previous generation. The file knows nothing
+//! about batches, and uses offsets only to name segments.
 //!
-//! Invariants: a durable byte of a log is in its segment, synced, or in a block of a generation that the control says
-//! is live. A block is written only once those before it are durable, so only the last of an area can be torn. No
-//! sector that holds a durable byte is written again before its generation is retired. The file does not know batches,
-//! and of offsets only those in the names of segments.
+//! Invariants:
 //!
-//! It also keeps the log dir's first failed sync, for all threads that sync there. A later sync may succeed without the
-//! lost pages, above all one of the same file by another descriptor (R25). So a success counts only while no sync has
-//! failed.
+//! - Every durable byte of a log is either synced in its segment or in a block of a generation that the control record
+//!   marks as live.
+//! - A block is written only after all earlier blocks are durable, so only the last block of an area can be torn.
+//! - A sector that holds durable data is not rewritten until its generation is retired.
+//!
+//! This module also records the log directory's first sync failure, for all threads that sync in it. A later sync can
+//! succeed despite the lost pages, especially on another descriptor of the same file, so a successful sync counts only
+//! if no sync has failed.
 
 mod block;
 mod live;
@@ -39,73 +44,77 @@ use types::{Monotonic, Offset, SeededRng};
 
 pub use replay::{PASSED_BY_FILE, Replayed, replay};
 
-/// The file's name at the top of a log dir. Kafka looks at folders and at its own files only.
+/// Name of the write-ahead file in a log directory. Kafka ignores it, because it reads only directories and its own
+/// files.
 pub const WRITE_AHEAD_FILE: &str = "thalweg.wal";
 
-/// Bytes of an area. A node that dies has at most two of them to read again.
+/// Size of an area in bytes. After a crash, at most two areas must be replayed.
 pub const AREA_BYTES: u64 = 64 << 20;
-/// Blocks and control slots begin at multiples of this, so that no page with durable bytes is written again.
+/// Alignment of blocks and control slots, so that no page with durable data is rewritten.
 const ALIGN: u64 = 4_096;
-/// Where the first area begins.
+/// Position of the first area.
 const AREAS_AT: u64 = 2 * ALIGN;
-/// The file grows in steps, zeros ahead of the blocks: a write that does not change its length needs no journal commit.
+/// Step size in which the file is extended with zeros ahead of the blocks. A write that does not change the file's
+/// length needs no journal commit.
 const GROW_BYTES: u64 = 1 << 20;
-/// Padding is written from here, so that a round's buffer is only as large as its block.
+/// Source of padding bytes, so that a round's buffer is only as large as its block.
 static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
-/// Bytes of an area that stay free for notes of cuts.
+/// Bytes of each area reserved for truncation records.
 const RESERVE_BYTES: u64 = 16 * ALIGN;
-/// A round's buffer that is larger is given back.
+/// Maximum capacity of a round's buffer that is kept for reuse.
 const BUFFER_KEPT_BYTES: usize = 4 << 20;
-/// Up to so many segments are synced one by one.
+/// Maximum number of segments that are synced individually.
 const FILES_MAX: usize = 8;
-/// A log dir is busy after so many rounds that each began within [`BUSY_GAP`] of the one before.
+/// Number of consecutive rounds, each starting within [`BUSY_GAP`] of the previous one, after which a log directory
+/// counts as busy.
 const BUSY_ROUNDS: u32 = 16;
-/// Shorter than the time between the commits of records that no request waits for.
+/// Maximum gap between rounds in a busy log directory. Shorter than the commit interval for records that no request
+/// waits for.
 const BUSY_GAP: Duration = Duration::from_millis(8);
 
-/// The write-ahead file in use. Rounds come from the log dir's committer; retiring may run beside them.
+/// The write-ahead file of a log directory. The committer appends rounds to it, and retiring can run concurrently.
 #[derive(Debug)]
 pub struct WriteAhead {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     area_bytes: u64,
     inner: Mutex<Inner>,
-    /// Held while segments are synced: one at a time.
+    /// Held while segments are synced, so that only one retirement runs at a time.
     retiring: Mutex<()>,
-    /// Held while a round syncs, until its error is noted.
+    /// Held while a round syncs, until any error is recorded.
     rounds: Mutex<()>,
-    /// How often a log of this log dir was cut. It changes only while `inner` is held.
+    /// Number of truncations of any log in this directory. Changes only while `inner` is locked.
     cuts: AtomicU64,
 }
 
 #[derive(Debug)]
 struct Inner {
     file: Option<Arc<dyn DiskFile>>,
-    /// How far the file was written at all.
+    /// Position up to which the file has been written, including padding.
     grown_to: u64,
     control: Control,
     active: Area,
     /// The area whose segments are being synced.
     retired: Option<Area>,
     buffer: Vec<u8>,
-    /// When the last round began, and how many have followed each other closely.
+    /// Start time of the last round, and the number of consecutive closely spaced rounds.
     pace: (Monotonic, u32),
-    /// The error after which nothing is taken or synced any more.
+    /// The first error, after which nothing is appended or synced.
     failed: Option<DiskError>,
 }
 
-/// One half of the file, and what is in it.
+/// State of one of the file's two areas.
 #[derive(Debug)]
 struct Area {
     index: u64,
     generation: u64,
-    /// Blocks that the generation before has.
+    /// Block count of the previous generation.
     follows: u64,
-    /// Blocks written so far.
+    /// Number of blocks written so far.
     blocks: u64,
-    /// Where the next one goes, from the area's start.
+    /// Position of the next block, relative to the start of the area.
     end: u64,
-    /// Segments that have bytes here and not, for sure, at their place on disk.
+    /// Segments that have data in this area and may not be synced yet.
     segments: BTreeSet<(Arc<str>, Offset)>,
 }
 
@@ -114,12 +123,12 @@ impl Area {
         Self { index, generation, follows: 0, blocks: 0, end: 0, segments: BTreeSet::new() }
     }
 
-    /// The other one, for the next generation.
+    /// Returns the other area, initialized for the next generation.
     fn next(&self) -> Self {
         Self { follows: self.blocks, ..Self::new(1 - self.index, self.generation + 1) }
     }
 
-    /// An empty block in a used buffer.
+    /// Starts an empty block, reusing `buffer`.
     fn begin_block(&self, buffer: Vec<u8>) -> Vec<u8> {
         let mut buffer = block::begin(buffer);
         if self.blocks == 0 && self.follows > 0 {
@@ -134,14 +143,14 @@ impl Area {
 }
 
 impl WriteAhead {
-    /// The write-ahead file of the log dir `root`, which has none yet: an old one must have been replayed. Generations
-    /// begin at a number drawn by `rng`, so that no producer can write bytes that look like a block.
+    /// Creates the write-ahead file state for log directory `root`. Any existing file must already have been replayed.
+    /// The first generation number is drawn from `rng`, so that producers cannot craft bytes that look like a block.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, root: &Path, rng: &mut SeededRng) -> Self {
         Self::with_area_bytes(disk, root, rng, AREA_BYTES)
     }
 
-    /// As [`WriteAhead::new`], with areas of another size.
+    /// Works like [`WriteAhead::new`], with a custom area size.
     #[must_use]
     pub fn with_area_bytes(disk: Arc<dyn Disk>, root: &Path, rng: &mut SeededRng, area_bytes: u64) -> Self {
         let live_from = rng.next_u64() >> 1;
@@ -166,7 +175,8 @@ impl WriteAhead {
         }
     }
 
-    /// A poisoned lock only says that a thread has panicked; what it left is refused by its log dir's error.
+    /// Locks the state. Poisoning is ignored, because the log directory's error blocks the use of anything that a
+    /// panicked thread left behind.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -175,7 +185,7 @@ impl WriteAhead {
         self.root.join(WRITE_AHEAD_FILE)
     }
 
-    /// Does `work` unless an error came before, which is never tried again (R25).
+    /// Runs `work` unless an earlier error was recorded, and records its error. Failed operations are never retried.
     fn unless_failed<T>(&self, work: impl FnOnce(&Self, &mut Inner) -> Result<T, DiskError>) -> Result<T, DiskError> {
         let mut inner = self.lock();
         if let Some(error) = &inner.failed {
@@ -188,34 +198,37 @@ impl WriteAhead {
         done
     }
 
-    /// A sync in the log dir has failed: nothing is taken or synced here any more.
+    /// Records a sync failure in the log directory. Nothing is appended or synced afterward.
     pub fn fail(&self, error: &DiskError) {
         self.lock().failed.get_or_insert_with(|| error.clone());
     }
 
-    /// Whether every sync so far has succeeded.
+    /// Checks that every sync so far has succeeded.
     ///
     /// # Errors
-    /// The first that has not.
+    ///
+    /// Returns the first failure.
     pub fn check(&self) -> Result<(), DiskError> {
         self.lock().failed.clone().map_or(Ok(()), Err)
     }
 
-    /// As [`WriteAhead::check`], once the round that syncs at the moment has said what came of it: who has synced
-    /// beside it asks so whether the sync was true.
+    /// Waits for the round in progress to report its result, and then runs [`WriteAhead::check`]. A thread that synced
+    /// concurrently with a round uses this to verify that its own sync can be trusted.
     ///
     /// # Errors
-    /// As [`WriteAhead::check`].
+    ///
+    /// Fails in the same cases as [`WriteAhead::check`].
     pub fn settle(&self) -> Result<(), DiskError> {
         drop(self.rounds.lock().unwrap_or_else(PoisonError::into_inner));
         self.check()
     }
 
-    /// Does `sync`, the syncs of a round, unless one has failed before. An error is kept, and one that came elsewhere
-    /// meanwhile is its, too.
+    /// Runs `sync`, the syncs of one round, unless a sync has already failed. Records its error. A concurrent failure
+    /// elsewhere also fails the round.
     ///
     /// # Errors
-    /// That of `sync`, and as [`WriteAhead::check`].
+    ///
+    /// Returns the error of `sync`, or fails as [`WriteAhead::check`] does.
     pub fn in_round<T>(&self, sync: impl FnOnce() -> Result<T, DiskError>) -> Result<T, DiskError> {
         let _under_way = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
         self.check()?;
@@ -227,36 +240,38 @@ impl WriteAhead {
         done
     }
 
-    /// A round begins in the log dir, with this file or without.
+    /// Records the start of a round in the log directory, whether or not it uses this file.
     pub fn on_round(&self, now: Monotonic) {
         let mut inner = self.lock();
         let (last, in_a_row) = inner.pace;
         inner.pace = (now, if now.since(last) <= BUSY_GAP { in_a_row.saturating_add(1) } else { 1 });
     }
 
-    /// Whether rounds follow each other closely. A quiet log dir gains little from this file, and without it the
-    /// segments alone hold all that is durable.
+    /// Returns whether rounds are following each other closely. A mostly idle log directory gains little from this
+    /// file, and without it the segments alone hold all durable data.
     pub(crate) fn is_busy(&self) -> bool {
         self.lock().pace.1 >= BUSY_ROUNDS
     }
 
-    /// Bytes of a round that fit for sure once an area is empty.
+    /// Returns the maximum round size in bytes, which is guaranteed to fit in an empty area.
     #[must_use]
     pub fn round_bytes_max(&self) -> u64 {
         self.area_bytes / 4
     }
 
-    /// Makes the written bytes of those `tickets` that have a key durable with one sync. False when there is no room,
-    /// or a log was cut since a ticket was made: the caller must sync the segments.
+    /// Makes the data of all `tickets` that have a key durable with one sync. Returns false if there is no space or a
+    /// log was truncated since a ticket was created, in which case the caller must sync the segments.
     ///
     /// # Errors
-    /// Disk errors; they must not be retried (R25).
+    ///
+    /// Fails on a disk error, which must not be retried.
     pub fn append(&self, tickets: &[SyncTicket]) -> Result<bool, DiskError> {
         self.unless_failed(|this, inner| this.append_to(inner, tickets))
     }
 
     fn append_to(&self, inner: &mut Inner, tickets: &[SyncTicket]) -> Result<bool, DiskError> {
-        // A ticket from before a cut may name bytes that were cut off or replaced. Replay must not put those back.
+        // A ticket from before a truncation may cover bytes that were removed or replaced, and replay must not restore
+        // those.
         if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_cuts != self.cuts()) {
             return Ok(false);
         }
@@ -328,7 +343,7 @@ impl WriteAhead {
         }
         let path = self.path();
         let file = self.disk.open(&path, OpenMode::Truncate).map_err(DiskError::on("create", &path))?;
-        // The sizes of the areas must be known before a block counts.
+        // The area size must be durable before any block is.
         inner.control.sequence += 1;
         let slot = inner.control.slot();
         for at in SLOTS_AT {
@@ -340,12 +355,14 @@ impl WriteAhead {
         Ok(file)
     }
 
-    /// Notes that a log is cut: nothing of it from `position` of the segment at `base` on may come back from this file.
-    /// To be called before and after the cut itself: before, since new segments may take the old ones' names; after,
-    /// since a round may have read the bytes in between.
+    /// Records a truncation, so that nothing from `position` of the segment at `base` onward is replayed.
+    ///
+    /// Call this both before and after the truncation: before, because new segments may reuse the old names, and after,
+    /// because a round may have read the bytes in between.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn cut(&self, key: &WriteAheadKey, base: Offset, position: u64) -> Result<(), DiskError> {
         self.unless_failed(|this, inner| this.cut_in(inner, key, base, position))
     }
@@ -359,7 +376,7 @@ impl WriteAhead {
         let mut buffer = inner.active.begin_block(Vec::new());
         put_cut(&mut buffer, key, base, position);
         if inner.active.end + self.block_bytes(buffer.len()) > self.area_bytes {
-            // Only a storm of cuts comes here.
+            // Reached only if a burst of truncations fills the reserve.
             return self.retire_all(inner);
         }
         self.write_block(inner, &mut buffer)
@@ -370,30 +387,31 @@ impl WriteAhead {
         self.cuts.load(Ordering::Acquire)
     }
 
-    /// Whether so much was written that retiring should begin, for rounds to go on finding room.
+    /// Returns whether the active area is full enough that retiring should start, so that rounds keep finding space.
     #[must_use]
     pub fn is_filling(&self) -> bool {
         self.lock().active.end >= self.area_bytes / 2
     }
 
-    /// For a negative control: what the area held counts as synced.
+    /// Treats the area's segments as already synced. Used as a negative control.
     #[cfg(test)]
     fn forget_segments(&self) {
         self.lock().active.segments.clear();
     }
 
-    /// Whether nothing is here that is not in the segments.
+    /// Returns whether the file holds no data that is unsynced in the segments.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let inner = self.lock();
         inner.active.blocks == 0 && inner.retired.is_none()
     }
 
-    /// Syncs the segments that have bytes here and gives their space back. Rounds go on meanwhile, in the other area.
-    /// False when there was nothing to do.
+    /// Syncs the segments that have data in the active area and frees that area. Rounds continue in the other area
+    /// meanwhile. Returns false if there was nothing to retire.
     ///
     /// # Errors
-    /// Disk errors; they must not be retried (R25).
+    ///
+    /// Fails on a disk error, which must not be retried.
     pub fn retire(&self) -> Result<bool, DiskError> {
         let _one_at_a_time = self.retiring.lock().unwrap_or_else(PoisonError::into_inner);
         let begun = self.unless_failed(|_, inner| {
@@ -411,7 +429,7 @@ impl WriteAhead {
         let synced = self.sync_segments(&segments).and_then(|()| self.settle());
         self.unless_failed(|this, inner| {
             synced?;
-            // A cut may have retired everything meanwhile.
+            // A truncation may have retired everything in the meantime.
             if inner.retired.as_ref().is_some_and(|area| area.generation == generation) {
                 this.write_control(inner, generation + 1)?;
                 inner.retired = None;
@@ -437,7 +455,7 @@ impl WriteAhead {
             let path = crate::file_names::path(&self.root.join(&**folder), *base, "log");
             match self.disk.open(&path, OpenMode::Read) {
                 Ok(file) => self.sync_segment(file.as_ref()).map_err(DiskError::on("sync", &path))?,
-                // Deleted meanwhile: nobody misses its bytes.
+                // The segment was deleted in the meantime, so its data is no longer needed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 Err(error) => return Err(DiskError::on("open", &path)(error)),
             }
@@ -445,7 +463,7 @@ impl WriteAhead {
         Ok(())
     }
 
-    /// Rounds go on meanwhile, so the bytes that an area may have held go to the device in slices.
+    /// Syncs one segment. Rounds continue meanwhile, so the data that the area may have held is written back in slices.
     fn sync_segment(&self, file: &dyn DiskFile) -> std::io::Result<()> {
         let len = file.len()?;
         write_back(file, len.saturating_sub(self.area_bytes), len)?;
@@ -458,7 +476,8 @@ impl WriteAhead {
         inner.control.sequence += 1;
         inner.control.live_from = live_from;
         let slot = inner.control.slot();
-        // One after the other: a power cut tears one of them, and a flipped bit afterwards costs nothing.
+        // Write the slots one at a time, so that a power loss can tear only one. Afterward, the duplicate protects
+        // against a bit flip.
         for at in SLOTS_AT {
             file.write_all_at(&[&slot], at).map_err(DiskError::on("write", &path))?;
             file.sync_data().map_err(DiskError::on("sync", &path))?;
@@ -466,10 +485,11 @@ impl WriteAhead {
         Ok(())
     }
 
-    /// Removes the file after everything was synced at its place: a clean stop.
+    /// Removes the file during a clean shutdown, after all segments are synced.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn remove(&self) -> Result<(), DiskError> {
         self.unless_failed(|this, inner| {
             inner.file = None;
@@ -484,7 +504,7 @@ impl WriteAhead {
     }
 }
 
-/// Removes a log dir's write-ahead file, if it has one; true when it had.
+/// Removes a log directory's write-ahead file. Returns whether it existed.
 pub(crate) fn remove(disk: &dyn Disk, root: &Path) -> Result<bool, DiskError> {
     let path = root.join(WRITE_AHEAD_FILE);
     match disk.remove_file(&path) {
@@ -497,7 +517,7 @@ pub(crate) fn remove(disk: &dyn Disk, root: &Path) -> Result<bool, DiskError> {
     }
 }
 
-/// Sends the bytes to the device a slice at a time, so that the syncs of others wait for one slice at most.
+/// Writes a range back to the device one slice at a time, so that other syncs wait for at most one slice.
 pub(crate) fn write_back(file: &dyn DiskFile, mut from: u64, end: u64) -> std::io::Result<()> {
     while from < end {
         let to = end_of_slice(from, end);
@@ -511,7 +531,7 @@ pub(crate) fn end_of_slice(from: u64, end: u64) -> u64 {
     (from + 1).next_multiple_of(WRITE_BACK_BYTES).min(end)
 }
 
-/// Bytes that no request waits for are written back in slices of this size. Smaller ones leave the device idle.
+/// Slice size for writing back data that no request waits for. Smaller slices leave the device idle.
 pub(crate) const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Compaction beside Apache Kafka's: small partitions before and after each cleaning, as Kafka 4.4.0's own log and
-//! cleaner left them under a clock that stands still (`golden/cleaned-by-kafka.txt`).
+//! Compares compaction with Apache Kafka's. `golden/cleaned-by-kafka.txt` holds small partitions before and after each
+//! compaction by Kafka 4.4.0's own log and cleaner, under a mock clock.
 
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{BatchBuilder, BatchOptions, Batches, Codec, NewRecord, ValidBatch};
@@ -11,7 +11,7 @@ use types::{LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId, SeededRng
 
 const GOLDEN: &str = include_str!("golden/cleaned-by-kafka.txt");
 const FOLDER: &str = "/d/t-0";
-/// Where the clock of the recording began; each record takes a millisecond.
+/// Start time of the recording's clock. Each record advances it by one millisecond.
 const BEGAN: i64 = 1_767_225_600_000;
 const DAY_MS: i64 = 86_400_000;
 
@@ -84,15 +84,15 @@ fn open(files: &Files, config: &LogConfig) -> (Arc<FaultyMemDisk>, Log) {
     (disk, log)
 }
 
-/// All files of the folder, in the order of names.
+/// Returns all files of the partition directory, sorted by name.
 fn files(disk: &FaultyMemDisk) -> Files {
     let entries = disk.list(Path::new(FOLDER)).expect("a disk in memory").into_iter();
     let read = |name: &str| disk.read(&Path::new(FOLDER).join(name)).expect("a disk in memory").expect("a file");
     entries.map(|entry| (entry.name.clone(), read(&entry.name))).collect()
 }
 
-/// Segments and indexes of aborted transactions. Of a compressed batch what its records say, since the bytes are the
-/// compressor's.
+/// Formats segments and transaction indexes for comparison. Compressed batches are compared by their records, because
+/// their bytes depend on the compressor.
 fn shown(files: &Files) -> BTreeMap<String, Vec<String>> {
     let is_shown = |name: &&String| name.ends_with(".log") || name.ends_with(".txnindex");
     files.keys().filter(is_shown).map(|name| (name.clone(), shown_file(name, &files[name]))).collect()
@@ -120,7 +120,8 @@ fn shown_file(name: &str, bytes: &[u8]) -> Vec<String> {
     batches.collect()
 }
 
-/// Appends what was written between two cleanings. It is all in the active segment, which no cleaning touches.
+/// Appends the records written between two compactions. They are all in the active segment, which compaction does not
+/// touch.
 fn append_new(log: &mut Log, cleaned: &Files) {
     log.roll().expect("a disk in memory");
     let end = log.log_end();
@@ -157,14 +158,14 @@ fn clean(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool {
     true
 }
 
-/// The number after `name=` in a step.
+/// Returns the number after `name=` in a step.
 fn number(step: &str, name: &str) -> i64 {
     let found = step.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
     found.unwrap_or_else(|| panic!("{name} in {step}")).parse().expect("a number")
 }
 
 #[test]
-fn r38_what_a_cleaning_leaves_is_what_kafkas_leaves() {
+fn compaction_output_matches_kafka() {
     let mut cleanings = 0;
     for case in cases() {
         let (mut stage, mut waited) = (0, 0);
@@ -181,7 +182,7 @@ fn r38_what_a_cleaning_leaves_is_what_kafkas_leaves() {
             let uncleanable = Offset(number(step, "uncleanable"));
             let came_since = stage > 0 && !step.ends_with("nothing");
             stage += 1;
-            // Records that came after the last cleaning and went with this one are not known any more.
+            // Records that were appended after the previous compaction and removed by this one cannot be reconstructed.
             if came_since && log.log_end() != uncleanable {
                 continue;
             }
@@ -189,7 +190,7 @@ fn r38_what_a_cleaning_leaves_is_what_kafkas_leaves() {
                 append_new(&mut log, after);
             }
             log.set_compacted_to(Offset(number(step, "dirty")));
-            // The last record of a log with a gap is the third.
+            // The log with the offset gap has only three records.
             let records = if case.name == "offset-gap" { 3 } else { log.log_end().0 };
             if waited >= DAY_MS {
                 [0, DAY_MS + 1].iter().for_each(|ms| log.expire_producers(Monotonic(0).plus_millis(*ms)));
@@ -211,7 +212,7 @@ fn r38_what_a_cleaning_leaves_is_what_kafkas_leaves() {
     assert!(cleanings >= 45, "{cleanings} cleanings were compared");
 }
 
-/// A log of small segments: plain records, and transactions of which every other one is aborted.
+/// Creates a log of small segments with plain records and transactions, about half of which are aborted.
 fn written(seed: u64) -> (Arc<FaultyMemDisk>, Log, BTreeMap<Vec<u8>, Vec<u8>>) {
     let disk = Arc::new(FaultyMemDisk::new(seed));
     disk.create_dir(Path::new("/d")).expect("a disk in memory");
@@ -263,7 +264,7 @@ fn append(log: &mut Log, batch: &[u8]) {
     log.append(Timestamp(0), &ValidBatch::internal(batch).expect("a batch"), LeaderEpoch(0)).expect("a disk in memory");
 }
 
-/// The newest committed value of each key, as a reader of committed records finds it.
+/// Returns the latest committed value of each key, as a `read_committed` consumer sees it.
 fn read_all(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let (mut at, end, mut found) = (log.log_start(), log.log_end(), BTreeMap::new());
     let aborted = log.aborted(at, end).expect("a disk in memory");
@@ -291,10 +292,10 @@ fn read_all(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
     found
 }
 
-/// As in Kafka 4.4.0: only records that were never cleaned begin a cleaning, so that a deletion that nothing follows
-/// stays for good.
+/// As in Kafka 4.4.0, only dirty records trigger a compaction, so a tombstone that no other record follows stays
+/// indefinitely.
 #[test]
-fn r39_a_tombstone_stays_until_there_is_something_new_to_clean() {
+fn tombstone_stays_until_log_is_dirty_again() {
     let (disk, mut log, _) = written(1);
     let mut deletion = BatchBuilder::new(BatchOptions::default());
     deletion.append(&NewRecord { timestamp: Timestamp(60), key: Some(b"a"), ..NewRecord::default() });
@@ -308,7 +309,7 @@ fn r39_a_tombstone_stays_until_there_is_something_new_to_clean() {
     assert!(clean(&disk, &mut log, much_later) && log.size_bytes() < before);
 }
 
-/// A record that fills segments and has a key of its own.
+/// Returns a record with a separate key, used to fill segments.
 fn filler() -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.append(&NewRecord { key: Some(b"filler"), value: Some(&[b'.'; 200]), ..NewRecord::default() });
@@ -316,7 +317,7 @@ fn filler() -> Vec<u8> {
 }
 
 #[test]
-fn i15_a_power_cut_at_any_moment_of_a_cleaning_loses_no_newest_value() {
+fn i15_power_loss_during_compaction_loses_no_latest_value() {
     let mut cuts = 0;
     for seed in 0..6 {
         for operations in 0.. {

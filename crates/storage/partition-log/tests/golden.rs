@@ -1,7 +1,8 @@
-//! Opens a data dir that Apache Kafka 4.4.0 wrote. Every look-up answers what that broker answered
-//! (`golden/expected.txt`), and producers and aborted transactions are those that its own tool shows
-//! (`golden/dumped.txt`). Indexes made anew from the `.log` are Kafka's to the byte. `golden/make.sh` makes all of it
-//! again.
+//! Tests against a data directory written by Apache Kafka 4.4.0.
+//!
+//! Every lookup must match that broker's responses (`golden/expected.txt`), and producer state and aborted transactions
+//! must match the output of Kafka's dump tool (`golden/dumped.txt`). Indexes rebuilt from the `.log` files must be
+//! byte-identical to Kafka's. `golden/make.sh` regenerates the data.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -47,7 +48,7 @@ fn dir(topic: &str) -> PathBuf {
     Path::new("/d").join(format!("{topic}-0"))
 }
 
-/// The index interval that the topic was made with.
+/// Returns the config that the topic was created with.
 fn config(topic: &str) -> LogConfig {
     let index_interval_bytes = match topic {
         "codecs" | "compacted" | "txn" => 100,
@@ -73,7 +74,7 @@ fn open(disk: &FaultyMemDisk, state: &LogDirState, topic: &str, clean: bool) -> 
     Log::open(Arc::new(disk.clone()), options).unwrap()
 }
 
-/// The broker's answers about one partition.
+/// The Kafka broker's responses for one partition.
 #[derive(Default)]
 struct Expected {
     start: i64,
@@ -81,7 +82,7 @@ struct Expected {
     newest: (i64, i64),
     /// Offset, timestamp, leader epoch, key and value.
     records: Vec<(i64, i64, i32, String)>,
-    /// A time, and the offset and timestamp that were found, -1 for none.
+    /// Each queried timestamp with the offset and timestamp found, or -1 if there was none.
     times: Vec<(i64, i64, i64)>,
     producers: Vec<(i64, i16, i32)>,
 }
@@ -110,7 +111,7 @@ fn expected() -> BTreeMap<String, Expected> {
     all
 }
 
-/// The records from the batch that holds `from` on, without control records: offset, timestamp, epoch, key and value.
+/// Returns the offset, timestamp, epoch, key and value of each data record from `from` onward.
 fn read(log: &mut Log, from: i64) -> Vec<(i64, i64, i32, String)> {
     let (mut at, mut records) = (Offset(from), Vec::new());
     while at < log.log_end() {
@@ -162,7 +163,7 @@ fn expect_answers(log: &mut Log, topic: &str, known: &Expected) {
     assert_eq!((newest.offset.0, newest.timestamp.0), known.newest, "{topic}");
 }
 
-/// The producers in the snapshots, as Kafka's tool prints them.
+/// Returns the producers in each snapshot, as printed by Kafka's dump tool.
 fn dumped_producers() -> BTreeMap<(String, i64), Vec<[i64; 8]>> {
     let mut all: BTreeMap<(String, i64), Vec<[i64; 8]>> = BTreeMap::new();
     for line in fs::read_to_string(golden().join("dumped.txt")).unwrap().lines() {
@@ -181,7 +182,7 @@ fn dumped_producers() -> BTreeMap<(String, i64), Vec<[i64; 8]>> {
         let mut row = [0; 8];
         row[..5].copy_from_slice(&names.map(value));
         row[5..].copy_from_slice(&["firstSequence", "lastSequence", "lastOffset"].map(|name| {
-            // A producer without a batch in its epoch has none of these.
+            // These fields are absent for a producer with no batch in its current epoch.
             if line.contains(name) { value(name) } else { -1 }
         }));
         all.entry((folder.trim_end_matches("-0").to_owned(), offset.0)).or_default().push(row);
@@ -207,7 +208,7 @@ fn rows(states: &ProducerStates) -> Vec<[i64; 8]> {
 }
 
 #[test]
-fn the_log_dir_is_understood() {
+fn kafka_log_dir_is_loaded() {
     let (_, state) = data();
     assert!(state.clean.unwrap().broker_epoch > 0);
     let live = |name: &(String, PartitionDir)| matches!(&name.1, PartitionDir::Live(tp) if name.0 == tp.to_string());
@@ -222,7 +223,7 @@ fn the_log_dir_is_understood() {
 }
 
 #[test]
-fn a_clean_start_scans_nothing_and_answers_as_kafka_did() {
+fn clean_start_scans_nothing_and_matches_kafka() {
     let known = expected();
     let (disk, state) = data();
     for topic in TOPICS {
@@ -234,7 +235,7 @@ fn a_clean_start_scans_nothing_and_answers_as_kafka_did() {
 }
 
 #[test]
-fn an_unclean_start_answers_as_kafka_did() {
+fn unclean_start_matches_kafka() {
     let known = expected();
     let (disk, state) = data();
     for topic in TOPICS {
@@ -246,7 +247,7 @@ fn an_unclean_start_answers_as_kafka_did() {
 }
 
 #[test]
-fn snapshots_of_producers_say_what_kafkas_tool_says() {
+fn producer_snapshots_match_kafka_dump() {
     let dumped = dumped_producers();
     let (disk, _) = data();
     for topic in TOPICS {
@@ -262,10 +263,10 @@ fn snapshots_of_producers_say_what_kafkas_tool_says() {
 }
 
 #[test]
-fn producers_folded_from_the_log_are_those_of_kafkas_last_snapshot() {
+fn replayed_producer_state_matches_last_kafka_snapshot() {
     let dumped = dumped_producers();
-    // Others have producers that expired while Kafka ran (their records are of 2023), or batches that were compacted
-    // away.
+    // The other topics have producers that expired while Kafka ran (their records date from 2023), or batches that were
+    // compacted away.
     for topic in ["rolled", "trimmed", "txn"] {
         let (disk, state) = data();
         let known = &dumped[&(topic.to_owned(), state.recovery_points.0[&types::TopicPartition::new(topic, 0)].0)];
@@ -285,8 +286,8 @@ fn producers_folded_from_the_log_are_those_of_kafkas_last_snapshot() {
 }
 
 #[test]
-fn indexes_made_anew_are_kafkas_to_the_byte() {
-    // The segments of the others were continued after a restart, or written by the cleaner.
+fn rebuilt_indexes_are_byte_identical_to_kafka() {
+    // The other topics' segments were continued after a restart or written by the cleaner.
     for topic in ["codecs", "rolled", "trimmed", "txn"] {
         for clean in [true, false] {
             let (disk, state) = data();
@@ -301,11 +302,12 @@ fn indexes_made_anew_are_kafkas_to_the_byte() {
             assert!(kafkas.len() >= 2 && kafkas.values().any(|bytes| !bytes.is_empty()));
             let (mut log, recovery) = open(&disk, &state, topic, clean);
             assert_eq!(recovery.rebuilt_segments, log.segment_count());
-            // Writes the files that Kafka leaves when it stops; without an append nothing would be written.
+            // Roll to write the files that Kafka leaves at shutdown; without a change, closing would write nothing.
             log.roll().unwrap();
             log.close().unwrap();
             for (name, bytes) in kafkas {
-                // Without a crash nothing says that transactions were aborted but the file that is gone.
+                // After a clean shutdown, the removed file was the only sign of aborted transactions, so it is not
+                // rebuilt.
                 if !name.ends_with("txnindex") || !clean {
                     let ours = disk.read(&dir(topic).join(&name)).unwrap();
                     assert_eq!(ours.as_ref(), Some(&bytes), "{topic} {name} clean={clean}");

@@ -1,5 +1,4 @@
-//! Counts the allocations of an append and a look-up in a log that is warm: none but the few that its indexes grow and
-//! are read by.
+//! Checks that appends and lookups in a warm log do not allocate, apart from occasional index growth and index reads.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -29,7 +28,7 @@ fn append(log: &mut Log, batch: &[u8], rounds: i64) {
 }
 
 #[test]
-fn a_warm_log_appends_and_reads_without_an_allocation_each() {
+fn warm_log_does_not_allocate_per_append_or_read() {
     let dir = Scratch::within(Path::new(env!("CARGO_TARGET_TMPDIR")), "steady-state");
     let options = LogOptions {
         folder: dir.join("t-0").into(),

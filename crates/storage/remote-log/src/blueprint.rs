@@ -1,32 +1,32 @@
-//! The shape and configs of a tiered topic, so that it can be made again after its deletion.
+//! The definition of a tiered topic, kept so that the topic can be recreated after deletion.
 //!
-//! It stands in a header of some records of `__remote_log_metadata`. Apache Kafka reads no headers there.
+//! It is stored in a header of some `__remote_log_metadata` records. Apache Kafka ignores headers in that topic.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The shape and the configs of a topic.
+/// A topic's partition count, replication factor and configs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blueprint {
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: i32,
-    /// How many replicas each has.
+    /// The replication factor.
     pub replicas: i16,
-    /// The configs that are set for it.
+    /// The topic's config overrides.
     pub configs: BTreeMap<String, String>,
 }
 
 impl Blueprint {
-    /// The key of the header.
+    /// The record header key.
     pub const HEADER: &str = "topic";
 
-    /// As the header has it.
+    /// Serializes the definition as the header value.
     #[must_use]
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("numbers and strings serialize to JSON")
     }
 
-    /// From a header; `None` for what is none.
+    /// Parses a header value. Returns `None` if it is malformed.
     #[must_use]
     pub fn from_json(text: &[u8]) -> Option<Blueprint> {
         serde_json::from_slice(text).ok()

@@ -1,15 +1,15 @@
-//! Objects that nobody needs: the search of the store itself for what a copy has left there.
+//! Detects orphaned objects in the object store.
 //!
-//! A copy is on record before its first object is written, and its end after its last one was deleted. Still an object
-//! can outlive that record: a slow leader goes on writing it while another has given the copy up, or a store has kept
-//! it though it said otherwise. Only such are found here. An object of which the metadata never told may belong to
-//! another cluster, and is left alone.
+//! A remote segment is recorded in the metadata before its first object is written, and its deletion is recorded after
+//! its last object is deleted. An object can still outlive that record: a slow leader may keep uploading after another
+//! has abandoned the segment, or the store may keep an object that it reported as deleted. Only such objects count as
+//! orphans. An object that the metadata never mentioned may belong to another cluster and is left alone.
 
 use crate::{Event, Place, SegmentState};
 use std::collections::BTreeSet;
 use types::Uuid;
 
-/// All copies that the metadata tell of. A copy that moved to a topic that was brought back has the same id there.
+/// All remote segments that the metadata mentions. A segment that moved to a restored topic keeps its ID.
 #[derive(Clone, Debug, Default)]
 pub struct Census {
     there: BTreeSet<(Uuid, Uuid, i32)>,
@@ -17,7 +17,7 @@ pub struct Census {
 }
 
 impl Census {
-    /// Takes an event in.
+    /// Applies a metadata event.
     pub fn apply(&mut self, place: &Place, event: &Event) {
         let key = |id| (id, place.topic_id, place.partition);
         match event {
@@ -29,7 +29,7 @@ impl Census {
         }
     }
 
-    /// Whether an object belongs to a copy that was deleted.
+    /// Returns whether an object belongs to a deleted remote segment.
     #[must_use]
     pub fn is_orphan(&self, name: &str) -> bool {
         let Some(id) = copy_of(name) else { return false };
@@ -38,7 +38,7 @@ impl Census {
     }
 }
 
-/// The id of the copy that an object belongs to: its name ends in it, before a full stop.
+/// Extracts the remote segment ID from an object key, where it directly precedes the suffix.
 fn copy_of(name: &str) -> Option<Uuid> {
     const ID_CHARACTERS: usize = 22;
     let (stem, _) = name.rsplit('/').next()?.rsplit_once('.')?;
@@ -54,7 +54,7 @@ mod tests {
     use types::Uuid;
 
     #[test]
-    fn only_what_a_deleted_copy_has_left_is_an_orphan() {
+    fn only_objects_of_deleted_segments_are_orphans() {
         let place = |topic_id| Place { topic: "rides".to_owned(), topic_id: Uuid(topic_id), partition: 0 };
         let object = |id| object_key("tiers/", &place(1), &segment(id, (0, 9), &[(0, 0)]), "log");
         let mut census = Census::default();
@@ -67,7 +67,7 @@ mod tests {
         assert!(census.is_orphan(&object(2)) && !census.is_orphan(&object(1)));
         assert!(!census.is_orphan(&object(9)), "another cluster's");
         assert!(!census.is_orphan("tiers/notes.txt") && !census.is_orphan(""));
-        // A topic that was brought back has the copy now.
+        // The segment now belongs to a restored topic.
         census.apply(&place(5), &Event::Begun(segment(3, (0, 9), &[(0, 0)])));
         census.apply(&place(1), &change(3, SegmentState::DeleteFinished));
         assert!(!census.is_orphan(&object(3)));

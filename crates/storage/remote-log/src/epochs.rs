@@ -1,33 +1,33 @@
-//! The leader epochs of a log: they tell its records from those of a leader that was replaced.
+//! Leader epoch history, which distinguishes a log's records from those of a deposed leader.
 
 use crate::RemoteSegment;
 use types::{LeaderEpoch, Offset};
 
-/// Where each leader epoch of a log began, oldest first. Below the first entry nothing is known.
+/// The start offset of each leader epoch of a log, oldest first. Epochs before the first entry are unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lineage(Vec<(LeaderEpoch, Offset)>);
 
 impl Lineage {
-    /// From entries whose epochs and offsets ascend.
+    /// Creates a history from entries with ascending epochs and offsets.
     #[must_use]
     pub fn new(entries: Vec<(LeaderEpoch, Offset)>) -> Lineage {
         Lineage(entries)
     }
 
-    /// All entries.
+    /// Returns all entries.
     #[must_use]
     pub fn entries(&self) -> &[(LeaderEpoch, Offset)] {
         &self.0
     }
 
-    /// The epoch that the record at `offset` was appended in.
+    /// Returns the epoch in which the record at `offset` was appended.
     #[must_use]
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.0.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
     }
 
-    /// The epochs of the records from `first` to `last`, as a segment's metadata has them: the first one begins at
-    /// `first`.
+    /// Returns the epochs of the records from `first` to `last` in the form used by segment metadata, where the first
+    /// epoch starts at `first`.
     #[must_use]
     pub fn between(&self, first: Offset, last: Offset) -> Vec<(LeaderEpoch, Offset)> {
         let mut found: Vec<(LeaderEpoch, Offset)> =
@@ -36,7 +36,7 @@ impl Lineage {
         found
     }
 
-    /// Whether a copied segment holds this log's records, as far back as the epochs are known.
+    /// Returns whether a remote segment's epochs match this history, as far back as the history goes.
     #[must_use]
     pub fn has(&self, segment: &RemoteSegment) -> bool {
         let Some((_, known_from)) = self.0.first() else { return false };

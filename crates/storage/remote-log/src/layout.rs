@@ -1,8 +1,8 @@
-//! How a copied segment lies in the store: the layout of Aiven's plug-in for Apache Kafka, so that either can read what
-//! the other has written.
+//! The object layout of a remote segment. It matches that of Aiven's tiered storage plugin for Apache Kafka, so that
+//! each can read what the other wrote.
 //!
-//! A segment is three objects: `.log` holds the segment file in chunks, `.indexes` all that stood beside it, and
-//! `.rsm-manifest` says what lies where. The manifest is written last: without it there is no copy.
+//! A segment consists of three objects: `.log` holds the segment file in chunks, `.indexes` holds its index files, and
+//! `.rsm-manifest` describes the layout of both. The manifest is written last; a segment without one is incomplete.
 
 mod chunks;
 mod indexes;
@@ -14,25 +14,25 @@ pub use indexes::{IndexKind, Indexes};
 pub use manifest::{Encryption, Manifest};
 pub use names::{object_key, reference};
 
-/// The endings of a segment's objects, in the order in which they are written.
+/// Suffixes of a segment's objects, in upload order.
 pub const SUFFIXES: [&str; 3] = [LOG, INDEXES, MANIFEST];
-/// The segment file.
+/// Suffix of the segment data object.
 pub const LOG: &str = "log";
-/// All indexes.
+/// Suffix of the object that holds all indexes.
 pub const INDEXES: &str = "indexes";
-/// The manifest.
+/// Suffix of the manifest object.
 pub const MANIFEST: &str = "rsm-manifest";
 
-/// An object that cannot be read.
+/// An error while decoding an object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadObject {
-    /// The manifest is not as it should be.
+    /// The manifest is malformed.
     #[error("the manifest is malformed: {0}")]
     Manifest(String),
-    /// A chunk cannot be unpacked.
+    /// A chunk cannot be decoded.
     #[error("a chunk is corrupt: {0}")]
     Chunk(String),
-    /// The copy was encrypted with a key pair that this node lacks.
+    /// The segment was encrypted with a key pair that this node does not have.
     #[error("the remote segment is encrypted with key {0}, which this node does not have")]
     Encrypted(String),
 }

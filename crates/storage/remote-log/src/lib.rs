@@ -1,9 +1,13 @@
-//! Tiered storage (KIP-405) as data: a partition's copied segments as a fold over `__remote_log_metadata`, the plan of
-//! what to copy and delete next, and the layout of the objects in the store.
+//! The data model of tiered storage (KIP-405): a partition's remote segments as replayed from `__remote_log_metadata`,
+//! the planning of uploads and deletions, and the object layout.
 //!
-//! Invariants: a segment is only deleted from the store when its records are below the log start, or when other copies
-//! hold them too. Only a finished copy whose leader epochs are those of the log counts. It knows
-//! neither stores nor disks: `server` reads the log, and `stores` keeps the objects.
+//! Invariants:
+//!
+//! - A remote segment is deleted only if its records are below the log start offset or other remote segments also hold
+//!   them.
+//! - A remote segment is used only if its upload has finished and its leader epochs match the log's.
+//!
+//! This crate does no I/O: the server reads the log, and the `remote-storage` crate accesses the objects.
 
 mod blueprint;
 mod census;
@@ -23,5 +27,5 @@ pub use records::{BadRecord, DeletionState, Event, Place, decode, encode, metada
 pub use remote_log::RemoteLog;
 pub use segment::{RemoteSegment, SegmentState};
 
-/// The topic that says which segments are in the store.
+/// The internal topic that records which segments are in remote storage.
 pub const METADATA_TOPIC: &str = "__remote_log_metadata";

@@ -1,12 +1,12 @@
-//! `MurmurHash2` (Austin Appleby, 2008) with Kafka's seed, of four bytes: it spreads partitions over
-//! `__remote_log_metadata`.
+//! `MurmurHash2` (Austin Appleby, 2008) with Kafka's seed, for four-byte inputs. Assigns partitions to the partitions
+//! of `__remote_log_metadata`.
 
 const SEED: u32 = 0x9747_b28c;
 const M: u32 = 0x5bd1_e995;
 
-/// The hash of a number's four bytes, the highest first.
+/// Hashes the big-endian bytes of `number`.
 pub(crate) fn murmur2(number: u32) -> u32 {
-    // The hash takes words the lowest byte first.
+    // The algorithm reads words in little-endian order.
     let k = number.swap_bytes().wrapping_mul(M);
     let k = (k ^ (k >> 24)).wrapping_mul(M);
     let hash = (SEED ^ 4).wrapping_mul(M) ^ k;

@@ -1,73 +1,75 @@
-//! The next steps of a partition's leader: which segment it copies, which copies it deletes, and where the log starts.
+//! Plans a partition leader's next tiered storage actions: which segment to upload, which remote segments to delete,
+//! and the new log start offset.
 //!
-//! The order keeps every record readable. The log start is on disk before copies below it are deleted; a copy that was
-//! not finished, or that holds what others hold too, is deleted only while those others are there.
+//! The order of these actions keeps every record readable. The log start offset is persisted before remote segments
+//! below it are deleted. An unfinished or redundant remote segment is deleted only while other segments hold its
+//! records.
 
 use crate::{Lineage, RemoteLog, RemoteSegment, SegmentState};
 use std::collections::BTreeSet;
 use types::{NodeId, Offset, Timestamp, Uuid};
 
-/// A copy of another node may still be under way for so long. Deleting it earlier would lose nothing, but leave objects
-/// that no record tells of.
+/// Time in milliseconds for which another node's upload may still be in progress. Deleting it earlier would lose no
+/// data, but would leave objects that no metadata record refers to.
 const ABANDONED_MS: i64 = 600_000;
 
-/// The settings of a topic.
+/// A topic's retention and upload settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// `cleanup.policy` contains `delete`.
+    /// Whether `cleanup.policy` contains `delete`.
     pub deletes: bool,
-    /// `retention.ms`; -1 for ever.
+    /// `retention.ms`. -1 means no time limit.
     pub retention_ms: i64,
-    /// `retention.bytes`; -1 for any size.
+    /// `retention.bytes`. -1 means no size limit.
     pub retention_bytes: i64,
-    /// Whether more is copied: not `remote.log.copy.disable`.
+    /// Whether new segments are uploaded; the negation of `remote.log.copy.disable`.
     pub copies: bool,
-    /// `remote.copy.lag.ms`, of local retention where that is -1 (KIP-1241).
+    /// `remote.copy.lag.ms`, or the local retention time if that config is -1 (KIP-1241).
     pub copy_lag_ms: i64,
-    /// `remote.copy.lag.bytes`, likewise.
+    /// `remote.copy.lag.bytes`, or the local retention size if that config is -1.
     pub copy_lag_bytes: i64,
 }
 
-/// A segment on the leader's disk that takes no more records, and whose transactions have ended.
+/// A closed segment on the leader's disk whose transactions are all complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalSegment {
     /// The first offset.
     pub first: Offset,
-    /// The last offset, which the segment includes.
+    /// The last offset (inclusive).
     pub last: Offset,
-    /// Bytes of its file.
+    /// Size of the segment file in bytes.
     pub bytes: u64,
-    /// The largest timestamp of its records.
+    /// The largest record timestamp.
     pub max_timestamp: Timestamp,
 }
 
-/// The leader's log.
+/// The state of the leader's local log.
 #[derive(Clone, Debug, Default)]
 pub struct LocalLog {
-    /// The first offset that can be read, here or from the store. It is on disk.
+    /// The persisted log start offset: the first offset readable locally or from remote storage.
     pub log_start: Offset,
-    /// The first offset that is here.
+    /// The local log start offset.
     pub local_start: Offset,
-    /// The segments that may be copied, in order.
+    /// The segments eligible for upload, in order.
     pub segments: Vec<LocalSegment>,
-    /// Bytes of all segments.
+    /// Total size of all local segments in bytes.
     pub bytes: u64,
-    /// Its leader epochs, from the log start on.
+    /// The leader epoch history from the log start offset onward.
     pub lineage: Lineage,
 }
 
-/// The next steps, in this order.
+/// The actions to take, in field order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Where the log is to start: it lies above the present start when retention keeps less.
+    /// The new log start offset, which is above the current one if retention has expired records.
     pub log_start: Offset,
-    /// Copies to delete.
+    /// IDs of the remote segments to delete.
     pub deletions: Vec<Uuid>,
-    /// The segment to copy.
+    /// The segment to upload.
     pub copy: Option<LocalSegment>,
 }
 
-/// Looks at a partition that node `me` leads, and is not copying.
+/// Plans the next actions for a partition that node `me` leads and that has no upload in progress.
 #[must_use]
 pub fn plan(now: Timestamp, me: NodeId, policy: &Policy, local: &LocalLog, remote: &RemoteLog) -> Plan {
     let cover = remote.cover(local.log_start, &local.lineage);
@@ -79,7 +81,7 @@ pub fn plan(now: Timestamp, me: NodeId, policy: &Policy, local: &LocalLog, remot
     }
 }
 
-/// The end of the oldest segments that retention no longer keeps, of the store and of the disk together.
+/// Returns the log start offset after applying retention to the remote and local segments together.
 fn retained_start(now: Timestamp, policy: &Policy, local: &LocalLog, cover: &[&RemoteSegment]) -> Offset {
     if !policy.deletes {
         return local.log_start;
@@ -94,7 +96,7 @@ fn retained_start(now: Timestamp, policy: &Policy, local: &LocalLog, cover: &[&R
     });
     let mut start = local.log_start;
     for (end, bytes, newest) in below.chain(here) {
-        // As on disk, a size limit counts only whole segments beyond it.
+        // As for local retention, the size limit deletes only segments that fit entirely in the excess.
         let is_surplus = surplus > 0 && surplus >= bytes;
         let is_old = policy.retention_ms >= 0 && now.millis_since(newest) > policy.retention_ms;
         if !is_surplus && !is_old {
@@ -120,7 +122,7 @@ fn deletions(now: Timestamp, me: NodeId, local: &LocalLog, remote: &RemoteLog, c
     remote.segments().filter(is_to_go).map(|segment| segment.id).collect()
 }
 
-/// The first segment that the store lacks, once it is due.
+/// Returns the first segment missing from remote storage, if its upload is due.
 fn to_copy(
     now: Timestamp,
     policy: &Policy,

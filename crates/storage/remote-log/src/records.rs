@@ -1,4 +1,4 @@
-//! The records of `__remote_log_metadata`, and the partition of it that each is in.
+//! Serialization and partitioning of `__remote_log_metadata` records.
 
 use crate::murmur2::murmur2;
 use crate::{RemoteSegment, SegmentState};
@@ -9,87 +9,89 @@ use protocol::wire::{Decode, DecodeError, Encode, Reader, Writer};
 use std::borrow::Cow;
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// The only version of the frame around a record.
+/// The only supported version of the record frame.
 const FRAME_VERSION: u32 = 1;
 const SEGMENT: u32 = 0;
 const UPDATE: u32 = 1;
-/// Of whole partitions. Kafka 4.4 reads these records, does nothing upon them, and writes none.
+/// Record type for the deletion of a whole partition. Kafka 4.4 parses these records but neither acts on them nor
+/// writes them.
 const PARTITION_DELETION: u32 = 2;
 
-/// The partition that a record tells of.
+/// The topic partition that a metadata record refers to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// The topic's name.
+    /// The topic name.
     pub topic: String,
-    /// The topic's id.
+    /// The topic ID.
     pub topic_id: Uuid,
-    /// The partition's index.
+    /// The partition index.
     pub partition: i32,
 }
 
-/// A change of one copy.
+/// A remote log metadata event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A copy begins, in the state `CopyStarted`.
+    /// A segment upload has started, in state `CopyStarted`.
     Begun(RemoteSegment),
-    /// A copy is in another state now.
+    /// A remote segment has changed state.
     Changed {
-        /// Its id.
+        /// The remote segment ID.
         id: Uuid,
-        /// The node that says so.
+        /// The broker that reported the change.
         broker: NodeId,
-        /// When, by its clock.
+        /// The event time, by that broker's clock.
         at: Timestamp,
-        /// A note of the plug-in that has copied it.
+        /// Custom metadata from the plugin that uploaded the segment.
         custom_metadata: Option<Box<[u8]>>,
-        /// The state.
+        /// The new state.
         state: SegmentState,
     },
-    /// The partition's topic is deleted.
+    /// The partition's topic has been deleted.
     Deleted {
-        /// The node that says so.
+        /// The broker that reported the deletion.
         broker: NodeId,
-        /// When, by its clock.
+        /// The event time, by that broker's clock.
         at: Timestamp,
-        /// How far the deletion of its copies is.
+        /// Progress of deleting the partition's remote segments.
         state: DeletionState,
     },
 }
 
-/// The deletion of all copies of a partition. The numbers are Kafka's.
+/// State of the deletion of a partition's remote segments. The discriminants match Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum DeletionState {
-    /// The topic is deleted, and its copies are still there.
+    /// The topic is deleted, but its remote segments still exist.
     Marked = 0,
-    /// Copies are being deleted.
+    /// The remote segments are being deleted.
     Started = 1,
-    /// Nothing is left.
+    /// All remote segments are deleted.
     Finished = 2,
 }
 
-/// A record that cannot be understood.
+/// An error while decoding a metadata record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadRecord {
-    /// Its bytes are no such message.
+    /// The bytes are not a valid message.
     #[error("it is malformed: {0}")]
     Malformed(#[from] DecodeError),
-    /// It has a type or version that Kafka 4.4 does not have.
+    /// The record has a type or version that Kafka 4.4 does not define.
     #[error("it has frame version {frame}, type {kind}, version {version}: another version of Kafka wrote it")]
     Unknown {
-        /// The version of the frame.
+        /// The frame version.
         frame: u32,
-        /// The type of the record.
+        /// The record type.
         kind: u32,
-        /// The version of the record.
+        /// The record version.
         version: u32,
     },
-    /// Its state has a number that Kafka does not know.
+    /// The record has a state code that Kafka does not define.
     #[error("{0} is not a valid remote segment or partition deletion state")]
     State(i8),
 }
 
-/// The partition of `__remote_log_metadata`, of so many, that tells of a partition.
+/// Returns the `__remote_log_metadata` partition that holds a topic partition's metadata. `partitions` is the metadata
+/// topic's partition count.
 #[must_use]
 pub fn metadata_partition(topic_id: Uuid, partition: i32, partitions: i32) -> i32 {
     let fold = |half: u64| (half ^ (half >> 32)) as u32;
@@ -100,10 +102,12 @@ pub fn metadata_partition(topic_id: Uuid, partition: i32, partitions: i32) -> i3
     ((murmur2(hash) & 0x7fff_ffff) as i32) % partitions.max(1)
 }
 
-/// The value of a record.
+/// Serializes an event as a record value.
 ///
 /// # Panics
-/// When a custom metadata or a topic's name is longer than Kafka's format allows: neither was accepted then.
+///
+/// Panics if the custom metadata or the topic name is longer than Kafka's format allows. Both are validated when they
+/// are accepted.
 #[must_use]
 pub fn encode(place: &Place, event: &Event) -> Vec<u8> {
     let mut writer = Writer::default();
@@ -188,9 +192,10 @@ fn segment_record<'a>(place: &'a Place, segment: &'a RemoteSegment) -> metadata:
     }
 }
 
-/// The event in the value of a record.
+/// Decodes a record value into its partition and event.
 ///
 /// # Errors
+///
 /// See [`BadRecord`].
 pub fn decode(value: &[u8]) -> Result<(Place, Event), BadRecord> {
     let mut reader = Reader::new(value);

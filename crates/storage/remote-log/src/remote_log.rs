@@ -1,11 +1,10 @@
-//! The copied segments of one partition, as a fold over the records that tell of it.
+//! The remote segments of one partition, built by replaying its metadata records.
 
 use crate::{DeletionState, Event, Lineage, RemoteSegment, SegmentState};
 use std::collections::BTreeMap;
 use types::{Offset, Timestamp, Uuid};
 
-/// All copies of a partition's segments. Copies may overlap: a leader that was replaced may have copied the same
-/// records.
+/// All remote segments of a partition. They can overlap, because a deposed leader may have uploaded the same records.
 #[derive(Clone, Debug, Default)]
 pub struct RemoteLog {
     by_first: BTreeMap<(Offset, Uuid), RemoteSegment>,
@@ -15,8 +14,8 @@ pub struct RemoteLog {
 }
 
 impl RemoteLog {
-    /// Takes an event in. One that leads nowhere changes nothing: a node that was slow may tell of a copy that others
-    /// have deleted meanwhile.
+    /// Applies an event. Invalid transitions are ignored, because a slow node may report on a segment that others have
+    /// already deleted.
     pub fn apply(&mut self, event: Event) {
         match event {
             Event::Begun(segment) => {
@@ -42,7 +41,7 @@ impl RemoteLog {
                     segment.custom_metadata = custom_metadata.or_else(|| segment.custom_metadata.take());
                 }
             }
-            // The first mark counts: after a change of leaders another one may say it again.
+            // The first mark wins, because a new leader may repeat it.
             Event::Deleted { at, state: DeletionState::Marked, .. } => self.deleted = self.deleted.or(Some(at)),
             Event::Deleted { state: DeletionState::Started, .. } => {}
             Event::Deleted { state: DeletionState::Finished, .. } => self.deleted = None,
@@ -57,47 +56,50 @@ impl RemoteLog {
         self.deleted_end
     }
 
-    /// Whether nothing is in the store.
+    /// Returns whether the partition has no remote segments.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_first.is_empty()
     }
 
-    /// When it was noticed that the partition's topic is deleted. Its copies stay for a while.
+    /// Returns when the deletion of the partition's topic was noticed. Its remote segments are retained for a while
+    /// afterward.
     #[must_use]
     pub fn deleted(&self) -> Option<Timestamp> {
         self.deleted
     }
 
-    /// All copies, in the order of their first offsets.
+    /// Returns all remote segments, ordered by first offset.
     pub fn segments(&self) -> impl Iterator<Item = &RemoteSegment> {
         self.by_first.values()
     }
 
-    /// One copy.
+    /// Returns the remote segment with this ID.
     #[must_use]
     pub fn get(&self, id: Uuid) -> Option<&RemoteSegment> {
         self.by_first.get(&(*self.firsts.get(&id)?, id))
     }
 
-    /// Finished copies of the log's own records.
+    /// Returns the fully uploaded segments that match the log's leader epoch history.
     fn readable<'a>(&'a self, lineage: &'a Lineage) -> impl Iterator<Item = &'a RemoteSegment> {
         self.segments().filter(|segment| segment.state == SegmentState::CopyFinished && lineage.has(segment))
     }
 
-    /// The finished copy that reaches furthest in the newest leader epoch: a log that was lost ended there, or later.
+    /// Returns the fully uploaded segment with the highest last offset in the latest leader epoch. A lost local log
+    /// ended there or later.
     #[must_use]
     pub fn newest(&self) -> Option<&RemoteSegment> {
         let finished = self.segments().filter(|segment| segment.state == SegmentState::CopyFinished);
         finished.max_by_key(|segment| (segment.epochs.last().map(|(epoch, _)| *epoch), segment.last))
     }
 
-    /// The finished copies that hold an offset, whichever log it is of.
+    /// Returns the fully uploaded segments that contain `offset`, regardless of leader epoch history.
     pub fn holding(&self, offset: Offset) -> impl Iterator<Item = &RemoteSegment> {
         self.segments().filter(move |segment| segment.state == SegmentState::CopyFinished && segment.contains(offset))
     }
 
-    /// The copy to read the record at `offset` from: of several the one that reaches furthest.
+    /// Returns the remote segment from which to read `offset`. If several qualify, returns the one with the highest
+    /// last offset.
     #[must_use]
     pub fn find(&self, offset: Offset, lineage: &Lineage) -> Option<&RemoteSegment> {
         let before = self.by_first.range(..=(offset, Uuid(u128::MAX))).map(|(_, segment)| segment);
@@ -107,8 +109,8 @@ impl RemoteLog {
         holding.max_by_key(|segment| segment.last)
     }
 
-    /// The copies that hold the log from `from` on without a gap, each the one that reaches furthest. All nodes choose
-    /// the same.
+    /// Returns the segments that cover the log contiguously from `from`, at each step choosing the one that extends
+    /// furthest. All nodes make the same choice.
     #[must_use]
     pub fn cover<'a>(&'a self, from: Offset, lineage: &'a Lineage) -> Vec<&'a RemoteSegment> {
         let (mut cover, mut end) = (Vec::new(), from);
@@ -130,14 +132,14 @@ impl RemoteLog {
         cover
     }
 
-    /// Up to where the store holds the log from `from` on: the first offset that it lacks.
+    /// Returns the first offset at or after `from` that remote storage does not hold.
     #[must_use]
     pub fn covered_to(&self, from: Offset, lineage: &Lineage) -> Offset {
         self.cover(from, lineage).last().map_or(from, |last| last.end())
     }
 
-    /// The lowest offset, not below `from`, from which on the store holds all before `to`; `to` itself when it lacks
-    /// the record before that.
+    /// Returns the lowest offset, not below `from`, from which remote storage holds everything before `to`. Returns
+    /// `to` if it lacks the record just before `to`.
     #[must_use]
     pub fn covered_from(&self, from: Offset, to: Offset, lineage: &Lineage) -> Offset {
         let mut start = from;
@@ -146,7 +148,7 @@ impl RemoteLog {
             if end >= to {
                 return start;
             }
-            // After a gap. Its first offset is above `end`, since the copies before it reach no further.
+            // Skip the gap. The next segment starts above `end`, since the earlier ones extend no further.
             let next = self.readable(lineage).map(|segment| segment.first).find(|first| *first > end);
             start = next.unwrap_or(to);
         }

@@ -1,23 +1,23 @@
-//! One copy of a segment, as `__remote_log_metadata` tells of it.
+//! Metadata of one remote segment, as recorded in `__remote_log_metadata`.
 
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// The life of a copy. The numbers are Kafka's, and only grow.
+/// Lifecycle state of a remote segment. The discriminants match Kafka's, and the state only advances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(i8)]
 pub enum SegmentState {
-    /// Objects are being written, or were when the node died.
+    /// The objects are being uploaded, or were when the node crashed.
     CopyStarted = 0,
-    /// All objects are in the store.
+    /// All objects are in the object store.
     CopyFinished = 1,
-    /// Objects are being deleted, and are read no more.
+    /// The objects are being deleted and are no longer read.
     DeleteStarted = 2,
-    /// Nothing is left.
+    /// All objects are deleted.
     DeleteFinished = 3,
 }
 
 impl SegmentState {
-    /// The state with Kafka's number.
+    /// Returns the state for Kafka's numeric code.
     #[must_use]
     pub fn from_code(code: i8) -> Option<SegmentState> {
         use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
@@ -25,41 +25,41 @@ impl SegmentState {
     }
 }
 
-/// A copy of a segment of a partition's log.
+/// A log segment in remote storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteSegment {
-    /// Its own id: each attempt to copy has a new one.
+    /// The remote segment ID. Each upload attempt gets a new one.
     pub id: Uuid,
     /// The first offset.
     pub first: Offset,
-    /// The last offset, which the segment includes.
+    /// The last offset (inclusive).
     pub last: Offset,
-    /// The node that copies it.
+    /// The broker that uploaded the segment or last changed its state.
     pub broker: NodeId,
-    /// The largest timestamp of its records.
+    /// The largest record timestamp.
     pub max_timestamp: Timestamp,
-    /// When its state changed last, by that node's clock.
+    /// Time of the last state change, by that broker's clock.
     pub changed: Timestamp,
-    /// The leader epochs of its records; the first begins at the first offset.
+    /// The leader epochs of the segment's records. The first starts at the segment's first offset.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Bytes of the segment file.
+    /// Size of the segment file in bytes.
     pub bytes: u32,
-    /// A note of the plug-in that has copied it.
+    /// Custom metadata from the plugin that uploaded the segment.
     pub custom_metadata: Option<Box<[u8]>>,
-    /// How far the copy is.
+    /// The lifecycle state.
     pub state: SegmentState,
-    /// Whether transactions were aborted whose markers are in it.
+    /// Whether the segment contains abort markers.
     pub has_aborted: bool,
 }
 
 impl RemoteSegment {
-    /// The offset after its last one.
+    /// Returns the offset after the segment's last one.
     #[must_use]
     pub fn end(&self) -> Offset {
         Offset(self.last.0.saturating_add(1))
     }
 
-    /// Whether it holds the record at `offset`.
+    /// Returns whether the segment contains `offset`.
     #[must_use]
     pub fn contains(&self, offset: Offset) -> bool {
         (self.first..=self.last).contains(&offset)

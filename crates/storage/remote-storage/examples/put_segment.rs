@@ -1,9 +1,9 @@
-//! Puts a segment into a folder as a node does, so that another program can judge the objects: Aiven's plug-in for
-//! Apache Kafka reads them.
+//! Uploads a segment to a directory as a node does, so that the objects can be validated by reading them with Aiven's
+//! plugin for Apache Kafka.
 //!
-//! `cargo run -p thalweg-remote-storage --example put_segment -- FILES OUT [NAME=VALUE..]`: `FILES` holds what
-//! `testdata/source` of
-//! `tiers` does, and the rest are configs such as `chunk.size=1024`.
+//! Usage: `cargo run -p thalweg-remote-storage --example put_segment -- FILES OUT
+//! [NAME=VALUE..]`. `FILES` is a directory laid out like `testdata/source` in the `remote-log` crate, and the remaining
+//! arguments are configs such as `chunk.size=1024`.
 
 use remote_log::layout::Indexes;
 use remote_log::{Place, RemoteSegment, SegmentState};

@@ -1,4 +1,4 @@
-//! Copies a segment to a store, reads it, and deletes it: whether a store and its configs do.
+//! Uploads, reads and deletes a segment, to check that an object store and its configuration work.
 //!
 //! ```text
 //! cargo run -p thalweg-remote-storage --example round-trip -- storage.backend.class=S3Storage storage.s3.bucket.name=b
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use thalweg_remote_storage::{Copied, Reader, Source, Store, StoreSettings};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// More than one part of an upload.
+/// Enough batches to need a multipart upload.
 const BATCHES: i64 = 12_000;
 const VALUE_BYTES: usize = 1_000;
 

@@ -1,4 +1,5 @@
-//! Opens the kinds of stores: a folder, S3, Azure, Google, and what speaks as they do.
+//! Opens the storage backends: a local directory, S3, Azure Blob Storage, Google Cloud Storage, and compatible
+//! services.
 
 use crate::http::Connector;
 use crate::settings::{Backend, GoogleCredentials};
@@ -12,13 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::ConfigError;
 
-/// Attempts of a request that failed for a reason that may pass.
+/// Maximum number of retries after a transient failure.
 const RETRIES: usize = 3;
 
-/// Opens a store. Nothing is asked of it yet. `timeout` is for a request with all its attempts.
+/// Opens a backend without sending any request. `timeout` covers a request and all its retries.
 ///
 /// # Errors
-/// When the folder cannot be made, or the settings contradict each other.
+///
+/// Fails if the directory cannot be created or the settings are inconsistent.
 pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let retry = RetryConfig { max_retries: RETRIES, retry_timeout: timeout, backoff: BackoffConfig::default() };
     match backend {
@@ -32,7 +34,7 @@ pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn Objec
 fn folder(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     std::fs::create_dir_all(path).map_err(|error| format!("{} cannot be made: {error}", path.display()))?;
     let folder = LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?;
-    // Local segments are removed once their copy is there, so the copy has to be on disk.
+    // Local segments are removed once they are uploaded, so the upload must be durable.
     Ok(Arc::new(folder.with_fsync(true).with_automatic_cleanup(true)))
 }
 
@@ -40,7 +42,7 @@ fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, Con
     let Backend::S3 { bucket, region, endpoint, path_style, key, token } = backend else {
         unreachable!("called only for the S3 backend");
     };
-    // The environment, a file of a web identity, the container or the machine: the usual places.
+    // Default credential sources: the environment, a web identity token file, the container or the instance.
     let mut builder = AmazonS3Builder::from_env()
         .with_bucket_name(bucket)
         .with_virtual_hosted_style_request(!path_style)
@@ -51,7 +53,7 @@ fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, Con
         builder = builder.with_region(region);
     }
     if let Some(endpoint) = endpoint {
-        // As in the plug-in, the bucket stands before the host, unless it is to be in the path.
+        // As in the plugin, prepend the bucket to the host unless path-style access is enabled.
         let endpoint = match endpoint.split_once("://") {
             Some((scheme, host)) if !path_style => format!("{scheme}://{bucket}.{host}"),
             _ => endpoint.clone(),
@@ -95,7 +97,7 @@ fn google(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>,
         unreachable!("called only for the Google backend");
     };
     let mut builder = match credentials {
-        // The environment, the file of Google's own tools, or the machine.
+        // Default credential sources: the environment, the file written by Google's tools, or the instance.
         GoogleCredentials::Usual => GoogleCloudStorageBuilder::from_env(),
         GoogleCredentials::Json(text) => with_json(&text.0)?,
         GoogleCredentials::File(path) => {
@@ -111,7 +113,7 @@ fn google(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>,
     Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
 }
 
-/// The key of a service account, or a token with nothing beside it.
+/// Creates a builder from JSON credentials: a service account key or a bare access token.
 fn with_json(text: &str) -> Result<GoogleCloudStorageBuilder, ConfigError> {
     let json: serde_json::Value =
         serde_json::from_str(text).map_err(|error| format!("the Google credentials are not valid JSON: {error}"))?;

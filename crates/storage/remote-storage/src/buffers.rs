@@ -1,39 +1,40 @@
-//! Buffers for chunks, which are used again.
+//! A pool of reusable chunk buffers.
 //!
-//! A consumer of cold records needs a buffer of megabytes hundreds of times a second. New ones cost a page fault for
-//! each 4 KiB, and the allocator then keeps three times as much memory as the cache holds.
+//! A consumer of cold data needs a multi-megabyte buffer hundreds of times per second. A new buffer costs one page
+//! fault per 4 KiB, and without reuse the allocator retains three times as much memory as the cache holds.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// Buffers that wait for their next use. More are given back to the allocator.
+/// Maximum number of spare buffers. Additional ones are freed.
 const SPARE_MAX: usize = 2;
-/// The allocator is good at smaller buffers.
+/// Minimum size of a pooled buffer. The allocator handles smaller ones well.
 pub(crate) const KEPT_FROM_BYTES: usize = 256 << 10;
 
-/// The spare buffers of a store.
+/// The buffer pool of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Buffers(Mutex<Vec<Vec<u8>>>);
 
-/// A buffer that goes back to the spare ones when the last part of it is dropped.
+/// A buffer that returns to the pool when its last slice is dropped.
 struct Lent {
     bytes: Vec<u8>,
     home: Arc<Buffers>,
 }
 
 impl Buffers {
-    /// A buffer of `len` bytes, which may hold those of an earlier use.
+    /// Returns a buffer of `len` bytes, which may contain stale data.
     pub(crate) fn take(&self, len: usize) -> Vec<u8> {
         let mut spare = self.0.lock();
-        // The last chunk of a segment is shorter. A buffer of its own would take the place of a spare one.
+        // Accept a larger buffer: a segment's last chunk is shorter, and a new buffer for it would displace a full-size
+        // one from the pool.
         let fits = spare.iter().position(|buffer| len >= KEPT_FROM_BYTES && buffer.capacity() >= len);
         let Some(mut buffer) = fits.map(|at| spare.remove(at)) else { return vec![0; len] };
         buffer.resize(len, 0);
         buffer
     }
 
-    /// Shares a buffer that was filled.
+    /// Converts a filled buffer to shared bytes. A large buffer returns to the pool when they are dropped.
     pub(crate) fn share(self: &Arc<Self>, bytes: Vec<u8>) -> Bytes {
         if bytes.len() < KEPT_FROM_BYTES {
             return Bytes::from(bytes);
@@ -51,7 +52,7 @@ impl AsRef<[u8]> for Lent {
 impl Drop for Lent {
     fn drop(&mut self) {
         let mut spare = self.home.0.lock();
-        // The oldest goes: it may be of a size that is never asked for again.
+        // Drop the oldest buffer, whose size may never be requested again.
         if spare.len() == SPARE_MAX {
             spare.remove(0);
         }
@@ -65,7 +66,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_buffer_is_used_again_once_no_part_of_it_is_held() {
+    fn buffer_is_reused_after_last_slice_is_dropped() {
         let buffers = Arc::new(Buffers::default());
         let part = buffers.share(vec![7; KEPT_FROM_BYTES]).slice(5..10);
         assert_eq!(buffers.take(KEPT_FROM_BYTES)[0], 0, "it is still read");

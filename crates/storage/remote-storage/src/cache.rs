@@ -1,18 +1,19 @@
-//! A cache with a bound in bytes. The first caller loads a value; all others that ask for it meanwhile wait for that.
+//! A cache bounded by size in bytes. The first caller loads a value, and concurrent callers wait for that load.
 //!
-//! Consumers read forwards, so the value that was used last is often the one that is needed least. A reader therefore
-//! says when it is done with a value, and such values go first. A value that is only wanted ahead never displaces one
-//! that a reader is in the middle of: else many readers would evict each other's chunks, and fetch each many times.
+//! Consumers read sequentially, so the most recently used value is often the least needed. Readers therefore report
+//! when they are done with a value, and such values are evicted first. A prefetched value never displaces one that is
+//! being read; otherwise concurrent readers would evict each other's chunks and fetch each many times.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// A value counts as abandoned after so many look-ups of others. A fetch makes about four for each of its partitions.
+/// Number of lookups of other keys after which a value counts as abandoned. A fetch does about four lookups per
+/// partition.
 const ABANDONED_AFTER: u64 = 512;
 
-/// Values by key, the ones that were used last.
+/// A cache of recently used values.
 #[derive(Debug)]
 pub(crate) struct Cache<K, V> {
     bytes_max: usize,
@@ -34,16 +35,16 @@ struct Slot<V> {
     need: Need,
 }
 
-/// How much a value is needed. The least needed go first.
+/// Eviction priority of a value. The least needed values are evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Need {
-    /// Its last reader is done with it.
+    /// The last reader is done with the value.
     Spent,
-    /// Its last reader has come to its end, and may go back a little.
+    /// The last reader has reached the end of the value, but may go back a little.
     Passed,
-    /// A reader may want it soon.
+    /// The value was prefetched and may be read soon.
     Ahead,
-    /// A reader is in the middle of it.
+    /// The value is being read.
     InUse,
 }
 
@@ -52,9 +53,10 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         Self { bytes_max, state: Mutex::new(State { slots: BTreeMap::new(), bytes: 0, uses: 0 }) }
     }
 
-    /// The place of a value that takes `bytes`, empty when it has to be loaded. Others go for it, first the abandoned
-    /// ones and then those that are needed least. This one stays even when it is larger than the cache, until the
-    /// next one is asked for.
+    /// Returns the cell for a value of size `bytes`, which is empty if the value must be loaded.
+    ///
+    /// Makes room by evicting abandoned values first and then the least needed. The new value is kept until the next
+    /// one is requested, even if it is larger than the cache.
     pub(crate) fn slot(&self, key: &K, bytes: usize) -> Arc<OnceCell<V>> {
         let mut state = self.state.lock();
         state.uses += 1;
@@ -70,7 +72,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         state.insert(key, bytes, Need::InUse)
     }
 
-    /// The place for a value that may be wanted soon; `None` when it is there already, or values in use leave no room.
+    /// Returns a cell for a value to prefetch, or `None` if it is already cached or values in use leave no room.
     pub(crate) fn slot_ahead(&self, key: &K, bytes: usize) -> Option<Arc<OnceCell<V>>> {
         let mut state = self.state.lock();
         let (room, now) = (self.bytes_max.checked_sub(bytes)?, state.uses);
@@ -83,26 +85,27 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         (state.bytes <= room).then(|| state.insert(key, bytes, Need::Ahead))
     }
 
-    /// A reader needs a value less than before.
+    /// Lowers the priority of a value to at most `need`.
     pub(crate) fn lower(&self, key: &K, need: Need) {
         if let Some(slot) = self.state.lock().slots.get_mut(key) {
             slot.need = slot.need.min(need);
         }
     }
 
-    /// Spent values stay for other readers only while the cache, with `bytes` more, is at most a third full.
+    /// Evicts spent values, which are kept for other readers only while the cache, plus `bytes`, is at most one third
+    /// full.
     fn drop_spent(&self, state: &mut State<K, V>, bytes: usize) {
         state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.need == Need::Spent);
     }
 
-    /// Bytes of all that is in it or being loaded.
+    /// Returns the total size in bytes of cached and loading values.
     pub(crate) fn bytes(&self) -> usize {
         self.state.lock().bytes
     }
 }
 
 impl<K: Ord + Clone, V> State<K, V> {
-    /// Removes values that `may_go`, the least needed and oldest first, until no more than `bytes_max` are left.
+    /// Evicts values for which `may_go` is true, least needed and oldest first, until at most `bytes_max` bytes remain.
     fn evict(&mut self, bytes_max: usize, may_go: impl Fn(&Slot<V>) -> bool) {
         while self.bytes > bytes_max {
             let oldest =
@@ -125,7 +128,7 @@ mod tests {
     use super::{Cache, Need};
 
     #[test]
-    fn the_oldest_go_first_and_the_bound_holds() {
+    fn oldest_values_are_evicted_first_within_size_limit() {
         let cache: Cache<u8, u8> = Cache::new(100);
         for key in 0..4 {
             cache.slot(&key, 25).set(key).unwrap();
@@ -139,8 +142,8 @@ mod tests {
         assert_eq!(cache.bytes(), 1000, "one that is larger than all stands alone");
     }
 
-    /// Readers take turns. Each reads its chunks in four parts, and asks for two more ahead. Returns the loads for each
-    /// chunk, and the most bytes that the cache held.
+    /// Simulates interleaved readers that each read their chunks in four parts and prefetch two chunks. Returns the
+    /// average loads per chunk and the peak cache size.
     fn loads_of(readers: u8) -> (f64, usize) {
         const CHUNKS: u8 = 20;
         let cache: Cache<(u8, u8), ()> = Cache::new(120);
@@ -161,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn one_reader_takes_a_third_of_the_cache_and_many_do_not_evict_each_others_chunks() {
+    fn one_reader_uses_a_third_of_cache_and_many_do_not_thrash() {
         assert_eq!(loads_of(1), (1.0, 40));
         assert_eq!(loads_of(4), (1.0, 120));
         let (loads, bytes) = loads_of(10);

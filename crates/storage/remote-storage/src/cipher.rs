@@ -1,5 +1,5 @@
-//! Encryption of copies, as Aiven's plug-in does it: AES-256-GCM with a key of its own for each segment. That key lies
-//! in the manifest, encrypted with a key pair of the operator's (RSA-OAEP with SHA3-512).
+//! Encryption of remote segments, compatible with Aiven's plugin: AES-256-GCM with a separate data key per segment. The
+//! data key is stored in the manifest, encrypted with the operator's key pair (RSA-OAEP with SHA3-512).
 
 use crate::cache::Cache;
 use crate::settings::EncryptionSettings;
@@ -16,17 +16,17 @@ use std::path::Path;
 use std::sync::Arc;
 use types::ConfigError;
 
-/// Bytes that encryption adds to each chunk and each index: the nonce before it and the tag after it.
+/// Encryption overhead in bytes per chunk and index: a leading nonce and a trailing tag.
 pub(crate) const ADDED_BYTES: u64 = (NONCE_LEN + 16) as u64;
-/// Bytes that each chunk of a segment is authenticated with.
+/// Size in bytes of a segment's additional authenticated data.
 const AAD_BYTES: usize = 32;
-/// Keys of segments that are remembered: to decrypt one takes about a millisecond.
+/// Maximum number of cached data keys. Decrypting one takes about a millisecond.
 const CIPHERS_MAX: usize = 1_000;
 
 /// The key pairs of a node.
 #[derive(Debug)]
 pub(crate) struct Keys {
-    /// The one for new copies; `None` where they are not encrypted.
+    /// ID of the key pair for new uploads, or `None` if they are not encrypted.
     active: Option<String>,
     pairs: BTreeMap<String, Pair>,
     ciphers: Cache<String, Arc<Cipher>>,
@@ -44,7 +44,7 @@ impl std::fmt::Debug for Pair {
     }
 }
 
-/// The key of one segment.
+/// The data key of one segment.
 #[derive(Debug)]
 pub(crate) struct Cipher {
     key: LessSafeKey,
@@ -53,10 +53,11 @@ pub(crate) struct Cipher {
 }
 
 impl Keys {
-    /// Reads the files of all key pairs.
+    /// Loads all key pairs from their files.
     ///
     /// # Errors
-    /// The file that cannot be read, or holds no key.
+    ///
+    /// Fails with the path of a file that cannot be read or contains no valid key.
     pub(crate) fn load(settings: &EncryptionSettings) -> Result<Keys, ConfigError> {
         let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()));
         let mut pairs = BTreeMap::new();
@@ -76,10 +77,12 @@ impl Keys {
         Ok(Keys { active, pairs, ciphers: Cache::new(CIPHERS_MAX), random: SystemRandom::new() })
     }
 
-    /// A new key for a segment, and what its manifest says of it; `None` where copies are not encrypted.
+    /// Generates a data key for a segment and returns its manifest entry and cipher, or `None` if encryption is
+    /// disabled.
     ///
     /// # Errors
-    /// When the system has no random numbers.
+    ///
+    /// Fails if the system's random number generator fails or the data key cannot be encrypted.
     pub(crate) fn begin(&self) -> Result<Option<(Encryption, Cipher)>, String> {
         let Some((id, pair)) = self.active.as_ref().and_then(|id| self.pairs.get_key_value(id)) else {
             return Ok(None);
@@ -93,10 +96,11 @@ impl Keys {
         Ok(Some((encryption, Cipher::new(&key, aad).ok_or("invalid key length")?)))
     }
 
-    /// The key of a segment, from its manifest.
+    /// Decrypts a segment's data key from its manifest entry.
     ///
     /// # Errors
-    /// [`BadObject::Encrypted`] when this node has not the key pair; a manifest that was damaged.
+    ///
+    /// Returns [`BadObject::Encrypted`] if this node lacks the key pair. Also fails if the manifest is corrupt.
     pub(crate) async fn open(&self, encryption: &Encryption) -> Result<Arc<Cipher>, BadObject> {
         let cell = self.ciphers.slot(&encryption.data_key, 1);
         cell.get_or_try_init(async || self.unwrap(encryption).map(Arc::new)).await.cloned()
@@ -120,10 +124,11 @@ impl Cipher {
         Some(Cipher { key: LessSafeKey::new(key), aad, random: SystemRandom::new() })
     }
 
-    /// Encrypts a chunk or an index. Nothing stays nothing.
+    /// Encrypts a chunk or an index. Empty input yields empty output.
     ///
     /// # Errors
-    /// When the system has no random numbers.
+    ///
+    /// Fails if the system's random number generator fails.
     pub(crate) fn seal(&self, plain: &[u8]) -> Result<Vec<u8>, String> {
         if plain.is_empty() {
             return Ok(Vec::new());
@@ -142,10 +147,11 @@ impl Cipher {
         Ok(sealed)
     }
 
-    /// Decrypts what [`Cipher::seal`] has made.
+    /// Decrypts the output of [`Cipher::seal`].
     ///
     /// # Errors
-    /// When it is not what was written.
+    ///
+    /// Fails if the data does not pass authentication.
     pub(crate) fn open(&self, sealed: &[u8]) -> Result<Vec<u8>, BadObject> {
         if sealed.is_empty() {
             return Ok(Vec::new());

@@ -1,6 +1,6 @@
-//! A store in memory that fails, is slow and leaves uploads half done, for the simulator and for tests.
+//! An in-memory object store that injects failures, delays and incomplete uploads, for the simulator and tests.
 //!
-//! As with S3, an object is there whole or not at all, and a request whose answer is lost may have been carried out.
+//! As with S3, objects are written atomically, and a request whose response is lost may still have been executed.
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
@@ -18,22 +18,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::SeededRng;
 
-/// Faults, as how many of a hundred requests meet each.
+/// Fault rates, each as a percentage of requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreFaults {
-    /// Requests that are refused.
+    /// Percentage of requests that are rejected.
     pub refused: u64,
-    /// Requests that are carried out, though their answer is an error.
+    /// Percentage of requests that are executed but return an error.
     pub unanswered: u64,
-    /// Requests that take up to `slow_ms_max`.
+    /// Percentage of requests that are delayed by up to `slow_ms_max`.
     pub slow: u64,
-    /// How long a slow request takes at most.
+    /// Maximum delay of a slow request, in milliseconds.
     pub slow_ms_max: u64,
-    /// Objects that are confirmed and not kept: a store that no node can live with, for negative controls.
+    /// Percentage of writes that are acknowledged but not stored. No node can tolerate this; it is only for negative
+    /// controls.
     pub forgotten: u64,
 }
 
-/// A store in memory. Clones are the same store.
+/// An in-memory object store with fault injection. Clones share the same store.
 #[derive(Clone, Debug)]
 pub struct FaultyMemStore {
     objects: Arc<InMemory>,
@@ -47,7 +48,7 @@ struct Chance {
     struck: u64,
 }
 
-/// The fate of a request.
+/// The injected outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Answered,
@@ -60,35 +61,35 @@ impl Fate {
         Error::Generic { store: "memory", source: "injected failure".into() }
     }
 
-    /// The answer to a request that was carried out.
+    /// Returns the response for a request that was executed.
     fn answer<T>(self, done: Result<T>) -> Result<T> {
         if self == Fate::Answered { done } else { Err(Fate::error()) }
     }
 }
 
 impl FaultyMemStore {
-    /// An empty store in which nothing goes wrong yet.
+    /// Creates an empty store with no faults.
     #[must_use]
     pub fn new(seed: u64) -> FaultyMemStore {
         let chance = Chance { rng: SeededRng::new(seed), faults: StoreFaults::default(), struck: 0 };
         FaultyMemStore { objects: Arc::default(), chance: Arc::new(Mutex::new(chance)) }
     }
 
-    /// Says what goes wrong from now on.
+    /// Sets the fault rates for subsequent requests.
     pub fn set_faults(&self, faults: StoreFaults) {
         self.chance.lock().faults = faults;
     }
 
-    /// Requests that failed so far.
+    /// Returns the number of injected failures so far.
     #[must_use]
     pub fn faults_struck(&self) -> u64 {
         self.chance.lock().struck
     }
 
-    /// The names of all objects, in order.
+    /// Returns the keys of all objects, sorted.
     #[must_use]
     pub fn names(&self) -> BTreeSet<String> {
-        // Nothing is waited for in memory.
+        // The in-memory listing completes immediately.
         let all = self.objects.list(None).collect::<Vec<_>>().now_or_never().unwrap_or_default();
         all.into_iter().flatten().map(|object| object.location.to_string()).collect()
     }
@@ -180,7 +181,7 @@ fn one(location: &Path) -> BoxStream<'static, Result<Path>> {
     futures_util::stream::iter([Ok(location.clone())]).boxed()
 }
 
-/// An upload in parts. Until it is complete, there is no object.
+/// A multipart upload. The object does not exist until the upload is complete.
 #[derive(Debug)]
 struct Upload {
     upload: Box<dyn MultipartUpload>,

@@ -1,7 +1,7 @@
-//! Reads of a store that is a folder. Large ones go from the disk straight into their buffer (`O_DIRECT`).
+//! Reads from the file system backend. Large reads bypass the page cache (`O_DIRECT`).
 //!
-//! A read through the page cache costs a copy, and a new page for each 4 KiB. It also pushes the records of hot
-//! consumers out of memory. The reader has a cache of its own.
+//! A read through the page cache costs a copy and a new page per 4 KiB, and evicts the records of tailing consumers.
+//! The remote reader has its own cache.
 
 use crate::buffers::{Buffers, KEPT_FROM_BYTES};
 use bytes::Bytes;
@@ -11,18 +11,19 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// Position, length and address of a direct read are multiples of this. Few disks have larger blocks.
+/// Alignment of the position, length and buffer address of a direct read. Few disks have larger blocks.
 const BLOCK_BYTES: usize = 4096;
-/// Bytes of one direct read. A sync of a log on the same disk waits for the reads before it: larger ones
-/// would hold up producers, and bring little more.
+/// Maximum size of one direct read. A log sync on the same disk waits for earlier reads, so larger reads would delay
+/// producers for little gain.
 const SLICE_BYTES: usize = 256 << 10;
 
-/// Reads `len` bytes at `position`. It waits for the disk.
+/// Reads `len` bytes at `position`, blocking on the disk.
 ///
 /// # Errors
-/// The disk cannot be read, or the file ends before the last byte (`UnexpectedEof`).
+///
+/// Fails on an I/O error, or with `UnexpectedEof` if the file ends before the last byte.
 pub(crate) fn read(file: &File, position: u64, len: usize, buffers: &Arc<Buffers>) -> io::Result<Bytes> {
-    // Some file systems refuse the flag, and disks with larger blocks refuse the read: those use the page cache.
+    // Fall back to the page cache if the file system rejects the flag or a disk with larger blocks rejects the read.
     if len >= KEPT_FROM_BYTES && fcntl_setfl(file, OFlags::DIRECT).is_ok() {
         match read_blocks(file, position, len, buffers) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => fcntl_setfl(file, OFlags::empty())?,
@@ -34,10 +35,10 @@ pub(crate) fn read(file: &File, position: u64, len: usize, buffers: &Arc<Buffers
     Ok(buffers.share(buffer))
 }
 
-/// Reads the whole blocks that hold the wanted bytes, and returns those bytes.
+/// Reads the whole blocks that contain the requested range, and returns that range.
 fn read_blocks(file: &File, position: u64, len: usize, buffers: &Arc<Buffers>) -> io::Result<Bytes> {
     let before = (position % BLOCK_BYTES as u64) as usize;
-    // Room for a partial block at either end, and for a buffer that begins within a block.
+    // Leave room for a partial block at each end, and for aligning the start of the buffer.
     let mut buffer = buffers.take(len + 3 * BLOCK_BYTES);
     let start = buffer.as_ptr().addr().next_multiple_of(BLOCK_BYTES) - buffer.as_ptr().addr();
     let blocks = &mut buffer[start..][..(before + len).next_multiple_of(BLOCK_BYTES)];
@@ -60,7 +61,7 @@ mod tests {
     use test_util::Scratch;
 
     #[test]
-    fn any_range_is_read_whatever_its_place_among_the_blocks() {
+    fn range_is_read_regardless_of_block_alignment() {
         let folder = Scratch::new("folder-reads");
         let path = folder.join("object");
         let object: Vec<u8> = (0..3 * KEPT_FROM_BYTES + 77).map(|at| (at % 251) as u8).collect();

@@ -1,8 +1,8 @@
-//! Where tiered storage keeps its objects: a folder, S3, Azure, Google, or what speaks as they do. It copies segments
-//! there, reads them through a bounded cache, and deletes them.
+//! Object storage for tiered storage: a local directory, S3, Azure Blob Storage, Google Cloud Storage or a compatible
+//! service. Uploads segments, reads them through a bounded cache, and deletes them.
 //!
-//! Every call belongs to a tokio runtime of its own, away from the loops that serve clients. It does not know which
-//! segments are to be copied, nor which copies there are: `tiers` decides that.
+//! All calls must run on a dedicated Tokio runtime, separate from the event loops that serve clients. This crate does
+//! not track remote segments or decide which to upload; the `remote-log` crate does.
 
 mod backends;
 mod buffers;

@@ -1,7 +1,7 @@
-//! Reads of copied segments: batches by offset, records by time, aborted transactions.
+//! Reads remote segments: batches by offset, records by timestamp, and aborted transactions.
 //!
-//! Chunks and indexes come through a bounded cache, and the next chunks are fetched while one is being read. A load
-//! goes on when its reader has gone: the client's next fetch finds it.
+//! Chunks and indexes are read through a bounded cache, and the following chunks are prefetched during a read. A load
+//! continues after its reader is gone, so the client's next fetch finds the data cached.
 
 use crate::cache::{Cache, Need};
 use crate::store::{Fault, Store};
@@ -14,17 +14,17 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Timestamp, Uuid};
 
-/// Manifests that are remembered: some hundred bytes each, and more where chunks are compressed.
+/// Maximum number of cached manifests. Each takes a few hundred bytes, or more if its chunks are compressed.
 const MANIFESTS_MAX: usize = 1_000;
-/// An index is no larger: Kafka's `segment.index.bytes` is 10 MiB by default.
+/// Maximum size of an index. Kafka's `segment.index.bytes` defaults to 10 MiB.
 const INDEX_BYTES_MAX: u64 = 256 << 20;
 
-/// A copied segment, to be read.
+/// A remote segment to read.
 #[derive(Clone, Debug)]
 pub struct Copied {
-    /// Its partition.
+    /// The segment's partition.
     pub place: Arc<Place>,
-    /// Its entry in the metadata.
+    /// The segment's metadata.
     pub segment: Arc<RemoteSegment>,
 }
 
@@ -39,24 +39,24 @@ impl Copied {
     }
 }
 
-/// Whole batches, of which the last may be cut off, as Kafka's are.
+/// Record batches read from a remote segment. As in Kafka, the last batch may be partial.
 #[derive(Clone, Debug, Default)]
 pub struct Records(Vec<Bytes>);
 
 impl Records {
-    /// Bytes of all.
+    /// Returns the total size in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no bytes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The bytes from `position` on that lie side by side; none at the end.
+    /// Returns the contiguous bytes that start at `position`, or an empty slice at the end.
     #[must_use]
     pub fn piece(&self, mut position: usize) -> &[u8] {
         for piece in &self.0 {
@@ -68,7 +68,7 @@ impl Records {
         &[]
     }
 
-    /// Copies bytes from `position` on into `buffer`; returns how many.
+    /// Copies bytes from `position` into `buffer` and returns the number copied.
     #[must_use]
     pub fn read_at(&self, position: usize, buffer: &mut [u8]) -> usize {
         let (mut skip, mut filled) = (position, 0);
@@ -83,14 +83,14 @@ impl Records {
     }
 }
 
-/// A record by its time.
+/// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundTime {
     /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// The epoch that it was appended in.
+    /// The leader epoch in which the record was appended.
     pub epoch: LeaderEpoch,
 }
 
@@ -100,7 +100,7 @@ enum Piece {
     Chunk(u64),
 }
 
-/// Reads a store through a cache.
+/// A caching reader of remote segments.
 #[derive(Debug)]
 pub struct Reader {
     store: Arc<Store>,
@@ -109,14 +109,14 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Over this store, with the cache that its settings allow.
+    /// Creates a reader for `store`, with the cache size from its settings.
     #[must_use]
     pub fn new(store: Arc<Store>) -> Arc<Reader> {
         let pieces = Cache::new(store.settings().cache_bytes);
         Arc::new(Reader { store, manifests: Cache::new(MANIFESTS_MAX), pieces })
     }
 
-    /// Bytes in the cache.
+    /// Returns the size of the cache in bytes.
     #[must_use]
     pub fn cached_bytes(&self) -> usize {
         self.pieces.bytes()
@@ -128,10 +128,11 @@ impl Reader {
         cell.get_or_try_init(load).await.cloned()
     }
 
-    /// One of the files that stood beside the segment; empty when there is none.
+    /// Returns one of the segment's index files, or empty bytes if it has none of this kind.
     ///
     /// # Errors
-    /// Those of the store.
+    ///
+    /// Fails if a request to the object store fails.
     pub async fn index(&self, copied: &Copied, kind: IndexKind) -> Result<Bytes, Fault> {
         let manifest = self.manifest(copied).await?;
         let Some(range) = manifest.index(kind) else { return Ok(Bytes::new()) };
@@ -157,7 +158,7 @@ impl Reader {
         layout::open_chunk(&stored, chunk_len(manifest, at)).map(Bytes::from).map_err(|error| copied.damaged(error))
     }
 
-    /// Fetches the chunks after one that is being read, as far as the settings say and the cache has room.
+    /// Prefetches the chunks after `last`, up to the configured size and as far as the cache has room.
     fn read_ahead(self: &Arc<Self>, copied: &Copied, manifest: &Arc<Manifest>, last: u64) {
         let ahead = self.store.settings().read_ahead_bytes.div_ceil(manifest.chunks.chunk_bytes);
         for at in (last + 1..manifest.chunks.count()).take(usize::try_from(ahead).unwrap_or(0)) {
@@ -172,8 +173,8 @@ impl Reader {
         }
     }
 
-    /// Tells the cache of the chunks that a reader has passed: those of its fetch before this one. The chunks of this
-    /// fetch stay, because the next one may begin with a batch that is cut off here, unless the segment ends.
+    /// Marks the chunks of the reader's previous fetch as spent. Keeps those of this fetch unless the segment ends,
+    /// because the next fetch may start with a batch that is partial here.
     fn spend(&self, copied: &Copied, manifest: &Manifest, read: Range<u64>) {
         let chunks = &manifest.chunks;
         let first = chunks.at(read.start.saturating_sub(read.end - read.start)).saturating_sub(1);
@@ -181,13 +182,14 @@ impl Reader {
         (first..end).for_each(|at| self.pieces.lower(&(copied.segment.id, Piece::Chunk(at)), Need::Spent));
     }
 
-    /// Bytes of the segment file, fewer at its end.
+    /// Reads `len` bytes of the segment file, or fewer at its end.
     async fn bytes(&self, copied: &Copied, manifest: &Manifest, position: u64, len: usize) -> Result<Records, Fault> {
         let mut records = Records::default();
         self.append(copied, manifest, position, len, &mut records).await.map(|()| records)
     }
 
-    /// As [`Reader::bytes`]; after an error, `records` has the bytes before the chunk that failed.
+    /// Appends to `records` what [`Reader::bytes`] would return. After an error, `records` holds the bytes before the
+    /// failed chunk.
     async fn append(
         &self,
         copied: &Copied,
@@ -204,7 +206,7 @@ impl Reader {
             let chunk = self.chunk(copied, manifest, at).await?;
             let to = end.min(part.end);
             let piece = (from - part.start) as usize..(to - part.start) as usize;
-            // A piece keeps its whole chunk in memory, for as long as a client takes to read it. A small one must not.
+            // A slice keeps its whole chunk in memory for as long as the client takes to read it, so copy small ones.
             let is_large = piece.len() * 2 > chunk.len();
             pieces.push(if is_large { chunk.slice(piece) } else { Bytes::copy_from_slice(&chunk[piece]) });
             if to == part.end {
@@ -215,7 +217,8 @@ impl Reader {
         Ok(())
     }
 
-    /// The header of the batch at `position`, which lies whole within the segment; `None` at its end.
+    /// Reads the batch header at `position` and checks that the batch ends within the segment. Returns `None` at the
+    /// end of the segment.
     async fn header(&self, copied: &Copied, manifest: &Manifest, position: u64) -> Result<Option<BatchHeader>, Fault> {
         if position >= manifest.chunks.file_bytes {
             return Ok(None);
@@ -229,7 +232,7 @@ impl Reader {
         Ok(Some(header))
     }
 
-    /// A place in the segment from which on the record at `offset` is found.
+    /// Returns a position from which a scan finds the record at `offset`.
     async fn position_before(&self, copied: &Copied, offset: Offset) -> Result<u64, Fault> {
         let index = self.index(copied, IndexKind::Offsets).await?;
         let relative = offset.0.saturating_sub(copied.segment.first.0);
@@ -239,11 +242,12 @@ impl Reader {
         Ok(after.checked_sub(1).map_or(0, |at| int(&entries[at][4..]) as u64))
     }
 
-    /// The batches from the one that holds `from` on, at most `bytes_max` bytes. With `at_least_one` the first batch
-    /// comes even when it is larger (KIP-74).
+    /// Reads up to `bytes_max` bytes of batches, starting with the one that contains `from`. With `at_least_one`, the
+    /// first batch is returned even if it exceeds the limit (KIP-74).
     ///
     /// # Errors
-    /// When the store fails, or the segment is damaged, within the first batch. A later fault shortens the result.
+    ///
+    /// Fails on an object store error or corruption within the first batch. A later failure only shortens the result.
     pub async fn read(
         self: &Arc<Self>,
         copied: &Copied,
@@ -277,10 +281,11 @@ impl Reader {
         Ok(records)
     }
 
-    /// The first record at or after `time`, and not below `from`.
+    /// Returns the first record with a timestamp at or after `time` and an offset at or after `from`.
     ///
     /// # Errors
-    /// Those of the store; damage, which a record of more than `record_bytes_max` bytes counts as.
+    ///
+    /// Fails on an object store error or corruption. A record larger than `record_bytes_max` counts as corruption.
     pub async fn find_time(
         &self,
         copied: &Copied,
@@ -310,11 +315,12 @@ impl Reader {
         Ok(None)
     }
 
-    /// Adds the transactions that were aborted and overlap the offsets from `from` to `upper` (exclusive), as far as
-    /// their markers lie in this segment. Returns whether none can follow in later segments.
+    /// Adds to `found` the aborted transactions with markers in this segment that overlap the offsets from `from` to
+    /// `upper` (exclusive). Returns true if later segments cannot contain any more.
     ///
     /// # Errors
-    /// Those of the store.
+    ///
+    /// Fails if a request to the object store fails.
     pub async fn aborted(
         &self,
         copied: &Copied,
@@ -343,7 +349,7 @@ fn chunk_len(manifest: &Manifest, at: u64) -> usize {
     usize::try_from(part.end - part.start).unwrap_or(usize::MAX)
 }
 
-/// The first record of a batch at or after `time`, and not below `from`.
+/// Returns the first record of a batch with a timestamp at or after `time` and an offset at or after `from`.
 fn first_at(
     batch: &[u8],
     time: Timestamp,

@@ -1,95 +1,95 @@
-//! The configs of a store, under the names that Aiven's plug-in for Apache Kafka has given them, so that a cluster's
-//! file can stay as it is.
+//! Object store configuration. Uses the config names of Aiven's plugin for Apache Kafka, so that an existing cluster's
+//! configuration file works unchanged.
 
 use std::path::PathBuf;
 use types::ConfigError;
 
-/// `chunk.size`, as the plug-in's own guide recommends it.
+/// Default `chunk.size`, as recommended by the plugin's documentation.
 const CHUNK_BYTES: u64 = 4 << 20;
-/// `fetch.chunk.cache.size`.
+/// Default `fetch.chunk.cache.size`.
 const CACHE_BYTES: usize = 48 << 20;
-/// `fetch.chunk.cache.prefetch.max.size`.
+/// Default `fetch.chunk.cache.prefetch.max.size`.
 const READ_AHEAD_BYTES: u64 = 8 << 20;
-/// Parts of an upload: S3 takes none that is smaller but the last.
+/// Default and minimum part size of a multipart upload. S3 accepts a part below the minimum only as the last one.
 const PART_BYTES: u64 = 8 << 20;
 const PART_BYTES_MIN: u64 = 5 << 20;
 
-/// The kind of a store, and where it is.
+/// The type and location of an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backend {
-    /// A folder, which all nodes of a cluster have to share.
+    /// A directory, which must be shared by all nodes of the cluster.
     Folder(PathBuf),
-    /// S3, or what speaks it.
+    /// Amazon S3 or a compatible service.
     S3 {
         /// The bucket.
         bucket: String,
-        /// Its region.
+        /// The bucket's region.
         region: Option<String>,
-        /// Where it is, if not at Amazon's.
+        /// Custom endpoint URL, for a service other than AWS.
         endpoint: Option<String>,
-        /// Whether the bucket stands in the path of a URL instead of in its host.
+        /// Whether to use path-style URLs instead of putting the bucket in the host name.
         path_style: bool,
-        /// The id and the secret of an access key; without it the usual places are looked at.
+        /// The access key ID and secret. If absent, the default credential sources are used.
         key: Option<(String, Secret)>,
-        /// The token of a session.
+        /// The session token.
         token: Option<Secret>,
     },
-    /// Azure's Blob Storage.
+    /// Azure Blob Storage.
     Azure {
         /// The container.
         container: String,
-        /// The account.
+        /// The storage account name.
         account: Option<String>,
-        /// The account's key; without it and a SAS token the usual places are looked at.
+        /// The account key. If both this and the SAS token are absent, the default credential sources are used.
         key: Option<Secret>,
         /// A SAS token.
         sas: Option<Secret>,
-        /// Where it is, if not at Microsoft's.
+        /// Custom endpoint URL, for a service other than Azure.
         endpoint: Option<String>,
     },
-    /// Google's Cloud Storage.
+    /// Google Cloud Storage.
     Google {
         /// The bucket.
         bucket: String,
-        /// How the node shows who it is.
+        /// The credentials to authenticate with.
         credentials: GoogleCredentials,
-        /// Where it is, if not at Google's.
+        /// Custom endpoint URL, for a service other than Google's.
         endpoint: Option<String>,
     },
 }
 
-/// How a node shows Google who it is.
+/// Source of the credentials for Google Cloud Storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GoogleCredentials {
-    /// By the environment, the file of Google's own tools, or the machine.
+    /// The default sources: the environment, the file written by Google's tools, or the instance.
     Usual,
-    /// By the key of a service account, or a JSON object with an `access_token`.
+    /// A service account key, or a JSON object with an `access_token`.
     Json(Secret),
-    /// By a file with either.
+    /// A file that contains a service account key or an access token.
     File(PathBuf),
 }
 
-/// The key pairs that the keys of copies are encrypted with.
+/// The key pairs used to encrypt the data keys of remote segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncryptionSettings {
-    /// The one for new copies; `None` where they are not encrypted.
+    /// ID of the key pair for new uploads, or `None` if they are not encrypted.
     pub active: Option<String>,
-    /// All that this node has, so that it can read older copies.
+    /// All key pairs of this node, including those needed to read older segments.
     pub pairs: Vec<KeyFiles>,
 }
 
-/// The files of a key pair (RSA, in PEM).
+/// The PEM files of an RSA key pair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyFiles {
-    /// Its name, which manifests have.
+    /// The key pair ID, which manifests refer to.
     pub id: String,
-    /// The public key, as X.509 has it.
+    /// Path of the public key, in X.509 format.
     pub public: PathBuf,
-    /// The private key, as PKCS#8 has it.
+    /// Path of the private key, in PKCS#8 format.
     pub private: PathBuf,
 }
 
-/// Text that is never shown.
+/// A string that is redacted in debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub(crate) String);
 
@@ -99,20 +99,20 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// The configs of a store.
+/// The configuration of an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreSettings {
-    /// Where it is.
+    /// The storage backend.
     pub backend: Backend,
-    /// `key.prefix`: it stands before the name of each object, as it is.
+    /// `key.prefix`: prepended verbatim to every object key.
     pub prefix: String,
     /// `chunk.size`.
     pub chunk_bytes: u64,
     /// `compression.enabled`.
     pub compresses: bool,
-    /// `compression.heuristic.enabled`: not where the producer has.
+    /// `compression.heuristic.enabled`: skips compression if the producer has already compressed the records.
     pub only_plain: bool,
-    /// `storage.s3.multipart.upload.part.size`, and the names that the other stores have for it.
+    /// `storage.s3.multipart.upload.part.size`, or the equivalent config of another backend.
     pub part_bytes: u64,
     /// `encryption.enabled` and the key pairs.
     pub encryption: Option<EncryptionSettings>,
@@ -123,7 +123,7 @@ pub struct StoreSettings {
 }
 
 impl StoreSettings {
-    /// The settings of a folder.
+    /// Returns the default settings for a directory backend.
     #[must_use]
     pub fn folder(path: impl Into<PathBuf>) -> StoreSettings {
         StoreSettings {
@@ -139,10 +139,12 @@ impl StoreSettings {
         }
     }
 
-    /// Reads configs, whose names `value` gets without the prefix that the node's file has before them.
+    /// Parses the configuration. `value` looks up a config by its name without the prefix used in the node's
+    /// configuration file.
     ///
     /// # Errors
-    /// The config that is missing or wrong, and what it may be.
+    ///
+    /// Returns the name of the missing or invalid config and its allowed values.
     pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<StoreSettings, ConfigError> {
         let value = |name: &str| value(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
         if value("structure.provider.class").is_some() {
@@ -162,7 +164,7 @@ impl StoreSettings {
             },
         };
         let cache_bytes = match value("fetch.chunk.cache.size").as_deref() {
-            // Without a bound the cache would take what the node needs.
+            // An unbounded cache would use memory that the node needs, so -1 selects the default.
             Some("-1") | None => CACHE_BYTES,
             Some(text) => {
                 text.parse().map_err(|_| format!("fetch.chunk.cache.size={text} is not a number of bytes"))?
@@ -251,7 +253,8 @@ fn azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
     Ok(Backend::Azure { container, account, key: key.map(Secret), sas: sas.map(Secret), endpoint })
 }
 
-/// The key pairs. They may be given without `encryption.enabled`, to read copies that were encrypted once.
+/// Parses the key pairs. They can be configured without `encryption.enabled`, to read segments that were encrypted
+/// earlier.
 fn encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, ConfigError> {
     let is_on = is_true(value, "encryption.enabled")?;
     let ids = value("encryption.key.pairs").unwrap_or_default();
@@ -286,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configs_of_the_plug_in_are_understood() {
+    fn plugin_configs_are_parsed() {
         let s3 = read(
             "storage.backend.class=io.aiven.kafka.tieredstorage.storage.s3.S3Storage storage.s3.bucket.name=b chunk.size=4194304 \
              storage.s3.region=eu-north-1 storage.s3.path.style.access.enabled=true key.prefix=tiers/ storage.aws.access.key.id=id \
@@ -312,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_config_that_cannot_be_honoured_is_an_error_that_names_it() {
+    fn invalid_config_error_names_the_config() {
         let folder = "storage.backend.class=FileSystemStorage storage.root=/t";
         for (text, named) in [
             ("", "storage.backend.class"),

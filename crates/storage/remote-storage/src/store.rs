@@ -1,4 +1,4 @@
-//! One store: puts a segment's objects there, reads parts of them, and deletes them.
+//! Uploads, reads and deletes the objects of remote segments in one object store.
 
 use crate::buffers::Buffers;
 use crate::cipher::{ADDED_BYTES, Cipher, Keys};
@@ -17,27 +17,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::ConfigError;
 
-/// How long one request of a read may take with all its attempts. A client waits for it.
+/// Timeout for one read request, including retries. A client is waiting for it.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A fault of the store.
+/// An error from a remote storage operation.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Fault {
-    /// The object is not there (any more).
+    /// The object does not exist.
     #[error("{0} is not in the store")]
     Gone(String),
-    /// The store does not answer, or refuses.
+    /// The object store is unreachable or rejected the request.
     #[error("remote storage request failed: {0}")]
     Unavailable(String),
-    /// The object is not what it should be.
+    /// The object is corrupt or cannot be decoded.
     #[error("{key}: {source}")]
     Damaged {
-        /// Its name.
+        /// The object key.
         key: String,
-        /// The fault.
+        /// The cause.
         source: BadObject,
     },
-    /// The segment cannot be read from the disk.
+    /// The local segment cannot be read.
     #[error("the segment cannot be read: {0}")]
     Disk(String),
 }
@@ -51,16 +51,17 @@ impl From<object_store::Error> for Fault {
     }
 }
 
-/// The file of a segment that is copied.
+/// The local segment file to upload.
 pub trait Source: Send + Sync {
-    /// Reads at `position`; fewer bytes only at the end.
+    /// Reads at `position`. Returns fewer bytes than requested only at the end of the file.
     ///
     /// # Errors
-    /// Those of the disk; one when the file was removed.
+    ///
+    /// Fails on an I/O error or if the file was removed.
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize>;
 }
 
-/// A store of objects.
+/// An object store that holds remote segments.
 #[derive(Debug)]
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
@@ -70,35 +71,38 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens a store. Nothing is asked of it yet.
+    /// Opens an object store without sending any request.
     ///
     /// # Errors
-    /// When the folder cannot be made, the settings contradict each other, or a key cannot be read.
+    ///
+    /// Fails if the directory cannot be created, the settings are inconsistent, or a key cannot be read.
     pub fn open(settings: StoreSettings) -> Result<Store, ConfigError> {
         let objects = backends::open(&settings.backend, READ_TIMEOUT)?;
         Store::over(objects, settings)
     }
 
-    /// A store that is there already, with settings that say everything but where it is.
+    /// Wraps an existing object store instead of opening the backend in `settings`.
     ///
     /// # Errors
-    /// When a key cannot be read.
+    ///
+    /// Fails if a key cannot be read.
     pub fn over(objects: Arc<dyn ObjectStore>, settings: StoreSettings) -> Result<Store, ConfigError> {
         let keys = settings.encryption.as_ref().map(Keys::load).transpose()?;
         Ok(Store { objects, keys, buffers: Arc::default(), settings })
     }
 
-    /// Its settings.
+    /// Returns the store's settings.
     #[must_use]
     pub fn settings(&self) -> &StoreSettings {
         &self.settings
     }
 
-    /// Copies a segment. When this returns, all of it is in the store; when it fails, parts may be. `bytes_per_second`
-    /// bounds the copy's pace.
+    /// Uploads a segment, throttled to `bytes_per_second`. On success the whole segment is stored; on failure some of
+    /// its objects may be.
     ///
     /// # Errors
-    /// Those of the store, and of the segment's file.
+    ///
+    /// Fails on an object store error or if the segment file cannot be read.
     pub async fn put(
         &self,
         (place, segment): (&Place, &RemoteSegment),
@@ -125,7 +129,7 @@ impl Store {
         Ok(())
     }
 
-    /// Puts the segment file, in parts when it is large, so that no more than one part is in memory.
+    /// Uploads the segment file. A large file uses a multipart upload, so that at most one part is in memory.
     async fn put_file(
         &self,
         key: &str,
@@ -185,7 +189,8 @@ impl Store {
         })
     }
 
-    /// Parts of an upload that failed cost money until they are removed.
+    /// Returns `fault`, with a warning if the multipart upload could not be aborted, because its parts are billed until
+    /// they are removed.
     fn give_up(&self, aborted: object_store::Result<()>, fault: Fault) -> Fault {
         if let Err(error) = aborted {
             tracing::warn!(%error, "failed to abort an upload; its parts remain in the store (a bucket lifecycle rule can remove them)");
@@ -193,10 +198,11 @@ impl Store {
         fault
     }
 
-    /// The manifest of a copy.
+    /// Fetches the manifest of a remote segment.
     ///
     /// # Errors
-    /// [`Fault::Gone`] where there is no whole copy.
+    ///
+    /// Returns [`Fault::Gone`] if the segment is not fully uploaded or was deleted.
     pub async fn manifest(&self, place: &Place, segment: &RemoteSegment) -> Result<Manifest, Fault> {
         let key = object_key(&self.settings.prefix, place, segment, layout::MANIFEST);
         let read = async { self.objects.get(&path(&key)?).await?.bytes().await.map_err(Fault::from) };
@@ -204,10 +210,11 @@ impl Store {
         manifest.map_err(|source| Fault::Damaged { key, source })
     }
 
-    /// A chunk or an index of a copy, decrypted: the bytes of one of its objects in `range`.
+    /// Fetches and decrypts a chunk or an index, given as a `range` in one of the segment's objects.
     ///
     /// # Errors
-    /// Faults of the store; bytes that are missing, or not what was written; a key pair that this node lacks.
+    ///
+    /// Fails on an object store error, if the data is missing or corrupt, or if this node lacks the key pair.
     pub async fn part(
         &self,
         of: (&Place, &RemoteSegment),
@@ -238,7 +245,7 @@ impl Store {
         let read = async {
             let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
             let found = self.objects.get_opts(&path(&key)?, options).await?;
-            // Before there is a buffer: a damaged manifest may name any length.
+            // Check before allocating a buffer, because a corrupt manifest can specify any length.
             if found.range != range {
                 let source = BadObject::Chunk(format!("received byte range {:?}, requested {range:?}", found.range));
                 return Err(Fault::Damaged { key: key.clone(), source });
@@ -248,22 +255,24 @@ impl Store {
         in_time(read).await
     }
 
-    /// Deletes a copy. Objects that are not there are fine: an earlier attempt may have deleted them.
+    /// Deletes a remote segment. Missing objects are ignored, because an earlier attempt may have deleted them.
     ///
     /// # Errors
-    /// When an object may still be there.
+    ///
+    /// Fails if any object may still exist.
     pub async fn delete(&self, place: &Place, segment: &RemoteSegment) -> Result<(), Fault> {
-        // The manifest first: without it nobody takes what is left for a copy.
+        // Delete the manifest first, so that the remaining objects are not mistaken for a complete segment.
         let keys =
             layout::SUFFIXES.iter().rev().map(|suffix| object_key(&self.settings.prefix, place, segment, suffix));
         self.remove(keys).await?;
         self.remove_staged(place, segment)
     }
 
-    /// Deletes objects by their names, in this order. One that is not there is fine.
+    /// Deletes objects by key, in the given order. Missing objects are ignored.
     ///
     /// # Errors
-    /// When an object may still be there.
+    ///
+    /// Fails if any object may still exist.
     pub async fn remove(&self, names: impl IntoIterator<Item = String>) -> Result<(), Fault> {
         let paths: Vec<Path> = names.into_iter().map(|key| path(&key)).collect::<Result<_, _>>()?;
         let mut deleted = self.objects.delete_stream(stream::iter(paths.into_iter().map(Ok)).boxed());
@@ -276,13 +285,13 @@ impl Store {
         Ok(())
     }
 
-    /// Removes the files of a folder that a killed node has begun to write: `object_store` gives them their names at
-    /// the end, and lists none before.
+    /// Removes the staging files that a killed node left in a directory backend. `object_store` renames a file only
+    /// when it is complete, and does not list it before then.
     fn remove_staged(&self, place: &Place, segment: &RemoteSegment) -> Result<(), Fault> {
         let Backend::Folder(root) = &self.settings.backend else { return Ok(()) };
         let stem = root.join(object_key(&self.settings.prefix, place, segment, ""));
         let (Some(folder), Some(name)) = (stem.parent(), stem.file_name()) else { return Ok(()) };
-        // The folder goes with its last object.
+        // The directory is removed together with its last object.
         let Ok(entries) = std::fs::read_dir(folder) else { return Ok(()) };
         let is_staged = |found: &std::ffi::OsStr| {
             found.as_encoded_bytes().starts_with(name.as_encoded_bytes()) && found.as_encoded_bytes().contains(&b'#')
@@ -298,10 +307,11 @@ impl Store {
         Ok(())
     }
 
-    /// The names of all objects of topics, with their sizes.
+    /// Lists the keys and sizes of all objects under the configured prefix.
     ///
     /// # Errors
-    /// Those of the store.
+    ///
+    /// Fails if a request to the object store fails.
     pub async fn list(&self) -> Result<Vec<(String, u64)>, Fault> {
         let all: Vec<_> = self.objects.list(None).try_collect().await?;
         let named = all.into_iter().map(|object| (object.location.to_string(), object.size));
@@ -309,7 +319,7 @@ impl Store {
     }
 }
 
-/// Reads what a store has found into one of the buffers.
+/// Reads the body of a response into a pooled buffer.
 #[expect(clippy::disallowed_methods, reason = "a folder is read on the threads that object_store uses for it too")]
 async fn fill(buffers: Arc<Buffers>, found: GetResult) -> Result<Bytes, Fault> {
     let len = usize::try_from(found.range.end - found.range.start).unwrap_or(usize::MAX);
@@ -335,7 +345,7 @@ async fn fill(buffers: Arc<Buffers>, found: GetResult) -> Result<Bytes, Fault> {
     }
 }
 
-/// Waits so long that `bytes` take their time at this pace.
+/// Sleeps for the time that sending `bytes` takes at `bytes_per_second`.
 async fn rest(bytes: u64, bytes_per_second: u64) {
     let time = Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
     if time > Duration::from_millis(1) {
@@ -361,7 +371,7 @@ fn read_exactly(file: &dyn Source, position: u64, len: usize) -> Result<Vec<u8>,
     Ok(bytes)
 }
 
-/// Whether the producer has compressed the segment's first batch: the plug-in takes it as a sign for all.
+/// Returns whether the segment's first batch is compressed. The plugin assumes the same for the whole segment.
 fn is_compressed(file: &dyn Source) -> Result<bool, Fault> {
     let head = read_exactly(file, 0, record::BATCH_OVERHEAD)?;
     let header = BatchHeader::parse(&head).map_err(|error| Fault::Disk(error.to_string()))?;

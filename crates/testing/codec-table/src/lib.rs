@@ -1,6 +1,7 @@
-//! Every message as a row of functions of one type, for tests and fuzz targets that go over all of them.
+//! A type-erased table of codec functions for every protocol message, for tests and fuzz targets that iterate over all
+//! messages.
 
-/// A row of [`CODECS`] for a message type of `protocol::messages`.
+/// Builds the [`CODECS`] entry for a message type in `protocol::messages`.
 macro_rules! codec {
     ($module:ident :: $name:ident $(<$life:lifetime>)?) => {
         $crate::Codec {
@@ -25,13 +26,14 @@ mod table;
 use protocol::wire::{Decode, DecodeError, Encode, EncodeError, Reader, Writer};
 pub use table::CODECS;
 
-/// From bytes in one version to bytes in another, or the reason why that one cannot carry them.
+/// Function that converts a message from one version to another. The inner error means that the target version cannot
+/// represent it.
 pub type Transcode = fn(&[u8], i16, i16) -> Result<Result<Vec<u8>, EncodeError>, DecodeError>;
 
-/// One message: its versions, and what can be done with it without knowing its type.
+/// The version range and type-erased codec functions of one message.
 #[derive(Clone, Copy, Debug)]
 pub struct Codec {
-    /// Kafka's name of the message.
+    /// The message's name in Kafka.
     pub name: &'static str,
     /// Oldest version.
     pub min_version: i16,
@@ -48,11 +50,13 @@ pub struct Codec {
 /// Decodes a message and encodes it again.
 ///
 /// # Errors
-/// When the bytes are not such a message.
+///
+/// Fails if the bytes are not a valid message of this type.
 ///
 /// # Panics
-/// When what was decoded cannot be encoded in the same version, or when the encoded length was not as announced: each
-/// is a bug of the codec.
+///
+/// Panics if the decoded message cannot be encoded in the same version, or if its encoded length differs from the
+/// computed one. Both indicate a codec bug.
 pub fn round_trip<'a, T: Decode<'a> + Encode>(bytes: &'a [u8], version: i16) -> Result<Vec<u8>, DecodeError> {
     Ok(transcode::<T>(bytes, version, version)?.expect("what was decoded can be encoded"))
 }
@@ -60,10 +64,13 @@ pub fn round_trip<'a, T: Decode<'a> + Encode>(bytes: &'a [u8], version: i16) -> 
 /// Decodes a message of version `from` and encodes it in version `to`.
 ///
 /// # Errors
-/// When the bytes are not such a message; within, when `to` cannot carry it.
+///
+/// The outer error means that the bytes are not a valid message of this type, and the inner one that version `to`
+/// cannot represent it.
 ///
 /// # Panics
-/// When the encoded length was not as announced.
+///
+/// Panics if the encoded length differs from the computed one.
 pub fn transcode<'a, T: Decode<'a> + Encode>(
     bytes: &'a [u8],
     from: i16,
@@ -78,10 +85,11 @@ pub fn transcode<'a, T: Decode<'a> + Encode>(
     }))
 }
 
-/// Decodes a message and shows its fields as `Debug` does.
+/// Decodes a message and formats it with `Debug`.
 ///
 /// # Errors
-/// When the bytes are not such a message, or go on after it.
+///
+/// Fails if the bytes are not a valid message of this type or have trailing data.
 pub fn describe<'a, T: Decode<'a> + std::fmt::Debug>(bytes: &'a [u8], version: i16) -> Result<String, DecodeError> {
     let mut reader = Reader::new(bytes);
     let message = T::decode(&mut reader, version)?;

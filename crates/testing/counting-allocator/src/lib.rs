@@ -14,50 +14,50 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 thread_local! {
-    /// Calls of this thread.
+    /// Number of allocations by this thread.
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
 }
-/// Bytes that are allocated now.
+/// Bytes currently allocated.
 static LIVE: AtomicI64 = AtomicI64::new(0);
 
-/// The system's allocator, counted.
+/// A wrapper around the system allocator that counts allocations.
 #[derive(Debug)]
 pub struct Counting;
 
-/// How often this thread has allocated or reallocated so far.
+/// Returns the number of allocations and reallocations by this thread so far.
 #[must_use]
 pub fn of_this_thread() -> u64 {
     ALLOCATIONS.get()
 }
 
-/// Bytes of the heap that all threads hold now.
+/// Returns the heap bytes currently allocated by all threads.
 #[must_use]
 pub fn live_bytes() -> i64 {
     LIVE.load(Ordering::Relaxed)
 }
 
-/// Adds the difference that a call makes, in bytes: no layout is larger than `isize::MAX`.
+/// Updates the live byte count. The casts cannot overflow, because no layout is larger than `isize::MAX`.
 fn count(more: usize, less: usize) {
     LIVE.fetch_add(more as i64 - less as i64, Ordering::Relaxed);
 }
 
-// SAFETY: every call is the system allocator's, with the same arguments; the counters allocate nothing.
+// SAFETY: every call is forwarded to the system allocator with the same arguments, and the counters do not allocate.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         count(layout.size(), 0);
-        // SAFETY: as this function's.
+        // SAFETY: the caller upholds the same contract for this function.
         unsafe { System.alloc(layout) }
     }
     unsafe fn realloc(&self, old: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         count(size, layout.size());
-        // SAFETY: as this function's.
+        // SAFETY: the caller upholds the same contract for this function.
         unsafe { System.realloc(old, layout, size) }
     }
     unsafe fn dealloc(&self, old: *mut u8, layout: Layout) {
         count(0, layout.size());
-        // SAFETY: as this function's.
+        // SAFETY: the caller upholds the same contract for this function.
         unsafe { System.dealloc(old, layout) }
     }
 }

@@ -1,5 +1,5 @@
-//! Checks the allocator's counts. This is the only test here, since memory that others hold at the same time would
-//! count among the live bytes.
+//! Checks the allocator's counts. This must be the only test in the file, because memory held by concurrent tests would
+//! count as live bytes.
 
 use std::hint::black_box;
 
@@ -10,7 +10,7 @@ const BYTES: usize = 1 << 24;
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "another thread's allocations are told apart")]
-fn allocations_are_counted_by_thread_and_bytes_until_they_are_freed() {
+fn counts_allocations_per_thread_and_live_bytes() {
     let (calls, live) = (thalweg_counting_allocator::of_this_thread(), thalweg_counting_allocator::live_bytes());
     let mut bytes: Vec<u8> = black_box(Vec::with_capacity(BYTES));
     assert_eq!(thalweg_counting_allocator::of_this_thread() - calls, 1);
@@ -30,7 +30,7 @@ fn allocations_are_counted_by_thread_and_bytes_until_they_are_freed() {
     drop(held);
 }
 
-/// The test's own threads hold a little, too.
+/// Asserts the change in live bytes, with a tolerance for memory held by the test's own threads.
 #[track_caller]
 fn assert_held(before: i64, bytes: usize) {
     let held = thalweg_counting_allocator::live_bytes() - before;

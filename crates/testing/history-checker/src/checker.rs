@@ -1,12 +1,15 @@
-//! Judges a history. Pure: it knows no node, no disk and no clock, so a history made by hand is as good as a real one.
+//! Checks a history of client operations for anomalies. The checker is pure and uses no node, disk or clock, so
+//! handwritten histories work as well as recorded ones.
 //!
-//! These rules must hold:
-//! - A record acked with acks=all is there, once, where the ack said, in the order of its producer. One acked with
-//!   acks=1 is, unless the power was cut after.
-//! - Records that a consumer saw stay as they were, and no record is read that no producer wrote.
-//! - Ends of logs and committed offsets never go back.
-//! - A topic is there from the confirmation of its creation to that of its deletion.
-//! - A transaction is visible completely or not at all, and never after an abort. A copy has each input record once.
+//! It verifies these rules:
+//!
+//! - A record acknowledged with `acks=all` is present exactly once, at the acknowledged offset and in producer order.
+//!   So is one acknowledged with `acks=1`, unless a power loss followed.
+//! - Records that a consumer has seen never change, and every record that is read was written by a producer.
+//! - Log end offsets and committed offsets never decrease.
+//! - A topic exists from the acknowledgment of its creation until that of its deletion.
+//! - A transaction is visible either completely or not at all, and never after an abort. A transactional copy contains
+//!   each input record exactly once.
 
 mod commits;
 mod ends;
@@ -21,39 +24,39 @@ use std::fmt;
 /// The kinds of anomalies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// A record that was acked is not there.
+    /// An acknowledged record is missing.
     Lost,
-    /// A record that a consumer saw is not there any more.
+    /// A record that a consumer has seen is now missing.
     Vanished,
-    /// An offset held one record, then another.
+    /// An offset held different records at different times.
     Changed,
-    /// A record that nobody wrote, or not like this.
+    /// A record that no producer wrote, or that was altered.
     Foreign,
-    /// A record is there twice.
+    /// A record is present more than once.
     Duplicate,
     /// A producer's records are not in the order in which it sent them.
     Reordered,
-    /// An idempotent producer's record is missing while a later one is there.
+    /// An idempotent producer's record is missing although a later one is present.
     Skipped,
-    /// The same, and the missing records are the producer's first ones in the partition.
+    /// An idempotent producer's first records in the partition are missing although a later one is present.
     FirstSkipped,
-    /// A record is not where its ack said.
+    /// A record is not at its acknowledged offset.
     Moved,
-    /// An offset without a record.
+    /// An offset has no record.
     Hole,
-    /// A consumer was given a record above the high watermark.
+    /// A consumer received a record above the high watermark.
     BeyondHighWatermark,
-    /// The end of a log went back, or is below what was acked.
+    /// A log end offset decreased, or is below an acknowledged offset.
     EndRegressed,
-    /// A group's committed offset went back, or a confirmed commit is gone.
+    /// A group's committed offset decreased, or an acknowledged commit was lost.
     CommitRegressed,
-    /// A group's committed offset is one that nobody committed.
+    /// A group's committed offset is one that no client committed.
     CommitForeign,
-    /// A topic that was created is not there.
+    /// A created topic is missing.
     TopicLost,
-    /// A topic that was deleted, or never asked for, is there.
+    /// A topic exists although it was deleted or never created.
     TopicForeign,
-    /// A client that did nothing wrong was refused.
+    /// A valid client request was rejected.
     Refused,
     /// A `read_committed` consumer received a record of an aborted transaction.
     AbortedRead,
@@ -61,12 +64,12 @@ pub enum Kind {
     Torn,
 }
 
-/// One thing that is wrong.
+/// One detected anomaly.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Anomaly {
-    /// Which.
+    /// The kind of anomaly.
     pub kind: Kind,
-    /// Where and how.
+    /// A description of where and how it occurred.
     pub what: String,
 }
 
@@ -76,28 +79,28 @@ impl fmt::Display for Anomaly {
     }
 }
 
-/// The anomalies that were found, and how much there was to check.
+/// The result of a check: the anomalies found, and statistics about the history.
 #[derive(Debug, Default)]
 pub struct Verdict {
-    /// Everything that is wrong; more than [`ANOMALIES_MAX`] of a kind are counted only.
+    /// The anomalies found. Beyond [`ANOMALIES_MAX`] of one kind, they are only counted.
     pub anomalies: Vec<Anomaly>,
-    /// How many anomalies of each kind were left out.
+    /// Total number of anomalies omitted from the list.
     pub left_out: usize,
-    /// Records acked with acks=all.
+    /// Number of records acknowledged with `acks=all`.
     pub acked_all: u64,
-    /// Records acked with acks=1.
+    /// Number of records acknowledged with `acks=1`.
     pub acked_leader: u64,
-    /// Records that are lost, of those that were acked and had to stay.
+    /// Number of acknowledged records that were lost although they had to survive.
     pub lost: u64,
-    /// Records that are there more than once.
+    /// Number of duplicated records.
     pub duplicated: u64,
-    /// Records with acks=1 that a power cut took, as it may.
+    /// Number of `acks=1` records lost in a power loss, which is allowed.
     pub given_up: u64,
-    /// Confirmed commits of groups.
+    /// Number of acknowledged offset commits.
     pub commits: u64,
 }
 
-/// Anomalies of one kind that are told one by one.
+/// Maximum number of anomalies of one kind that are reported individually.
 const ANOMALIES_MAX: usize = 5;
 
 impl Verdict {
@@ -109,19 +112,19 @@ impl Verdict {
         }
     }
 
-    /// Whether an anomaly of this kind was found.
+    /// Returns whether an anomaly of this kind was found.
     pub fn has(&self, kind: Kind) -> bool {
         self.anomalies.iter().any(|anomaly| anomaly.kind == kind)
     }
 }
 
-/// Judges the history of a single node.
+/// Checks the history of a single node.
 pub fn check(history: &[Event]) -> Verdict {
     judge(history, false)
 }
 
-/// Judges the history of a cluster. There a fetch may tell a lower high watermark than an earlier one: a new leader
-/// learns it from its followers, and a deposed one goes on answering until it knows.
+/// Checks the history of a cluster. Here a fetch may report a lower high watermark than an earlier one, because a new
+/// leader learns it from its followers and a deposed leader keeps responding until it learns of the change.
 pub fn check_cluster(history: &[Event]) -> Verdict {
     judge(history, true)
 }
@@ -144,10 +147,11 @@ fn judge(history: &[Event], is_cluster: bool) -> Verdict {
     verdict
 }
 
-/// The history without answers that nobody would have had: those that were read while the power was being cut.
+/// Returns the history without the responses received during a simulated power loss, which no real client would have
+/// seen.
 ///
-/// They are not all good: the system call that cuts the power takes a moment, and an fdatasync that is under way may
-/// return 0 though its blocks are gone afterwards.
+/// Such responses are unreliable: the system call that cuts the power takes a moment, and an `fdatasync` in progress
+/// may return 0 even though its blocks are then lost.
 fn before_cuts(history: &[Event]) -> Vec<Event> {
     let cuts: Vec<Span> =
         history.iter().filter_map(|event| if let Event::PowerCut(span) = event { Some(*span) } else { None }).collect();
@@ -194,7 +198,7 @@ fn count(history: &[Event], verdict: &mut Verdict) {
     }
 }
 
-/// The offset `n` records after `base`.
+/// Returns the offset `n` records after `base`.
 fn after(base: i64, n: u64) -> i64 {
     base.saturating_add(i64::try_from(n).unwrap_or(i64::MAX))
 }

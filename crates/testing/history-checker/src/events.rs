@@ -1,169 +1,171 @@
-//! The events of a run, as its clients saw them: the checker knows nothing else.
+//! The events of a run, as observed by its clients. They are the checker's only input.
 //!
-//! Times are ticks of one counter, taken right before a request is sent and right after its answer was read. An
-//! operation whose answer never came has an outcome that is unknown, which is not the same as one that was refused.
+//! Times are ticks of a single counter, read just before a request is sent and just after its response is received. An
+//! operation without a response has an unknown outcome, which differs from being rejected.
 
-/// The name of a value, which tells its producer.
+/// Identifies a record value by its producer and sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Value {
-    /// The number of the rig's producer, not Kafka's id.
+    /// The index of the producer in the test harness. Not Kafka's producer ID.
     pub producer: u32,
-    /// The place among what this producer sent to this partition, from 0.
+    /// The zero-based position among the values that this producer sent to this partition.
     pub counter: u64,
 }
 
-/// A value that nobody of the rig has written.
+/// The producer index for values that no test producer wrote.
 pub const FOREIGN: u32 = u32::MAX;
 
 /// Consecutive records of one producer with consecutive counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Offset of the first.
+    /// The offset of the first record.
     pub offset: i64,
-    /// The first.
+    /// The value of the first record.
     pub first: Value,
-    /// How many.
+    /// The number of records.
     pub count: u64,
 }
 
-/// A place in the order of everything that the rig did.
+/// A logical timestamp that orders all events of a run.
 pub type Tick = u64;
 
-/// From when to when an operation may have taken effect.
+/// The interval in which an operation may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// Before it was sent.
+    /// The tick just before the request was sent.
     pub invoked: Tick,
-    /// After its answer was read; `Tick::MAX` when it never was.
+    /// The tick just after the response was received, or `Tick::MAX` if there was no response.
     pub completed: Tick,
 }
 
-/// The confirmation that a producer waits for.
+/// The acknowledgement that a producer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// acks=0.
     None,
-    /// acks=1: written, perhaps not on disk.
+    /// acks=1: written by the leader, but possibly not yet on disk.
     Leader,
-    /// acks=all by an idempotent producer, which repeats a batch until it is answered.
+    /// acks=all from an idempotent producer, which retries a batch until it gets a response.
     All,
 }
 
-/// How a batch ended.
+/// The outcome of producing a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The broker has said where its first record is.
+    /// The broker acknowledged the batch and returned its base offset.
     Acked {
         /// Offset of the first record.
         base: i64,
     },
-    /// It may be there or not.
+    /// The batch may or may not have been appended.
     Unknown,
 }
 
-/// One operation, or one thing done to the node.
+/// A client operation or an injected fault.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// A batch of `count` values from `first` on. A batch of unknown outcome may stand here again once it is answered.
+    /// A produced batch of `count` values starting at `first`. A batch with an unknown outcome may be recorded again
+    /// once it is acknowledged.
     Sent {
-        /// From its first sending to its answer.
+        /// The interval from the first send attempt to the response.
         span: Span,
-        /// Where to.
+        /// The destination partition.
         partition: i32,
-        /// Its first value.
+        /// The first value in the batch.
         first: Value,
-        /// How many values.
+        /// The number of values in the batch.
         count: u64,
-        /// The confirmation that was asked for.
+        /// The requested acknowledgement level.
         acks: Acks,
-        /// How it ended.
+        /// The outcome of the request.
         outcome: Outcome,
     },
     /// A consumer's fetch.
     Read {
-        /// When.
+        /// The interval of the request.
         span: Span,
-        /// Of what.
+        /// The fetched partition.
         partition: i32,
-        /// The high watermark in the same answer.
+        /// The high watermark in the Fetch response.
         high_watermark: i64,
         /// The records that were read.
         runs: Vec<Run>,
     },
-    /// All of a log, read while nobody wrote.
+    /// The complete log of a partition, read while no producer was writing.
     Log {
-        /// When.
+        /// The interval of the read.
         span: Span,
-        /// Of what.
+        /// The partition that was read.
         partition: i32,
-        /// Its first offset.
+        /// The log start offset.
         start: i64,
-        /// One past its last.
+        /// The log end offset (exclusive).
         end: i64,
-        /// Everything in it.
+        /// All records in the log.
         runs: Vec<Run>,
     },
-    /// ListOffsets of the latest offset.
+    /// A ListOffsets request for the latest offset.
     Latest {
-        /// When.
+        /// The interval of the request.
         span: Span,
-        /// Of what.
+        /// The queried partition.
         partition: i32,
-        /// The answer.
+        /// The returned offset.
         offset: i64,
     },
-    /// A group's commit. Each group has one committer, which commits growing offsets.
+    /// An offset commit. Each group has one committer, whose offsets increase.
     Commit {
-        /// When.
+        /// The interval of the request.
         span: Span,
-        /// The group's number.
+        /// The index of the group.
         group: u32,
-        /// Of what.
+        /// The partition whose offset was committed.
         partition: i32,
         /// The offset that was committed.
         offset: i64,
-        /// Whether that was confirmed.
+        /// Whether the commit was acknowledged.
         acked: bool,
     },
-    /// A look at a group's committed offset; -1 for none.
+    /// A fetch of a group's committed offset.
     Committed {
-        /// When.
+        /// The interval of the request.
         span: Span,
-        /// The group's number.
+        /// The index of the group.
         group: u32,
-        /// Of what.
+        /// The queried partition.
         partition: i32,
-        /// The answer.
+        /// The returned offset, or -1 if there is none.
         offset: i64,
     },
-    /// A topic was created or deleted, each name once.
+    /// A topic creation or deletion. Each name is created and deleted at most once.
     Topic {
-        /// When.
+        /// The interval of the request.
         span: Span,
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// Deleted, not created.
+        /// `true` for a deletion, `false` for a creation.
         deleted: bool,
-        /// Whether that was confirmed.
+        /// Whether the request was acknowledged.
         acked: bool,
     },
-    /// All topics that the node has.
+    /// A listing of all topics on the node.
     Topics {
-        /// When.
+        /// The interval of the request.
         span: Span,
-        /// Their names.
+        /// The topic names.
         names: Vec<String>,
     },
-    /// An error code that no sound node gives to a client that does nothing wrong.
+    /// An error code that a correct node never returns to a well-behaved client.
     Refused {
-        /// When.
+        /// The interval of the request.
         span: Span,
-        /// Of what.
+        /// The affected partition.
         partition: i32,
-        /// Which request, and Kafka's error code.
+        /// The request type and the Kafka error code.
         what: String,
     },
-    /// The power was cut in this span: what was not on disk at its beginning is gone. An answer that was read in it
-    /// comes from a node that ran on without its disk, as none does in a real power cut: nothing is confirmed by it.
+    /// A simulated power loss in this interval: data that was not on disk at its start is lost. Responses received
+    /// during the interval do not count as acknowledgements, because the node kept running without its disk, which
+    /// cannot happen in a real power loss.
     PowerCut(Span),
 }

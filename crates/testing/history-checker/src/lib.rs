@@ -1,7 +1,7 @@
-//! A history lists clients' requests and their answers. The checker finds lost, doubled and misplaced records in it.
+//! Checks a history of client requests and responses for lost, duplicated and misplaced records.
 //!
-//! The crash rig and the simulator both write histories. This crate imports nothing of the product, so that a fault of
-//! the product cannot hide itself.
+//! Both the crash test harness and the simulator record histories. This crate depends on no product code, so a product
+//! bug cannot mask itself.
 
 mod checker;
 mod events;

@@ -1,7 +1,8 @@
-//! A whole streams application: instances of the real library that count words, and are killed, stopped and replaced.
+//! A complete streams application under simulation: word count instances that use the real library and are killed,
+//! stopped and replaced.
 //!
-//! Their requests go over the simulated network and their timers follow the simulated clock. Their state is in a real
-//! folder, because the library's database knows no other disk.
+//! Requests use the simulated network and timers use the simulated clock. State is stored in a real directory, because
+//! the library's database cannot use the simulated disk.
 
 mod witness;
 
@@ -29,27 +30,27 @@ use witness::{COUNTS, STORE, WORDS, Witness};
 
 const NAME: &str = "counter";
 const INSTANCES: usize = 2;
-/// The number of the first instance's machine, beyond those of all nodes. The witness has the one before.
+/// The machine number of the first instance, higher than that of any node. The verifier uses the preceding number.
 const FIRST_MACHINE: usize = 20;
-/// The pause between two attempts to reach the cluster.
+/// The backoff between attempts to reach the cluster.
 const PAUSE: Duration = Duration::from_millis(200);
 
 fn count_words(builder: &StreamsBuilder) {
     builder.stream::<String, String>(WORDS).group_by(|_, word| word.clone()).count(STORE).to_stream().to(COUNTS);
 }
 
-/// A running program with its result. Dropping it is a kill.
+/// A simulated process and its result. Dropping it kills the process.
 struct Process<T> {
     tasks: LocalSet,
     result: Rc<RefCell<Option<T>>>,
-    /// Asks it to come to its end.
+    /// Requests a graceful shutdown.
     stop: watch::Sender<bool>,
-    /// Its connections work as long as this lives.
+    /// The process's connections work until this is dropped.
     _alive: Arc<()>,
 }
 
 impl<T: 'static> Process<T> {
-    /// Runs `program` once the cluster has answered.
+    /// Connects to the cluster, retrying until it responds, and then runs `program`.
     fn start<F: Future<Output = T> + 'static>(
         between: &Between,
         machine: usize,
@@ -72,7 +73,7 @@ impl<T: 'static> Process<T> {
         Process { tasks, result, stop, _alive: alive }
     }
 
-    /// Lets it go on; its result, once.
+    /// Polls the process's tasks. Returns its result once, after it has finished.
     fn poll(&mut self) -> Option<T> {
         let _all_done = Pin::new(&mut self.tasks).poll(&mut Context::from_waker(Waker::noop()));
         self.result.take()
@@ -88,13 +89,14 @@ struct Instance {
 impl Drop for Instance {
     fn drop(&mut self) {
         self.process = None;
-        // A folder that stays does no harm to later runs, which remove it first.
+        // A leftover directory is harmless: later runs remove it first.
         drop(std::fs::remove_dir_all(&self.folder));
     }
 }
 
 impl Instance {
-    /// A machine with an empty disk. The library would draw the id of its process from the system.
+    /// Creates a machine with an empty disk. Writes a seeded process ID, because the library would otherwise generate
+    /// one from system randomness.
     fn new(rng: &mut SeededRng) -> Instance {
         static MADE: AtomicU64 = AtomicU64::new(0);
         let name = format!("thalweg-sim-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
@@ -108,7 +110,7 @@ impl Instance {
     }
 }
 
-/// The instances, and the program that checks their results.
+/// The application instances and the verifier that checks their results.
 pub(crate) struct Application {
     rng: SeededRng,
     options: streams::Options,
@@ -156,7 +158,7 @@ impl Application {
         }
     }
 
-    /// Lets all programs go on. Instances that have ended are started again after a while.
+    /// Polls all processes. Instances that have exited are restarted after a random delay.
     pub(crate) async fn take_turn(&mut self, between: &mut Between, seen: &mut Seen) -> Result<(), String> {
         if let Some(counted) = self.witness.poll() {
             seen.counted += counted?;
@@ -172,7 +174,7 @@ impl Application {
                 Some(Some(_)) => self.kill(at, between),
             }
         }
-        // The clients' connections are tasks of the runtime.
+        // Client connections run as tasks on the runtime, so let them make progress.
         tokio::task::yield_now().await;
         Ok(())
     }
@@ -187,13 +189,13 @@ impl Application {
         self.instances[at].process = Some(Process::start(between, FIRST_MACHINE + at, program));
     }
 
-    /// Requests that it has sent may still arrive.
+    /// Kills an instance. Requests that it has already sent may still arrive.
     fn kill(&mut self, at: usize, between: &mut Between) {
         self.instances[at].process = None;
         between.ended(FIRST_MACHINE + at, false);
     }
 
-    /// An instance is asked to stop, or killed, or replaced by one on another machine.
+    /// Picks a random instance and stops it gracefully, kills it, or replaces it with one on a new machine.
     pub(crate) fn end_an_instance(&mut self, between: &mut Between, trace: &mut Trace) {
         let (at, how) = (self.rng.below(INSTANCES as u64) as usize, self.rng.below(6));
         trace.note("end of an instance", [at as i64, how.cast_signed(), 0, 0]);
@@ -206,7 +208,7 @@ impl Application {
         }
     }
 
-    /// No more words are written, and the results are checked.
+    /// Stops producing input and starts verifying the results.
     pub(crate) fn finish_input(&self) {
         self.witness.stop.send_replace(true);
     }
@@ -216,7 +218,7 @@ impl Application {
     }
 }
 
-/// Whether an application may end with this error: the cluster did not answer while it began or left.
+/// Returns whether an instance may exit with this error: the cluster was unreachable during startup or shutdown.
 fn is_of_an_absent_cluster(error: &streams::Error) -> bool {
     let streams::Error::Client(error) = error else { return false };
     error.is_retriable() || matches!(error, client::Error::Deadline { .. } | client::Error::Advertised(_))

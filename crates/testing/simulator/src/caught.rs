@@ -1,11 +1,11 @@
-//! Whether a control is found out.
+//! Checks that the simulator detects a negative control (a deliberately injected bug).
 
 use crate::controls::{Control, STREAMS_CONTROLS, TIER_CONTROLS};
 use crate::options::Options;
 use crate::world::{Outcome, run};
 use std::ops::Range;
 
-/// The first of `seeds` whose run finds the node out, with what it found.
+/// Returns the first of `seeds` whose run detects `control`, with that run's outcome.
 #[must_use]
 pub fn caught_by(control: Control, mut seeds: Range<u64>, steps: u64) -> Option<(u64, Outcome)> {
     seeds.find_map(|seed| {
@@ -16,7 +16,7 @@ pub fn caught_by(control: Control, mut seeds: Range<u64>, steps: u64) -> Option<
             nodes => Options::cluster(seed, steps, nodes),
         };
         let mut options = Options { control: Some(control), ..options };
-        // A disk fails only where the control is about that.
+        // Inject disk errors only for the control that needs them.
         options.faults.disk_errors = control == Control::SyncRetried;
         options.faults.bit_flips = false;
         let outcome = run(&options);

@@ -1,5 +1,5 @@
-//! The clients: each is a machine that acts when the scheduler lets it, takes replies as they come, and bears that its
-//! connection breaks.
+//! Simulated clients. Each is a state machine that acts when scheduled, handles responses as they arrive, and tolerates
+//! disconnects.
 
 mod admin;
 mod auditor;
@@ -26,15 +26,15 @@ use protocol::wire::{Decode, Encode, Reader, Request};
 use std::collections::VecDeque;
 use types::{ErrorCode, Monotonic, SeededRng, Timestamp};
 
-/// A topic that is there from the beginning to the end, so that APIs that name topics can be used.
+/// Topics that exist for the whole run, for use with APIs that identify topics by name.
 pub(crate) const STATIC_TOPICS: [&str; 2] = ["alpha", "beta"];
 
-/// The numbers of the clients of the ledger.
+/// The indexes of the clients that use the transactional ledger topic.
 pub(crate) const BOOKKEEPERS: [usize; 3] = [9, 10, 11];
 
-/// The number of the administrator.
+/// The index of the admin client.
 pub(crate) const ADMIN: usize = 0;
-/// How long a client waits for a reply before it gives its connection up.
+/// How long a client waits for a response before it closes its connection, in milliseconds.
 const PATIENCE_MS: i64 = 60_000;
 
 /// The parts of the simulation that a client may use while it acts.
@@ -43,39 +43,39 @@ pub(crate) struct Cx<'a> {
     pub(crate) wall: Timestamp,
     pub(crate) step: u64,
     pub(crate) model: &'a mut Model,
-    /// Frames to send, and whether each is answered.
+    /// Frames to send, each with whether it expects a response.
     pub(crate) outbox: &'a mut Vec<(Vec<u8>, bool)>,
-    /// The client gives its connection up.
+    /// Set by the client to close its connection.
     pub(crate) disconnect: bool,
-    /// The run is coming to its end: nothing new is begun.
+    /// Whether the run is ending, so that clients start no new operations.
     pub(crate) is_ending: bool,
-    /// The disk has done something wrong in this run, so a reply may be long in coming.
+    /// Whether a disk fault has occurred in this run, which may delay responses.
     pub(crate) is_troubled: bool,
-    /// There are several nodes: leaders and coordinators move, and a node may not know yet what others have told.
+    /// Whether there are several nodes. Leaders and coordinators can then move, and a node's metadata may be stale.
     pub(crate) is_cluster: bool,
-    /// Topics are tiered.
+    /// Whether topics use tiered storage.
     pub(crate) is_tiered: bool,
-    /// The negative control of the run. Some of them make a client ask for less than it believes.
+    /// The run's negative control. Some controls make a client request a weaker guarantee than the model assumes.
     pub(crate) control: Option<Control>,
 }
 
-/// A client.
+/// A simulated client.
 pub(crate) trait Client {
-    /// May send requests.
+    /// Gives the client a chance to send requests.
     fn act(&mut self, cx: &mut Cx<'_>);
-    /// The next reply, without its size.
+    /// Handles the next response. `frame` excludes the size prefix.
     fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]);
-    /// The connection is gone, and with it every reply that was to come.
+    /// Handles a closed connection. All pending responses are lost.
     fn disconnected(&mut self, cx: &mut Cx<'_>);
-    /// The answer that it still waits for, if any; asked at the end.
+    /// Describes what the client is still waiting for, if anything. Called at the end of the run.
     fn waits_for(&self) -> Option<String>;
-    /// Whether a frame of it that arrives late, after its connection broke, does no harm to what the model knows.
+    /// Returns whether the model stays valid if a request from this client arrives after its connection has closed.
     fn may_be_late(&self) -> bool {
         true
     }
 }
 
-/// Requests that wait for their replies, in order.
+/// The in-flight requests of a connection, in send order.
 struct Wire<T> {
     name: String,
     correlation: i32,
@@ -87,13 +87,13 @@ impl<T> Wire<T> {
         Self { name, correlation: 0, waiting: VecDeque::new() }
     }
 
-    /// Sends a request; `what` comes back with its reply.
+    /// Sends a request. `what` is returned along with its response.
     fn send<R: Request + Encode>(&mut self, cx: &mut Cx<'_>, version: i16, request: &R, what: T) {
         self.put(cx, version, request, true);
         self.waiting.push_back((self.correlation, version, cx.now, what));
     }
 
-    /// Sends a request that has no reply.
+    /// Sends a request that has no response.
     fn send_only<R: Request + Encode>(&mut self, cx: &mut Cx<'_>, version: i16, request: &R) {
         self.put(cx, version, request, false);
     }
@@ -112,12 +112,12 @@ impl<T> Wire<T> {
         self.waiting.len()
     }
 
-    /// Everything that was waited for.
+    /// Removes and returns the context of all in-flight requests.
     fn drain(&mut self) -> Vec<T> {
         self.waiting.drain(..).map(|(.., what)| what).collect()
     }
 
-    /// Gives the connection up when the oldest request has waited too long, which nothing but a failed disk explains.
+    /// Closes the connection if the oldest request has timed out. This is a violation unless a disk has failed.
     fn check_patience(&self, cx: &mut Cx<'_>) {
         if let Some((correlation, _, since, _)) = self.waiting.front()
             && cx.now > since.plus_millis(PATIENCE_MS)
@@ -130,16 +130,16 @@ impl<T> Wire<T> {
     }
 }
 
-/// Whether a refusal says only that another node leads the partition, or that this one has not heard of it yet.
+/// Returns whether an error only means that another node leads the partition, or that this node's metadata is stale.
 fn is_elsewhere(cx: &Cx<'_>, code: Option<ErrorCode>) -> bool {
-    // A replica that was moving into a log dir that has failed has no leader until the metadata say that it stays.
-    // Disk faults are counted only when the machine ends; before that, an offline partition tells of one.
+    // A replica that was moving to a failed log directory has no leader until the metadata shows that it stays in
+    // place. Disk faults are only counted when the machine stops; until then, an offline partition indicates one.
     let seen = &cx.model.seen;
     let was_moving = seen.dir_moves > 0 && (seen.disk_faults > 0 || seen.offline > 0);
     if was_moving && code == Some(ErrorCode::NotLeaderOrFollower) {
         return true;
     }
-    // It is not known yet what tiered storage holds of a partition whose disk is empty.
+    // The remote segments of a partition with an empty local disk are not yet known.
     if cx.is_tiered && code == Some(ErrorCode::KafkaStorageError) {
         return true;
     }
@@ -157,14 +157,14 @@ fn is_elsewhere(cx: &Cx<'_>, code: Option<ErrorCode>) -> bool {
         )
 }
 
-/// Reads a reply.
+/// Decodes a response.
 fn decode<'a, R: Request>(frame: &'a [u8], version: i16) -> Result<R::Response<'a>, String> {
     let mut reader = Reader::new(frame);
     frame::decode_response_header(&mut reader, R::KEY, version).map_err(|error| error.to_string())?;
     R::Response::decode(&mut reader, version).map_err(|error| format!("a reply to {}: {error}", R::KEY.name()))
 }
 
-/// One of some.
+/// Returns a random element, or `None` if `from` is empty.
 fn pick<'a, T>(rng: &mut SeededRng, from: &'a [T]) -> Option<&'a T> {
     if from.is_empty() { None } else { from.get(rng.below(from.len() as u64) as usize) }
 }

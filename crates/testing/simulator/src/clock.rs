@@ -1,5 +1,5 @@
-//! Virtual time. The wall clock goes with the monotonic one, but now and then a little apart, since no decision about
-//! safety may read it.
+//! Virtual time. The wall clock follows the monotonic clock but is occasionally skewed, because no safety decision may
+//! depend on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -13,22 +13,22 @@ const BEGIN_MS: i64 = 1_767_225_600_000;
 pub(crate) struct SimClock {
     /// The true time, which all clocks of a run share.
     nanos: Arc<AtomicU64>,
-    /// The error of the wall clock.
+    /// The wall clock's offset from true time, in milliseconds.
     skew_ms: AtomicI64,
 }
 
 impl SimClock {
-    /// Another clock that goes on with this one, and whose date is set by itself.
+    /// Returns a clock that shares this clock's true time but has its own skew.
     pub(crate) fn beside(&self) -> SimClock {
         SimClock { nanos: Arc::clone(&self.nanos), skew_ms: AtomicI64::new(0) }
     }
 
-    /// Goes on; tokio's clock has to go with it.
+    /// Advances time. The caller must advance tokio's clock by the same amount.
     pub(crate) fn advance(&self, millis: u64) {
         self.nanos.fetch_add(millis * 1_000_000, Ordering::Relaxed);
     }
 
-    /// Puts the wall clock this far from the true time.
+    /// Sets the wall clock's offset from true time.
     pub(crate) fn skew(&self, millis: i64) {
         self.skew_ms.store(millis, Ordering::Relaxed);
     }

@@ -1,7 +1,9 @@
-//! Negative controls: safety measures that are left out on purpose. A simulator that does not find a node without one
-//! of them would not find it out of order either. None of them is in the product's way: a disk lies, a configuration
-//! says what it must not, a client asks for less than it believes, or the environment leaves out a measure of recovery
-//! by name. Between nodes a request loses a field, or a node its memory of a vote.
+//! Negative controls: deliberately disabled safety measures. If the simulator does not detect that a measure is
+//! missing, it would not detect a bug in that measure either.
+//!
+//! Controls stay out of the production code paths: a disk fakes syncs, a configuration is unsafe, a client requests a
+//! weaker guarantee than it assumes, or the environment disables a named recovery step. In a cluster, a request loses a
+//! field or a node forgets its vote.
 
 use crate::disk::Lie;
 use network::Outbound;
@@ -11,58 +13,58 @@ use protocol::wire::{Decode, Reader};
 use remote_storage::StoreFaults;
 use server::DisabledSafetyChecks;
 
-/// A measure that is left out.
+/// A deliberately disabled safety measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Control {
     /// Files are never synced.
     SyncLeftOut,
-    /// The names in folders are never synced.
+    /// Directories are never synced.
     DirectorySyncLeftOut,
     /// The high watermark follows the page cache instead of the disk.
     WatermarkFromPageCache,
-    /// acks=all is answered when the batch is appended.
+    /// acks=all is acknowledged as soon as the batch is appended.
     AckBeforeCommit,
-    /// After a crash the indexes of a segment are taken as they are found.
+    /// Segment indexes are not rebuilt after a crash.
     IndexTrusted,
-    /// After a crash the end of a log is taken as it is found.
+    /// A torn log tail is not truncated after a crash.
     TornTailAccepted,
-    /// After a crash the producers are what the last snapshot says.
+    /// After a crash, producer state comes from the last snapshot only, without replaying the log.
     ProducersNotRebuilt,
-    /// A sync that fails is tried again, and the second one is believed (R25).
+    /// A failed fsync is retried and the second result is trusted.
     SyncRetried,
-    /// The batches of idempotent producers carry no producer id, so that nothing tells a retry from a new batch.
+    /// Batches from idempotent producers carry no producer ID, so retries cannot be deduplicated.
     NotDeduplicated,
-    /// A batch that is sent again has the bytes of its producer's newest one, as from a buffer that was used again.
+    /// A retried batch contains the bytes of its producer's newest batch, as if a buffer had been reused.
     BufferReused,
-    /// An EndTxn that arrives late counts for the producer's present epoch (R34).
+    /// A late EndTxn is applied to the producer's current epoch.
     EndTxnEpochIgnored,
-    /// Readers of committed records ask for all.
+    /// `read_committed` consumers fetch with `read_uncommitted`.
     UncommittedRead,
-    /// Compaction takes the records of aborted transactions for committed ones.
+    /// Compaction treats aborted records as committed.
     AbortedCleaned,
-    /// The group gives records out again that were done with.
+    /// A share group redelivers records that were accepted or rejected.
     AcceptedGivenAgain,
-    /// A leader commits without the replicas that may just have been admitted to the ISR (R08).
+    /// A leader advances the high watermark without waiting for replicas that a pending AlterPartition adds to the ISR.
     WishedIsrIgnored,
-    /// A follower joins the ISR without all that is committed (R07).
+    /// A follower joins the ISR before it has all committed records.
     JoinedTooEarly,
-    /// Followers count with what is in their page cache (R12).
+    /// Records that are only in a follower's page cache count as replicated.
     FollowerUnsynced,
-    /// A follower does not say which epoch its last record is of, so that nobody compares the logs (R01, R02).
+    /// A follower omits its last fetched epoch, so log divergence goes undetected.
     EpochNotCompared,
-    /// A node forgets in a crash whom it has voted for (R15).
+    /// A node forgets its Raft vote in a crash.
     VoteForgotten,
-    /// Any replica may lead when none of ISR and ELR can.
+    /// Any replica may be elected when no ISR or ELR member is available.
     ElrIgnored,
-    /// A replica on a wiped disk begins empty, although it is the one that is to lead (R47).
+    /// A replica on a wiped disk starts with an empty log even though it is the designated leader.
     WipedReplicaLeads,
-    /// The store of tiered storage confirms objects that it does not keep.
+    /// The object store acknowledges uploads that it does not persist.
     ObjectsForgotten,
-    /// A streams application commits its results and its offsets apart.
+    /// A streams application commits its output and its offsets separately.
     OffsetsCommittedApart,
 }
 
-/// The controls that runs with one node catch.
+/// The controls that single-node runs detect.
 pub const CONTROLS: [Control; 14] = [
     Control::SyncLeftOut,
     Control::DirectorySyncLeftOut,
@@ -80,7 +82,7 @@ pub const CONTROLS: [Control; 14] = [
     Control::AcceptedGivenAgain,
 ];
 
-/// The controls that only runs with several nodes catch.
+/// The controls that only multi-node runs detect.
 pub const CLUSTER_CONTROLS: [Control; 7] = [
     Control::WishedIsrIgnored,
     Control::JoinedTooEarly,
@@ -91,19 +93,19 @@ pub const CLUSTER_CONTROLS: [Control; 7] = [
     Control::WipedReplicaLeads,
 ];
 
-/// The control that only runs with tiered storage catch.
+/// The controls that only runs with tiered storage detect.
 pub const TIER_CONTROLS: [Control; 1] = [Control::ObjectsForgotten];
 
-/// The control that only runs with a streams application catch.
+/// The controls that only runs with a streams application detect.
 pub const STREAMS_CONTROLS: [Control; 1] = [Control::OffsetsCommittedApart];
 
 impl Control {
-    /// The nodes that a run has to find it out.
+    /// Returns the number of nodes needed to detect this control.
     pub(crate) fn nodes(self) -> usize {
         if CLUSTER_CONTROLS.contains(&self) { 3 } else { 1 }
     }
 
-    /// The faults that the store of tiered storage has until the run comes to its end.
+    /// Returns the faults to inject into the object store until the run's final phase.
     pub(crate) fn store_faults(control: Option<Control>) -> StoreFaults {
         match control {
             Some(Control::ObjectsForgotten) => StoreFaults { forgotten: 20, ..StoreFaults::default() },
@@ -111,7 +113,7 @@ impl Control {
         }
     }
 
-    /// The request for records that a leader is sent instead of this one.
+    /// Returns the replica Fetch request to send in place of `request` under this control.
     pub(crate) fn distort(self, request: Outbound) -> Outbound {
         if (self, request.key) != (Control::EpochNotCompared, ApiKey::Fetch) {
             return request;
@@ -124,7 +126,7 @@ impl Control {
         Outbound::new(&fetch, request.version, request.timeout).expect("the same with another number")
     }
 
-    /// The syncs that the disk leaves out.
+    /// Returns how the disk fakes syncs under this control.
     pub(crate) fn lie(self) -> Option<Lie> {
         match self {
             Control::SyncLeftOut => Some(Lie::Sync),
@@ -134,7 +136,7 @@ impl Control {
         }
     }
 
-    /// The measures that the node leaves out.
+    /// Returns the safety checks that the node disables under this control.
     pub(crate) fn disabled_checks(self) -> DisabledSafetyChecks {
         DisabledSafetyChecks {
             logs: partition_log::DisabledSafetyChecks {

@@ -1,22 +1,22 @@
-//! A disk that leaves out what it was asked for, for negative controls: a node on it must be found out.
+//! A disk that fakes syncs, for negative controls. The simulator must detect a node that runs on it.
 
 use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The syncs that the disk only pretends to do.
+/// The way in which the disk fakes syncs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lie {
     /// Files are not synced.
     Sync,
-    /// The names in folders are not.
+    /// Directories are not synced.
     SyncDir,
-    /// The sync of a file that has failed is tried again.
+    /// A failed file sync is retried.
     Retry,
 }
 
-/// A disk that lies.
+/// A disk that fakes syncs.
 #[derive(Debug)]
 pub(crate) struct LyingDisk {
     pub(crate) disk: Arc<dyn Disk>,

@@ -1,9 +1,9 @@
-//! The whole node in a deterministic simulation: docs/internals/simulation.md.
+//! Deterministic simulation of complete nodes. See docs/internals/simulation.md.
 //!
-//! One thread, one seed. The node is the product's own, put together without threads; the clock, the disk and the
-//! network are ours, and a seeded scheduler decides what happens next. Clients talk to it as Kafka's do, and a model
-//! says what must hold after each step. Nothing here depends on real time, on addresses in memory or on the order of a
-//! hash map: the same seed gives the same trace.
+//! A run uses one thread and one seed. The node is the production code, assembled without threads. The clock, disk and
+//! network are simulated, and a seeded scheduler picks each next event. Clients use the Kafka protocol, and a model
+//! checks invariants after each step. Nothing depends on real time, memory addresses or hash map order, so the same
+//! seed gives the same trace.
 
 mod application;
 mod caught;

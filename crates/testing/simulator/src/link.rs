@@ -1,8 +1,9 @@
-//! One connection between a client and the node: frames in order both ways, each delivered when the scheduler says so.
+//! A simulated connection between a client and a node. Frames stay in order in both directions, and the scheduler
+//! decides when each is delivered.
 //!
-//! The node's side does what `net`'s connection does with a socket. Every frame goes to the service before earlier
-//! replies are ready. A reply that comes later is polled at once, and again when it is woken and first in line. Files
-//! are read as they are sent.
+//! The node's side mirrors how `net` handles a socket. Each request is dispatched without waiting for earlier
+//! responses. A deferred response is polled immediately, and again when it has been woken and is first in the queue.
+//! Files are read as they are sent.
 
 use crate::trace::Trace;
 use network::{FilePiece, Outgoing, Reply, Undecided, Warming};
@@ -17,7 +18,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 type Pending = Pin<Box<dyn Future<Output = Option<Outgoing>>>>;
 
-/// Says that a future wants to be polled. A reply that nobody wakes is never polled again, as in the real node.
+/// Records that a future was woken. As in a real node, a response that is never woken is never polled again.
 #[derive(Debug, Default)]
 struct Flag(AtomicBool);
 
@@ -27,17 +28,17 @@ impl Wake for Flag {
     }
 }
 
-/// The place of a reply in the order of requests.
+/// An entry in the response queue, which is in request order.
 enum Slot {
     Waiting(Pending),
     Sending(Sending),
     Close,
 }
 
-/// A reply on its way out; its files are read piece by piece.
+/// A response being sent. Its file ranges are read one at a time.
 struct Sending {
     bytes: Vec<u8>,
-    /// Bytes that were taken of `bytes`.
+    /// The number of bytes of `bytes` already copied to `out`.
     taken: usize,
     files: VecDeque<FilePiece>,
     out: Vec<u8>,
@@ -50,29 +51,29 @@ impl Sending {
     }
 }
 
-/// A connection.
+/// A simulated connection.
 pub(crate) struct Link {
     connection: SteppedConnection,
     woken: Arc<Flag>,
     waker: Waker,
-    /// Frames that are on their way to the node.
+    /// Request frames in flight to the node.
     inbound: VecDeque<Vec<u8>>,
     slots: VecDeque<Slot>,
-    /// The frame that the next ones wait for.
+    /// The pending request that blocks later requests.
     undecided: Option<Undecided>,
-    /// Replies that are on their way to the client.
+    /// Responses in flight to the client.
     outbound: VecDeque<Vec<u8>>,
-    /// The node has closed it.
+    /// Whether the node has closed the connection.
     closed: bool,
 }
 
 impl Link {
-    /// A client's connection.
+    /// Opens a client connection.
     pub(crate) fn new(node: &mut SteppedNode, client: usize) -> Link {
         Self::over(node.connect(local(10_000, client)))
     }
 
-    /// A connection from another machine's node; `None` when nothing listens on this port.
+    /// Opens a connection from another machine's node. Returns `None` if nothing listens on `port`.
     pub(crate) fn between(node: &mut SteppedNode, port: u16, from: usize) -> Option<Link> {
         node.connect_at(port, local(20_000, from)).map(Self::over)
     }
@@ -91,12 +92,12 @@ impl Link {
         }
     }
 
-    /// The client sends a frame, its size first.
+    /// Queues a size-prefixed frame from the client.
     pub(crate) fn send(&mut self, frame: Vec<u8>) {
         self.inbound.push_back(frame);
     }
 
-    /// The frame that arrives next.
+    /// Returns the next frame to be delivered to the node.
     pub(crate) fn next_frame(&mut self) -> Option<&mut Vec<u8>> {
         self.inbound.front_mut()
     }
@@ -105,7 +106,7 @@ impl Link {
         !self.inbound.is_empty() && !self.closed && self.undecided.is_none()
     }
 
-    /// Whether a reply may have got further.
+    /// Returns whether a response may be able to make progress.
     pub(crate) fn can_settle(&self) -> bool {
         if self.undecided.is_some() && self.woken.0.load(Ordering::Relaxed) {
             return true;
@@ -122,22 +123,22 @@ impl Link {
         !self.outbound.is_empty()
     }
 
-    /// Nothing is on its way in either direction, and nothing waits.
+    /// Returns whether nothing is in flight or pending in either direction.
     pub(crate) fn is_idle(&self) -> bool {
         self.inbound.is_empty() && self.undecided.is_none() && self.slots.is_empty() && self.outbound.is_empty()
     }
 
-    /// The node has closed it, and the client has read all that came before.
+    /// Returns whether the node has closed the connection and the client has read all earlier responses.
     pub(crate) fn is_over(&self) -> bool {
         self.closed && self.outbound.is_empty()
     }
 
-    /// The next reply reaches the client: a frame without its size.
+    /// Delivers the next response to the client, without its size prefix.
     pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
         self.outbound.pop_front().map(|frame| frame[4..].to_vec())
     }
 
-    /// The next frame reaches the node.
+    /// Delivers the next request to the node.
     pub(crate) fn deliver(&mut self, trace: &mut Trace) {
         let Some(frame) = self.inbound.pop_front() else { return };
         trace.absorb(&frame);
@@ -177,8 +178,7 @@ impl Link {
         self.slots.push_back(slot);
     }
 
-    /// The first reply in line gets as far as it can. One piece of a file at a time, so that other things happen in
-    /// between.
+    /// Advances the first response in the queue. Reads one file range per call, so that other events can interleave.
     pub(crate) fn settle(&mut self, trace: &mut Trace) {
         self.woken.0.store(false, Ordering::Relaxed);
         if let Some(undecided) = self.undecided.take() {
@@ -200,8 +200,8 @@ impl Link {
                     trace.absorb(&frame);
                     self.outbound.push_back(frame);
                     self.slots.pop_front();
-                    // The reply that is first now may have been woken before, and is polled again as the real
-                    // connection does.
+                    // The new head of the queue may have been woken earlier, so poll it again, as a real connection
+                    // does.
                     self.woken.0.store(true, Ordering::Relaxed);
                 }
             },
@@ -249,8 +249,7 @@ fn progress(connection: &SteppedConnection, sending: &mut Sending, cx: &mut Cont
     let mut read = 0;
     while read < piece.len {
         match piece.file.read_at(piece.position + read as u64, &mut bytes[read..]) {
-            // A file that ends early, and one that cannot be read: the frame's size is told already, so the connection
-            // ends.
+            // The file is too short or unreadable. The frame size has already been sent, so the connection must close.
             Ok(0) | Err(_) => return Progress::Failed,
             Ok(more) => read += more,
         }

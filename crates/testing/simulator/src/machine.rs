@@ -1,4 +1,4 @@
-//! The machine that the node runs on: its disk, its configuration, and how it is started, killed, cut off and stopped.
+//! A simulated machine: its disk and configuration, and how its node is started, killed, powered off and stopped.
 
 pub(crate) mod peers;
 
@@ -18,14 +18,14 @@ use std::sync::Arc;
 use types::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
-/// Half of a write-ahead file in a cluster: small, so that it is full now and then.
+/// The size in bytes of one half of a write-ahead file in a cluster. Small, so that it occasionally fills up.
 const WRITE_AHEAD_BYTES: u64 = 1 << 20;
-/// The ports of the first machine; those of the next ones are [`PORTS`] higher each.
+/// The ports of the first machine. Each further machine's ports are [`PORTS`] higher.
 pub(crate) const FOR_CLIENTS: u16 = 9092;
 const FOR_CONTROLLERS: u16 = 9093;
 const PORTS: u16 = 10;
 
-/// Where a log dir's round stands.
+/// The stage of a log directory's group commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     Idle,
@@ -36,17 +36,17 @@ pub(crate) enum Stage {
 /// A machine with one node.
 pub(crate) struct Machine {
     pub(crate) disk: FaultyMemDisk,
-    /// The id of the log dir that has the metadata.
+    /// The ID of the metadata log directory.
     pub(crate) directory: Uuid,
     pub(crate) was_wiped: bool,
     pub(crate) node: Option<SteppedNode>,
-    /// Of each log dir of the node that runs.
+    /// The group commit stage of each log directory of the running node.
     pub(crate) stages: Vec<Stage>,
-    /// Faults of the disk that had struck when the node was started.
+    /// The number of disk faults that had occurred when the node started.
     pub(crate) struck_before: u64,
-    /// It has no power: nothing is heard of it, not even that it refuses a connection.
+    /// Whether the machine is powered off. It then sends nothing, not even a connection refusal.
     pub(crate) is_dark: bool,
-    /// Its node is stopping, and does not wait for others longer than until then.
+    /// The deadline for waiting on other nodes, if a controlled shutdown is in progress.
     pub(crate) leaves_until: Option<Monotonic>,
     pub(crate) clock: Arc<SimClock>,
     is_alone: bool,
@@ -54,18 +54,17 @@ pub(crate) struct Machine {
     lanes: PeerConnections,
     seeds: SeededRng,
     control: Option<Control>,
-    /// The node runs without one of its log dirs, which is whole.
+    /// Whether the node was started without one of its log directories, which is intact.
     pub(crate) is_without_dir: bool,
     absences: SeededRng,
-    /// Of its tiered storage.
+    /// The object store and connections for tiered storage.
     tiers: Option<TiersOutside>,
-    /// Ends with the process.
+    /// A liveness token that is dropped when the process exits.
     process: Arc<()>,
 }
 
 impl Machine {
-    /// A machine with a formatted disk, whose node does not run yet. It is the one with this index among those of the
-    /// run.
+    /// Creates machine number `at` of the run, with a formatted disk. Does not start its node.
     pub(crate) fn new(
         options: &Options,
         at: usize,
@@ -103,17 +102,17 @@ impl Machine {
         })
     }
 
-    /// The port on which a machine's controller listens.
+    /// Returns the controller listener port of a machine.
     pub(crate) fn controller_port(at: usize) -> u16 {
         FOR_CONTROLLERS + PORTS * u16::try_from(at).unwrap_or(0)
     }
 
-    /// The machine whose node listens on a port.
+    /// Returns the index of the machine that listens on `port`.
     pub(crate) fn at_port(port: u16) -> usize {
         usize::from((port - FOR_CLIENTS) / PORTS)
     }
 
-    /// Starts the node, where it may be so now and then without its last log dir.
+    /// Starts the node. If `may_leave_out` is set, occasionally omits its last log directory.
     pub(crate) fn start(&mut self, may_leave_out: bool) -> Result<(), String> {
         let mut properties = self.properties.clone();
         let dirs = properties.get("log.dirs").unwrap_or_default().to_owned();
@@ -155,7 +154,8 @@ impl Machine {
         Ok(())
     }
 
-    /// The end of the newest snapshot of the metadata on its disk, or 0. A listing sets off none of the disk's faults.
+    /// Returns the end offset of the newest metadata snapshot on disk, or 0. Listing a directory triggers no disk
+    /// faults.
     pub(crate) fn snapshot_end(&self) -> Offset {
         let files =
             self.disk.list(&Path::new("/d1").join(raft_runtime::METADATA_DIR)).expect("the metadata dir is there");
@@ -163,13 +163,13 @@ impl Machine {
         snapshots.map(|snapshot| snapshot.end_offset).max().unwrap_or(Offset::ZERO)
     }
 
-    /// The disk has done something wrong since the node was started.
+    /// Returns whether a disk fault has occurred since the node started.
     pub(crate) fn is_troubled(&self) -> bool {
         self.disk.faults_struck() > self.struck_before
     }
 
-    /// A third of a round of a log dir's committer; the stage that it is in now, or `None` when there is nothing to
-    /// commit.
+    /// Runs one of the three stages of a log directory's group commit. Returns the new stage, or `None` if there is
+    /// nothing to commit.
     pub(crate) fn commit(&mut self, dir: usize) -> Option<Stage> {
         let node = self.node.as_mut()?;
         let stage = &mut self.stages[dir];
@@ -188,21 +188,21 @@ impl Machine {
         Some(*stage)
     }
 
-    /// Ends the process; what it wrote stays in the page cache.
+    /// Kills the process. Its writes remain in the page cache.
     pub(crate) fn kill(&mut self) {
         self.node = None;
         self.process = Arc::default();
         self.leaves_until = None;
     }
 
-    /// Ends the process, and the machine is found with this disk.
+    /// Simulates a power loss. `left` is the disk state that survives.
     pub(crate) fn power_cut(&mut self, left: FaultyMemDisk) {
         self.kill();
         self.is_dark = true;
         self.disk = left;
     }
 
-    /// Ends the process, and gives the machine an empty disk that is formatted to join the others.
+    /// Kills the process and replaces the disk with an empty one, formatted to join the cluster.
     pub(crate) fn wipe(&mut self, at: usize) -> Result<(), String> {
         self.kill();
         self.disk = FaultyMemDisk::new(self.seeds.next_u64());
@@ -222,7 +222,7 @@ impl Machine {
     }
 }
 
-/// Leaves a node without its vote, and without the leader that it has seen, of the epoch that it is in.
+/// Erases a node's vote and known leader for its current epoch.
 fn forget_vote(disk: &FaultyMemDisk) -> std::io::Result<()> {
     let path = Path::new("/d1").join(raft_runtime::METADATA_DIR).join("quorum-state");
     let Some(text) = disk.read(&path)? else { return Ok(()) };
@@ -233,7 +233,8 @@ fn forget_vote(disk: &FaultyMemDisk) -> std::io::Result<()> {
     disk.replace(&path, forgetful.to_json(layout).as_bytes())
 }
 
-/// Small numbers for everything, so that rolls, snapshots, retention and checkpoints happen in every run.
+/// Returns a configuration with small limits, so that segment rolls, snapshots, retention and checkpoints occur in
+/// every run.
 fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properties {
     let mut between = |low: u64, high: u64| (low + rng.below(high - low + 1)).to_string();
     let durability = if options.control == Some(Control::WatermarkFromPageCache) { "pagecache" } else { "fsync" };
@@ -271,7 +272,7 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
     if options.tiers {
         for (name, value) in [
             ("remote.log.storage.system.enable", "true".to_owned()),
-            // The store itself is handed over.
+            // Placeholders: the object store itself is injected.
             ("rsm.config.storage.backend.class", "S3Storage".to_owned()),
             ("rsm.config.storage.s3.bucket.name", "simulated".to_owned()),
             ("rsm.config.chunk.size", between(100, 2_000)),
@@ -296,7 +297,7 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
             properties.set(name, value);
         }
     }
-    // In every other run the metadata log is trimmed, in the others it grows and has more of what a crash can damage.
+    // Trim the metadata log in every other run. In the others it grows, which leaves more for a crash to damage.
     if options.seed.is_multiple_of(2) {
         properties.set("metadata.log.segment.ms", "2000");
         properties.set("metadata.max.retention.ms", "5000");
@@ -304,8 +305,8 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
     properties
 }
 
-/// Sets the node's roles and listeners and, in a cluster, the addresses of the controllers. Intervals are short there,
-/// so that elections happen in every run.
+/// Sets the node's roles and listeners and, in a cluster, the controller addresses. Clusters use short timeouts, so
+/// that elections occur in every run.
 fn set_place(properties: &mut Properties, at: usize, options: &Options) {
     let controllers = Machine::controller_port(at);
     let clients = controllers - FOR_CONTROLLERS + FOR_CLIENTS;
@@ -349,8 +350,8 @@ fn set_place(properties: &mut Properties, at: usize, options: &Options) {
     }
 }
 
-/// Writes the files that `thalweg storage format` writes, synced. The founder of a quorum is its first voter. Returns
-/// the id of the first dir.
+/// Writes and syncs the files that `thalweg storage format` writes. With `is_founder`, the node is the quorum's initial
+/// voter. Returns the ID of the first directory.
 fn format(
     disk: &FaultyMemDisk,
     dirs: &[&str],

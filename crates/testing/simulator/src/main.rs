@@ -17,23 +17,23 @@ struct Args {
     controls: bool,
     whole: bool,
     all: bool,
-    /// Disks fail in every run, not only where the seed says so.
+    /// Inject disk errors in every run, regardless of the seed.
     disk_errors: bool,
     nodes: u64,
-    /// Nodes have different roles, and the seed says how many there are.
+    /// Give nodes different process roles. The seed determines the number of nodes.
     roles: bool,
-    /// Topics are tiered.
+    /// Enable tiered storage.
     tiers: bool,
-    /// A streams application takes the place of the clients.
+    /// Run a streams application instead of the simulated clients.
     streams: bool,
-    /// Only this one.
+    /// The only negative control to run.
     control: Option<String>,
-    /// The partition whose logs are shown when a run fails.
+    /// The partition whose logs are printed when a run fails.
     logs: Option<String>,
 }
 
 impl Args {
-    /// By default as many as in the tests, so that a seed that has failed there fails here too.
+    /// Returns the number of steps. The default matches the tests, so that a seed that failed there also fails here.
     fn steps(&self) -> u64 {
         self.steps.unwrap_or(if self.is_cluster() { Options::CLUSTER_STEPS } else { Options::STEPS })
     }

@@ -1,5 +1,5 @@
-//! The invariants of a run. Clients tell the model which requests they sent, which were confirmed and what they read;
-//! it keeps the consequences, and the first observation that contradicts them is the run's finding.
+//! The model that checks a run's invariants. Clients report the requests they sent, which were acknowledged, and what
+//! they read. The model tracks the implied state, and the first observation that contradicts it is the run's violation.
 
 mod branches;
 mod candidates;
@@ -31,13 +31,13 @@ use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};
 
-/// A partition: topic id and index.
+/// A topic ID and partition index.
 pub(crate) type Key = (Uuid, i32);
 
-/// Everything that is known.
+/// The expected state of the system, derived from all observations so far.
 #[derive(Debug, Default)]
 pub(crate) struct Model {
-    /// The first contradiction.
+    /// The first violation.
     breach: Option<String>,
     pub(crate) logs: BTreeMap<Key, LogModel>,
     pub(crate) topics: Topics,
@@ -47,22 +47,22 @@ pub(crate) struct Model {
     pub(crate) replicas: Replicas,
     pub(crate) committed: Committed,
     candidates: Candidates,
-    /// With several nodes: the situations that came about.
+    /// Coverage of risky scenarios. Only used in a cluster.
     pub(crate) branches: Branches,
     next_value: u64,
-    /// Damage was done that a single replica cannot heal: answers may be refused, but never wrong.
+    /// Whether there is corruption that a single replica cannot repair. Requests may then fail, but responses must
+    /// never contain wrong data.
     pub(crate) is_damaged: bool,
-    /// There are several nodes.
+    /// Whether there are several nodes.
     pub(crate) is_replicated: bool,
-    /// Times that disks are short of room. Then producers' batches may be refused, and later ones taken once there is
-    /// room again.
+    /// Periods of low disk space. A producer's batches may be rejected during one, and later batches accepted after it.
     pub(crate) shortages: Shortages,
     pub(crate) jumps: Jumps,
-    /// Counts of events in the run, so that a simulator that is too kind is noticed.
+    /// Event counts, used to notice if the simulator stops exercising something.
     pub(crate) seen: Seen,
 }
 
-/// When disks had no room.
+/// Tracks periods of low disk space.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Shortages {
     begun: u64,
@@ -70,110 +70,110 @@ pub(crate) struct Shortages {
 }
 
 impl Shortages {
-    /// There is little room from now on.
+    /// Records the start of a shortage.
     pub(crate) fn begin(&mut self) {
         self.begun += 1;
     }
 
-    /// A node that starts from now on finds room.
+    /// Records the end of all shortages: a node that starts from now on has enough disk space.
     pub(crate) fn end(&mut self) {
         self.ended = self.begun;
     }
 
-    /// A mark of this moment for [`Shortages::has_been_since`].
+    /// Returns a marker of the current moment for [`Shortages::has_been_since`].
     pub(crate) fn mark(&self) -> u64 {
         self.ended
     }
 
-    /// Whether there was a shortage at `mark` or later.
+    /// Returns whether there was a shortage at or after `mark`.
     pub(crate) fn has_been_since(&self, mark: u64) -> bool {
         self.begun > mark
     }
 }
 
-/// How often something happened.
+/// Event counts of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Batches confirmed with acks=all.
+    /// Batches acknowledged with acks=all.
     pub confirmed: u64,
-    /// With several nodes: confirmed records whose history the checker of the crash rig has judged.
+    /// Acknowledged records validated by the history checker. Only counted in a cluster.
     pub judged: u64,
-    /// Batches that were sent again.
+    /// Retried batches.
     pub retried: u64,
-    /// Retries that were answered with the offset that the batch had already.
+    /// Retries that were deduplicated and returned the batch's original offset.
     pub duplicates: u64,
     /// Records that consumers read.
     pub read: u64,
     /// Committed offsets.
     pub commits: u64,
-    /// Assignments that members of groups got.
+    /// Assignments received by group members.
     pub assignments: u64,
-    /// Topics made and removed, and configs changed.
+    /// Topic creations, topic deletions and config changes.
     pub metadata_changes: u64,
-    /// Log starts moved by DeleteRecords.
+    /// Successful DeleteRecords requests.
     pub deletions: u64,
-    /// Power cuts, at rest or within an operation.
+    /// Power losses, between or during disk operations.
     pub power_cuts: u64,
-    /// Power cuts while starting or stopping.
+    /// Power losses during startup or shutdown.
     pub cuts_in_recovery: u64,
-    /// Ends of the process.
+    /// Process kills.
     pub kills: u64,
-    /// Clean stops.
+    /// Clean shutdowns.
     pub clean_stops: u64,
-    /// Disk faults that struck.
+    /// Injected disk faults that took effect.
     pub disk_faults: u64,
     /// Runs in which a log dir went offline.
     pub offline: u64,
     /// Transactions that were committed.
     pub transactions: u64,
-    /// Records that readers of committed ones read.
+    /// Records read by `read_committed` consumers.
     pub read_committed: u64,
-    /// Records that members of a share group were given.
+    /// Records acquired by share group members.
     pub shared: u64,
-    /// Times that they have accepted or rejected some.
+    /// Successful accept or reject acknowledgements by share group members.
     pub accepted: u64,
     /// Logs that were compacted.
     pub cleanings: u64,
-    /// Cuts between nodes.
+    /// Network partitions between nodes.
     pub cuts: u64,
-    /// Elections of a controller.
+    /// Controller elections.
     pub controllers: u64,
-    /// Voters that were taken out of the metadata quorum.
+    /// Voters removed from the metadata quorum.
     pub voters_removed: u64,
     /// Machines whose disks were replaced by empty ones.
     pub wipes: u64,
-    /// Runs that ended with a partition that only a wiped disk could have led.
+    /// Runs that ended with a partition whose only leader candidate had a wiped disk.
     pub stranded: u64,
-    /// Partitions in which a retry brought a deleted record back, at a replica that had never had it.
+    /// Partitions in which a retry re-appended a deleted record on a replica that never had it.
     pub revived: u64,
-    /// Times that the wall clock was set.
+    /// Wall clock jumps.
     pub clock_jumps: u64,
-    /// Those after which the nodes had different dates.
+    /// Wall clock jumps that left the nodes' clocks out of sync.
     pub clocks_apart: u64,
-    /// Times that a node was told of the end of another one that was running.
+    /// False notifications that a running node had exited.
     pub false_alarms: u64,
-    /// Times that a leader's Fetch responses were held back until after it was deposed.
+    /// Times that a leader's Fetch responses were delayed until after it lost leadership.
     pub late_responses: u64,
-    /// Elections of a partition's leader.
+    /// Partition leader elections.
     pub leaders: u64,
-    /// Replicas that were given to other nodes.
+    /// Accepted partition reassignments.
     pub moves: u64,
-    /// Replicas that were to move to another log dir.
+    /// Accepted replica moves between log directories.
     pub dir_moves: u64,
-    /// Copies of segments in tiered storage at the end.
+    /// Remote segments at the end of the run.
     pub copies: u64,
-    /// Requests to the store that failed.
+    /// Failed object store requests.
     pub store_faults: u64,
     /// Records that a streams application has counted.
     pub counted: u64,
-    /// Kills and stops of its instances.
+    /// Kills and stops of streams application instances.
     pub instance_ends: u64,
-    /// With several nodes: situations that have cost other systems records.
+    /// Coverage of scenarios that have caused data loss in other systems. Only counted in a cluster.
     pub reached: Reached,
 }
 
 impl Seen {
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Seen) {
         for (sum, more) in self.fields().into_iter().zip((*other).clone().fields()) {
             *sum += *more;
@@ -181,13 +181,13 @@ impl Seen {
         self.reached.add(&other.reached);
     }
 
-    /// How often the process has ended.
+    /// Returns the total number of process exits.
     pub(crate) fn ends(&self) -> u64 {
         self.power_cuts + self.cuts_in_recovery + self.kills + self.clean_stops
     }
 
     fn fields(&mut self) -> [&mut u64; 37] {
-        /// Names each field once, and does not compile when one is left out.
+        /// Lists each field once. Fails to compile if one is missing.
         macro_rules! all {
             ($($field:ident)+) => {{
                 let Seen { $($field,)+ reached: _ } = self;
@@ -204,31 +204,31 @@ impl Seen {
 }
 
 impl Model {
-    /// Of a run with this many nodes.
+    /// Creates the model for a run with `nodes` nodes.
     pub(crate) fn new(nodes: usize) -> Model {
         Model { is_replicated: nodes > 1, ..Model::default() }
     }
 
-    /// Notes a contradiction; the first one counts. A node whose disk is damaged may refuse anything.
+    /// Records a violation; only the first is kept. Ignored after disk corruption, when a node may reject any request.
     pub(crate) fn breach(&mut self, what: String) {
         if !self.is_damaged {
             self.breach.get_or_insert(what);
         }
     }
 
-    /// Notes what must not be, damage or not.
+    /// Records a violation, even after disk corruption.
     pub(crate) fn breach_in_any_case(&mut self, what: String) {
         self.breach.get_or_insert(what);
     }
 
-    /// A bit has flipped. Records above a recovery point may be taken for a torn tail and cut (R26), so offsets may be
-    /// given anew. Records that no client has produced may still not appear.
+    /// Records a bit flip. Records above the recovery point may be mistaken for a torn tail and truncated, so offsets
+    /// may be reused. Records that no client produced must still never appear.
     pub(crate) fn damage(&mut self) {
         self.is_damaged = true;
         self.logs.values_mut().for_each(|log| log.is_damaged = true);
     }
 
-    /// As [`Model::breach`], for what reading a log found.
+    /// Like [`Model::breach`], for the result of a log check. Also applies after disk corruption.
     pub(crate) fn check_log(&mut self, found: Result<(), String>) {
         if let Err(what) = found {
             self.breach_in_any_case(what);
@@ -239,14 +239,14 @@ impl Model {
         self.breach.as_deref()
     }
 
-    /// As [`Model::breach`], for what an operation of the model found.
+    /// Like [`Model::breach`], for the result of a model operation.
     pub(crate) fn check(&mut self, found: Result<(), String>) {
         if let Err(what) = found {
             self.breach(what);
         }
     }
 
-    /// A value that no record had before.
+    /// Returns a new unique record value.
     pub(crate) fn next_value(&mut self) -> u64 {
         self.next_value += 1;
         self.next_value
@@ -257,14 +257,14 @@ impl Model {
         self.logs.entry(key).or_insert_with(|| LogModel::new(is_damaged, is_replicated))
     }
 
-    /// Checks the node's own view of its partitions, after a step.
+    /// Checks the node's internal partition state after a step.
     pub(crate) fn look_inside(&mut self, views: &[PartitionView]) {
         for view in views {
             if view.is_offline {
                 continue;
             }
             self.check_order(view);
-            // A streams application deletes what it has regrouped, and does not tell the model.
+            // A streams application purges its repartition topics without notifying the model.
             if metadata::is_internal_topic(&view.partition.topic) || view.partition.topic.ends_with("-repartition") {
                 continue;
             }
@@ -278,8 +278,8 @@ impl Model {
         }
     }
 
-    /// The epoch of a partition's newest leader, as fresh metadata tells a client; -1 with one node. A leader that has
-    /// been deposed and does not know it refuses such a client (KIP-320).
+    /// Returns a partition's latest leader epoch, as fresh metadata would report it, or -1 with a single node. A stale
+    /// leader rejects requests with this epoch (KIP-320).
     pub(crate) fn leader_epoch(&self, key: Key) -> i32 {
         self.replicas.leader_epoch(key)
     }
@@ -295,7 +295,7 @@ impl Model {
         }
     }
 
-    /// Checks what one of several nodes believes of its replicas and of the quorum, after a step.
+    /// Checks one cluster node's view of its replicas and of the quorum after a step.
     pub(crate) fn look_at_replicas(&mut self, at: usize, views: &[PartitionView], quorum: &raft_runtime::Status) {
         self.branches.look_at_quorum(at, quorum);
         let found = self.replicas.look_at_quorum(at, quorum);
@@ -318,7 +318,7 @@ impl Model {
         self.seen.reached = self.branches.reached;
     }
 
-    /// Checks what a node takes for committed against what all nodes have, after a step.
+    /// Checks the records that a node considers committed against all other nodes after a step.
     pub(crate) fn look_at_committed(
         &mut self,
         node: NodeId,
@@ -330,7 +330,7 @@ impl Model {
         self.branches.reached.note_if(has_cut == Ok(true), Branch::MetadataCut);
         self.check(has_cut.map(drop));
         for view in views.iter().filter(|view| !view.is_offline) {
-            // A replica that has copied a compacted log does not know the epochs of its gaps.
+            // A replica that has replicated a compacted log does not know the epochs of its gaps.
             let is_compacted = view.partition.topic.starts_with("__") || *view.partition.topic == *LEDGER;
             let Some(epoch) = view.committed_epoch.filter(|_| !is_compacted) else { continue };
             let key = (view.topic_id, view.partition.partition.0);
@@ -355,22 +355,22 @@ impl Model {
         }
     }
 
-    /// Checks that confirmed records are on enough disks, after all nodes were looked at.
+    /// Checks that acknowledged records are on enough disks. Call after checking all nodes.
     pub(crate) fn look_at_confirmed(&mut self) {
         let mut logs = self.logs.iter();
         let found = logs.try_for_each(|(key, log)| self.candidates.look_at_confirmed(*key, log.confirmed_end()));
         self.check(found);
     }
 
-    /// Checks that the share group has left out no record of a partition before `end`.
+    /// Checks that the share group has not skipped any record of a partition before `end`.
     pub(crate) fn check_shared(&mut self, key: Key, end: i64) -> Result<(), String> {
         let log = self.log(key);
-        // Segments that retention has dropped may be there again after a crash.
+        // Segments deleted by retention may reappear after a crash.
         let start = if log.has_retention { end } else { log.log_start().max(log.deleted_to) };
         self.shares.check_done(key, start..end).map_err(|what| format!("{key:?}: {what}"))
     }
 
-    /// The power was cut: what was only in the page cache may be gone.
+    /// Records a power loss: data that was only in the page cache may be lost.
     pub(crate) fn power_cut(&mut self) {
         self.logs.values_mut().for_each(LogModel::power_cut);
     }

@@ -1,35 +1,35 @@
-//! The options of a run. Everything else follows from the seed, drawn from a generator of each subject, so that leaving
-//! one thing out changes the others as little as can be.
+//! The options of a run. Everything else is derived from the seed. Each subsystem has its own random generator, so that
+//! disabling one affects the others as little as possible.
 
 use crate::controls::Control;
 use std::ops::Range;
 use types::SeededRng;
 
-/// How many nodes are brokers alone, have both roles, and are controllers alone. There are five, so that each meets
-/// all that the seed decides by its remainders of 2, 3, 4 and 8.
+/// Cluster layouts: the numbers of broker-only, combined and controller-only nodes. There are five, so that each layout
+/// combines with every choice made by the seed modulo 2, 3, 4 and 8.
 const LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
 
-/// Which faults a run may have.
+/// The faults that may be injected in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Faults {
-    /// Power cuts, at any operation of the disk.
+    /// Power losses, at any disk operation.
     pub power_cuts: bool,
-    /// Ends of the process alone: what it wrote stays in the page cache.
+    /// Process kills. Written data remains in the page cache.
     pub kills: bool,
-    /// Clean stops.
+    /// Clean shutdowns and restarts.
     pub restarts: bool,
-    /// Connections that break.
+    /// Broken connections.
     pub disconnects: bool,
-    /// Reads, writes and syncs that fail, and a full disk.
+    /// Failed reads, writes and syncs, and a full disk.
     pub disk_errors: bool,
-    /// Bits that flip.
+    /// Bit flips on disk.
     pub bit_flips: bool,
-    /// Starts without one of several log dirs, which is whole and comes back.
+    /// Restarts without one of several log directories, which stays intact and returns later.
     pub absences: bool,
 }
 
 impl Faults {
-    /// Those of a seed: every run restarts and disconnects, few lose more than power.
+    /// Picks the faults for a run. Almost all runs have restarts, disconnects and power losses; few have disk faults.
     fn of(rng: &mut SeededRng) -> Faults {
         let kind = rng.below(20);
         Faults {
@@ -44,41 +44,41 @@ impl Faults {
     }
 }
 
-/// One run.
+/// The options of one run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Everything is drawn from it.
+    /// The seed of all randomness in the run.
     pub seed: u64,
-    /// Steps before the run is brought to its end.
+    /// The number of steps before the run's final phase.
     pub steps: u64,
-    /// The nodes of the cluster.
+    /// The number of nodes.
     pub nodes: usize,
-    /// The first this many nodes are brokers alone.
+    /// The number of broker-only nodes, which come first.
     pub brokers_alone: usize,
-    /// The last this many nodes are controllers alone. The nodes in between have both roles.
+    /// The number of controller-only nodes, which come last. The nodes in between have both roles.
     pub controllers_alone: usize,
     /// Faults that may happen.
     pub faults: Faults,
-    /// Clients that take part, as a bit each.
+    /// A bitmask of the enabled clients.
     pub clients: u32,
-    /// Whether topics are tiered, over a store that fails now and then.
+    /// Whether topics use tiered storage, with an object store that occasionally fails.
     pub tiers: bool,
-    /// Whether instances of a streams application run on the nodes.
+    /// Whether a streams application runs against the cluster.
     pub streams: bool,
-    /// A safety measure that is left out, for a negative control.
+    /// The negative control: a safety measure to disable.
     pub control: Option<Control>,
-    /// A partition whose replicas and logs are shown in the end, such as `alpha-0`.
+    /// A partition, such as `alpha-0`, whose replica states and logs are printed at the end.
     pub logs: Option<String>,
 }
 
 impl Options {
-    /// The usual steps of a run with one node.
+    /// The default number of steps for a single-node run.
     pub const STEPS: u64 = 2_500;
-    /// The usual steps of a run with several nodes. Their own messages take most of the steps, so a shorter run ends
-    /// before the clients have read a committed transaction.
+    /// The default number of steps for a cluster run. Inter-node messages take most steps, so a shorter run ends before
+    /// the clients have read a committed transaction.
     pub const CLUSTER_STEPS: u64 = 20_000;
 
-    /// The run of a seed.
+    /// Returns the options for a single-node run.
     #[must_use]
     pub fn new(seed: u64, steps: u64) -> Options {
         let faults = Faults::of(&mut generator(seed, Subject::Faults));
@@ -98,7 +98,7 @@ impl Options {
         }
     }
 
-    /// The run of a seed with several nodes. Faults that damage a disk for good are left to the runs with one.
+    /// Returns the options for a cluster run. Faults that permanently damage a disk are left to single-node runs.
     #[must_use]
     pub fn cluster(seed: u64, steps: u64, nodes: usize) -> Options {
         let clients = if seed % 8 == 3 { u32::MAX } else { clients_of(0) };
@@ -107,8 +107,8 @@ impl Options {
         options
     }
 
-    /// The run of a seed with three brokers, in which some or all nodes have a single role. The seed picks one
-    /// of five layouts.
+    /// Returns the options for a run with three brokers, in which some or all nodes have a single role. The seed picks
+    /// one of five layouts.
     #[must_use]
     pub fn with_roles(seed: u64, steps: u64) -> Options {
         let (brokers_alone, both, controllers_alone) = LAYOUTS[(seed % LAYOUTS.len() as u64) as usize];
@@ -116,7 +116,7 @@ impl Options {
         Options { brokers_alone, controllers_alone, ..Options::cluster(seed, steps, nodes) }
     }
 
-    /// The run of a seed with tiered storage. Faults that damage a disk for good are left to the other runs.
+    /// Returns the options for a run with tiered storage. Faults that permanently damage a disk are left to other runs.
     #[must_use]
     pub fn tiered(seed: u64, steps: u64, nodes: usize) -> Options {
         let options = if nodes == 1 { Options::new(seed, steps) } else { Options::cluster(seed, steps, nodes) };
@@ -127,48 +127,49 @@ impl Options {
         options
     }
 
-    /// The run of a seed with a streams application instead of the clients.
+    /// Returns the options for a run with a streams application instead of the simulated clients.
     #[must_use]
     pub fn streams(seed: u64, steps: u64, nodes: usize) -> Options {
         Options { streams: true, clients: 0, ..Options::cluster(seed, steps, nodes) }
     }
 
-    /// The machines whose nodes are brokers.
+    /// Returns the indexes of the machines that run a broker.
     pub(crate) fn brokers(&self) -> Range<usize> {
         0..self.nodes - self.controllers_alone
     }
 
-    /// The machines whose nodes are controllers.
+    /// Returns the indexes of the machines that run a controller.
     pub(crate) fn controllers(&self) -> Range<usize> {
         self.brokers_alone..self.nodes
     }
 
-    /// Whether the first controller begins as the only voter of the quorum, and the others join it: a third of the
-    /// clusters. The voters of the others are fixed.
+    /// Returns whether the quorum is dynamic: the first controller starts as the only voter and the others join it.
+    /// True for a third of the clusters; the rest have a static voter set.
     pub(crate) fn is_founded(&self) -> bool {
         self.nodes > 1 && self.seed % 3 == 2
     }
 
-    /// Whether producers may speak a version that names topics: with one node, and in a quarter of the clusters.
+    /// Returns whether producers may use a Produce version with topic names. True for single-node runs and a quarter of
+    /// the clusters.
     pub(crate) fn has_old_producers(&self) -> bool {
         self.nodes == 1 || self.seed.is_multiple_of(4)
     }
 
-    /// Whether disks are replaced by empty ones: in half of the founded clusters. In the other half an operator takes
-    /// voters out. Both together can leave a quorum without its majority for good.
+    /// Returns whether disks are replaced by empty ones. True for half of the clusters with a dynamic quorum; in the
+    /// other half, an operator removes voters. Combining both could permanently cost the quorum its majority.
     pub(crate) fn has_wipes(&self) -> bool {
         self.is_founded() && self.seed % 2 == 1
     }
 }
 
-/// The clients that take part. The share group does in every fourth run, and in every eighth of a cluster: it takes its
-/// time to come to the end of its records.
+/// Returns the bitmask of enabled clients. The share group is slow to consume all its records, so it only takes part in
+/// every fourth single-node run and every eighth cluster run.
 fn clients_of(seed: u64) -> u32 {
     let sharers = SHARERS.into_iter().fold(0, |mask, client| mask | 1 << client);
     if seed % 4 == 3 { u32::MAX } else { !sharers }
 }
 
-/// The subjects that have a generator of their own.
+/// The subsystems that have their own random generator.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subject {
     Faults = 1,
@@ -178,28 +179,28 @@ pub(crate) enum Subject {
     Scheduler,
     Clock,
     Network,
-    /// The first client; the others follow.
+    /// The clients, each with a numbered generator.
     Client,
-    /// Starts without one of the log dirs.
+    /// Restarts without one of the log directories.
     Absences = 100,
-    /// The store of tiered storage.
+    /// The object store for tiered storage.
     Store,
     /// The streams application.
     Application,
 }
 
-/// The generator of a subject.
+/// Returns the random generator of a subsystem.
 pub(crate) fn generator(seed: u64, subject: Subject) -> SeededRng {
     numbered(seed, subject, 0)
 }
 
-/// The generator of the subject's `number`-th.
+/// Returns the random generator of instance `number` of a subsystem.
 pub(crate) fn numbered(seed: u64, subject: Subject, number: u64) -> SeededRng {
     SeededRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ (((subject as u64) << 32) + number))
 }
 
-/// The number of the client that moves replicas.
+/// The index of the client that moves replicas.
 pub(crate) const MOVER: usize = 12;
 
-/// The numbers of the members of the share group.
+/// The client indexes of the share group members.
 pub(crate) const SHARERS: [usize; 2] = [13, 14];

@@ -1,5 +1,5 @@
-//! A client's connections, one to each node that it asks. Replies come in the order of the requests, whichever nodes
-//! they are from, so that a client need not know how many nodes there are.
+//! A client's connections, one per node. Responses are delivered in request order across all nodes, so a client need
+//! not know how many nodes there are.
 
 use crate::link::Link;
 use std::collections::{BTreeMap, VecDeque};
@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Default)]
 pub(crate) struct Routes {
     links: BTreeMap<usize, Link>,
-    /// The nodes whose replies are awaited, in the order of the requests.
+    /// The destination node of each in-flight request, in send order.
     awaited: VecDeque<usize>,
 }
 
 impl Routes {
-    /// Sends a frame to a node, over the connection that `connect` makes if there is none.
+    /// Sends a frame to a node, calling `connect` if there is no connection yet.
     pub(crate) fn send(&mut self, node: usize, frame: Vec<u8>, is_answered: bool, connect: impl FnOnce() -> Link) {
         self.links.entry(node).or_insert_with(connect).send(frame);
         if is_answered {
@@ -33,34 +33,34 @@ impl Routes {
         !self.links.is_empty()
     }
 
-    /// Nothing is on its way in either direction, and nothing waits.
+    /// Returns whether nothing is in flight or pending in either direction.
     pub(crate) fn is_idle(&self) -> bool {
         self.links.values().all(Link::is_idle)
     }
 
-    /// A node has closed its connection, and the client has read all that came before.
+    /// Returns whether a node has closed its connection and the client has read all its earlier responses.
     pub(crate) fn is_over(&self) -> bool {
         self.links.values().any(Link::is_over)
     }
 
-    /// The node whose reply is the next one for the client.
+    /// Returns the node whose response is next in order, if that response is ready.
     pub(crate) fn next(&self) -> Option<usize> {
         self.awaited.front().copied().filter(|node| self.links.get(node).is_some_and(Link::has_reply))
     }
 
-    /// The next reply reaches the client.
+    /// Returns the next response for the client.
     pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
         let frame = self.links.get_mut(&self.next()?)?.receive()?;
         self.awaited.pop_front();
         Some(frame)
     }
 
-    /// The connection to a node is gone, with all that was on its way.
+    /// Drops the connection to a node, with everything in flight on it.
     pub(crate) fn close(&mut self, node: usize) {
         self.links.remove(&node);
     }
 
-    /// Takes the connections apart, for those that frames may still arrive on.
+    /// Returns the individual connections, so that their frames can still be delivered.
     pub(crate) fn into_links(self) -> impl Iterator<Item = (usize, Link)> {
         self.links.into_iter()
     }

@@ -1,12 +1,12 @@
-//! Makes a failing run smaller: fewer steps, clients and faults, as long as something still does not hold.
+//! Minimizes a failing run by removing steps, clients and faults while it still fails.
 
 use crate::options::{Faults, Options};
 use crate::world::{Outcome, run};
 
-/// Runs that may be spent on it.
+/// The maximum number of runs spent on shrinking.
 const RUNS_MAX: u32 = 60;
 
-/// The smallest failing run that was found, with its outcome. `options` must fail.
+/// Returns the smallest failing run found, with its outcome. `options` must describe a failing run.
 #[must_use]
 pub fn shrink(options: &Options, outcome: Outcome) -> (Options, Outcome) {
     let mut best = (Options { steps: outcome.steps.min(options.steps), ..options.clone() }, outcome);

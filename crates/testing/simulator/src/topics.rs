@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-/// The name of the topic.
+/// The name of the compacted topic that transactional producers write to.
 pub(crate) const LEDGER: &str = "ledger";
 
-/// The configs of a tiered topic that keeps nothing on the disk that is in the store.
+/// Returns the configs of a tiered topic that deletes local segments once they are uploaded.
 pub(crate) fn tiered_configs() -> BTreeMap<String, String> {
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
     configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()

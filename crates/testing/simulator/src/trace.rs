@@ -1,12 +1,12 @@
-//! The events of a run: a hash over all of them, and the last ones for the reader of a failure.
+//! The trace of a run: a hash of all events, plus the most recent events for debugging a failure.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
 
-/// Events that are kept.
+/// The number of recent events to keep.
 const KEPT: usize = 200;
 
-/// One event: the step, its name and its numbers.
+/// An event: its step, name and arguments.
 type Event = (u64, &'static str, [i64; 4]);
 
 /// The trace of a run.
@@ -22,7 +22,7 @@ impl Trace {
         Trace { hash: 0xcbf2_9ce4_8422_2325, step: 0, last: VecDeque::with_capacity(KEPT) }
     }
 
-    /// A new step begins.
+    /// Starts a new step.
     pub(crate) fn step(&mut self) {
         self.step += 1;
     }
@@ -31,7 +31,7 @@ impl Trace {
         self.step
     }
 
-    /// Notes an event.
+    /// Records an event.
     pub(crate) fn note(&mut self, name: &'static str, numbers: [i64; 4]) {
         for byte in name.bytes() {
             self.mix(u64::from(byte));
@@ -45,7 +45,7 @@ impl Trace {
         self.last.push_back((self.step, name, numbers));
     }
 
-    /// Takes bytes into the hash that no event shows.
+    /// Adds bytes to the hash without recording an event.
     pub(crate) fn absorb(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];
@@ -54,7 +54,7 @@ impl Trace {
         }
     }
 
-    /// FNV-1a, a word at a time.
+    /// Mixes a word into the hash (FNV-1a, one word at a time).
     fn mix(&mut self, word: u64) {
         self.hash = (self.hash ^ word).wrapping_mul(0x0000_0100_0000_01b3);
         self.hash ^= self.hash >> 29;
@@ -64,7 +64,7 @@ impl Trace {
         self.hash
     }
 
-    /// The last events as text, one a line.
+    /// Formats the most recent events, one per line.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         for (step, name, numbers) in &self.last {

@@ -1,4 +1,4 @@
-//! The world: the machines, the clients, what is between them, and the scheduler that decides what happens next.
+//! The simulated world: machines, clients, the network, and the scheduler that picks each next event.
 
 mod actions;
 mod books;
@@ -33,29 +33,29 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{LeaderEpoch, NodeId, SeededRng};
 
-/// Connections that broke with frames on their way; more would only make a run slower.
+/// The maximum number of closed connections whose frames can still arrive. More would only slow the run down.
 const ORPHANS_MAX: usize = 8;
 
-/// Something goes wrong once in so many steps.
+/// The average number of steps between faults on a single node.
 const FAULT_STEPS: u64 = 200;
-/// The same with several nodes, by seed. They take longer to come together again, and some faults show only when they
-/// are not given that time.
+/// The average number of steps between faults in a cluster, selected by seed. A cluster takes longer to recover, and
+/// some bugs only appear when it is not given that time.
 const CLUSTER_FAULT_STEPS: [u64; 4] = [300, 1_000, 2_000, 2_000];
 
-/// How a run ended.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// Its seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// Steps that were taken.
+    /// The number of steps executed.
     pub steps: u64,
-    /// The hash of everything that happened.
+    /// The hash of all events.
     pub hash: u64,
-    /// The invariant that did not hold, if any.
+    /// The violated invariant, if any.
     pub breach: Option<String>,
     /// The last events.
     pub trace: String,
-    /// How the replicas of the partition that the options name have changed, and their batches.
+    /// The replica state changes and batches of the partition selected in the options.
     pub logs: String,
     /// Counts of events in the run.
     pub seen: Seen,
@@ -63,12 +63,12 @@ pub struct Outcome {
 
 struct World {
     options: Options,
-    /// The true time, with the date of the clients.
+    /// The true time. Clients use its wall clock.
     clock: SimClock,
     machines: Vec<Machine>,
     /// The network between the nodes.
     between: Between,
-    /// The store of tiered storage.
+    /// The object store for tiered storage.
     store: Option<FaultyMemStore>,
     application: Option<Application>,
     model: Model,
@@ -81,24 +81,25 @@ struct World {
     clients: Vec<Box<dyn Client>>,
     /// The connections of each client.
     routes: Vec<Routes>,
-    /// The newest leader of each partition that each client has heard of, by epoch.
+    /// The latest leader epoch and leader of each partition that each client has seen.
     heard: BTreeMap<(usize, Key), (LeaderEpoch, NodeId)>,
-    /// The machine that each client who changes the metadata has asked last.
+    /// The machine that each metadata-changing client contacted last.
     last_asked: BTreeMap<usize, usize>,
-    /// Connections that their clients have given up, with their nodes.
+    /// Connections that their clients have abandoned, with their nodes.
     orphans: Vec<(usize, Link)>,
-    /// Frames that clients send now get nowhere.
+    /// Whether frames sent by clients are currently discarded.
     is_mute: bool,
     is_ending: bool,
-    /// The node could not be started because of damage, or a partition waits for a wiped disk: nothing more is to be
-    /// seen.
+    /// Whether the run cannot continue: corruption prevents the node from starting, or a partition depends on a wiped
+    /// disk.
     is_over: bool,
 }
 
-/// Runs a seed to its end.
+/// Runs one simulation to completion.
 ///
 /// # Panics
-/// When the runtime, which has neither sockets nor threads, cannot be made.
+///
+/// Panics if the tokio runtime, which uses neither sockets nor threads, cannot be created.
 #[must_use]
 pub fn run(options: &Options) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
@@ -138,7 +139,7 @@ pub fn run(options: &Options) -> Outcome {
         }),
         seen: world.model.seen,
     };
-    // Futures hold timers, which have to go within the runtime.
+    // Futures hold timers, which must be dropped inside the runtime.
     let _within = runtime.enter();
     drop(world);
     outcome
@@ -229,7 +230,7 @@ impl World {
         self.machines.len() > 1
     }
 
-    /// Whether nodes have requests of their own under way.
+    /// Returns whether this run has traffic on the inter-node network.
     fn has_messages(&self) -> bool {
         self.is_cluster() || self.store.is_some() || self.options.streams
     }
@@ -238,17 +239,17 @@ impl World {
         self.options.clients & (1 << client) != 0
     }
 
-    /// Whether the nodes have work of their own beside their connections.
+    /// Returns whether the nodes have background tasks in addition to their connections.
     fn has_tasks(&self) -> bool {
         self.has_messages() || self.shares_records()
     }
 
-    /// The machines whose nodes run.
+    /// Returns the machines whose nodes are running.
     fn running(&self) -> impl Iterator<Item = usize> {
         (0..self.machines.len()).filter(|at| self.machines[*at].node.is_some())
     }
 
-    /// One step: something happens, and then everything that must hold is looked at.
+    /// Executes one action or fault, then checks the invariants.
     async fn step(&mut self) {
         self.trace.step();
         let is_slow = self.is_cluster() || self.options.streams;
@@ -262,7 +263,8 @@ impl World {
         self.look();
     }
 
-    /// Time goes on, mostly by a little. In a cluster a long step looks like a silent node to all others: it is rare.
+    /// Advances time, usually by a small amount. Large jumps are rare in a cluster, where they make nodes appear
+    /// unresponsive.
     async fn advance(&mut self) {
         let kinds = if self.is_cluster() || self.options.streams { 600 } else { 40 };
         let millis = match self.time.below(kinds) {
@@ -279,7 +281,7 @@ impl World {
         tokio::time::advance(Duration::from_millis(millis)).await;
     }
 
-    /// Looks at what must hold after a step, unless the power was cut in it.
+    /// Applies any power loss that occurred during the step, then checks the invariants of the running nodes.
     fn look(&mut self) {
         for at in 0..self.machines.len() {
             if let Some(left) = self.machines[at].disk.take_cut() {
@@ -294,7 +296,7 @@ impl World {
         }
     }
 
-    /// Checks one node; against the others only if `is_due`.
+    /// Checks one node. Cross-node checks only run if `is_due`.
     fn look_at(&mut self, at: usize, is_due: bool) {
         let machine = &self.machines[at];
         let Some((node, sight)) = machine.node.as_ref().zip(self.sights.of(at)) else { return };

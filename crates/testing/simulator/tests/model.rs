@@ -1,4 +1,4 @@
-//! Parts of the model by themselves. They are compiled in here: the library has no unit tests, which would build all
+//! Unit tests for parts of the model. The modules are included here because unit tests in the library would compile all
 //! of it a second time.
 
 #[path = "../src/model/committed.rs"]
@@ -21,13 +21,13 @@ use raft_runtime::{ReplicaStatus, Status};
 use transcript::{Source, Transcript};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// A topic id and a partition, as the model has it.
+/// A topic ID and partition index, as in the model.
 type Key = (Uuid, i32);
 
 const SNAPSHOT_END: Offset = Offset(20);
 
 #[test]
-fn a_jump_ahead_counts_after_it_is_taken_back_and_a_jump_back_does_not() {
+fn reverted_forward_clock_jump_counts_but_backward_jump_does_not() {
     let mut jumps = Jumps::default();
     [-20, 30, 0, -40].into_iter().for_each(|skew| jumps.note(skew..=skew));
     let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.most_gained_ms(count)).collect();
@@ -35,7 +35,7 @@ fn a_jump_ahead_counts_after_it_is_taken_back_and_a_jump_back_does_not() {
 }
 
 #[test]
-fn a_coordinator_that_moves_gains_what_lies_between_the_clocks_of_two_nodes() {
+fn clock_gain_includes_skew_between_nodes() {
     let mut jumps = Jumps::default();
     [-20..=0, 0..=30, 0..=0].into_iter().for_each(|skews| jumps.note(skews));
     let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.most_gained_ms(count)).collect();
@@ -43,7 +43,7 @@ fn a_coordinator_that_moves_gains_what_lies_between_the_clocks_of_two_nodes() {
 }
 
 #[test]
-fn negative_control_lost_doubled_and_reordered_records_are_anomalies_of_a_transcript() {
+fn negative_control_detects_lost_duplicated_and_reordered_records() {
     let judged = |records: &[(i64, u64)]| {
         let mut transcript = Transcript::default();
         [7, 8, 9].into_iter().for_each(|value| transcript.write(value, Source::Producer(0, 1)));
@@ -60,7 +60,7 @@ fn negative_control_lost_doubled_and_reordered_records_are_anomalies_of_a_transc
 }
 
 #[test]
-fn i12_a_record_has_a_second_offset_only_if_a_replica_has_begun_after_its_first() {
+fn i12_duplicate_is_allowed_only_after_full_replica_truncation() {
     for (begun_anew_at, is_excused) in [(0, false), (23, false), (24, true)] {
         let mut log = LogModel::new(false, true);
         log.write(7, (1, 0), 0, true);
@@ -71,14 +71,14 @@ fn i12_a_record_has_a_second_offset_only_if_a_replica_has_begun_after_its_first(
 }
 
 #[test]
-fn i5_a_committed_record_of_another_epoch_is_found_out() {
+fn i5_detects_committed_record_with_conflicting_epoch() {
     let mut committed = Committed::default();
     let looks = [(6, 0), (20, 1), (20, 0), (23, 0), (10, 2), (16, 0)];
     let found = looks.map(|(end, epoch)| committed.look_at_replica((Uuid(1), 0), Offset(end), LeaderEpoch(epoch)));
     assert_eq!(found.map(|found| found.is_ok()), [true, true, false, false, false, true]);
 }
 
-/// Of three voters, the one whose id is the epoch leads.
+/// Returns the status of a three-voter quorum whose leader's ID equals the epoch.
 fn status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
     let voter = |node| ReplicaStatus {
         node: NodeId(node),
@@ -102,7 +102,7 @@ fn status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
 }
 
 #[test]
-fn i9_each_breach_by_a_quorum_is_found_out() {
+fn i9_detects_each_quorum_violation() {
     for (node, next, breach) in [
         (1, status(0, 5, 9), "goes back"),
         (1, status(1, 4, 9), "goes back"),
@@ -120,7 +120,7 @@ fn i9_each_breach_by_a_quorum_is_found_out() {
 }
 
 #[test]
-fn a_cut_is_told_and_a_restart_may_forget_the_high_watermark() {
+fn truncation_is_reported_and_restart_may_reset_high_watermark() {
     let mut committed = Committed::default();
     assert_eq!(committed.look_at_quorum(NodeId(3), status(1, 5, 9), SNAPSHOT_END), Ok(false));
     assert_eq!(committed.look_at_quorum(NodeId(3), status(2, 5, 7), SNAPSHOT_END), Ok(true));
@@ -129,7 +129,7 @@ fn a_cut_is_told_and_a_restart_may_forget_the_high_watermark() {
 }
 
 #[test]
-fn i14_each_breach_by_a_group_is_found_out() {
+fn i14_detects_each_group_violation() {
     let mut groups = Groups::default();
     let (kept, tag) = groups.ask("crew", "alpha", 0, 7, 1);
     let (refused, refused_tag) = groups.ask("crew", "alpha", 0, 9, 2);

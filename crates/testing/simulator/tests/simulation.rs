@@ -1,4 +1,4 @@
-//! A bounded run of the simulator: its own determinism, a few hundred seeds, and a negative control for each safety
+//! A bounded set of simulator runs: determinism checks, a few hundred seeds, and a negative control for each safety
 //! measure.
 
 use thalweg_simulator::{
@@ -7,17 +7,17 @@ use thalweg_simulator::{
 };
 
 const STEPS: u64 = Options::STEPS;
-/// Situations that come about in one of tens of runs with several nodes.
+/// Scenarios that occur only once in tens of cluster runs.
 const RARE: [Branch; 2] = [Branch::BegunAnew, Branch::LeaderRemoved];
-/// Runs with several nodes, which have more steps to take.
+/// The number of cluster runs, which need more steps each.
 const CLUSTER_SEEDS: u64 = 24;
 const CLUSTER_STEPS: u64 = Options::CLUSTER_STEPS;
-/// Seeds within which a node without one of its safety measures must be found out. Most take one; one takes ten.
+/// The number of seeds within which a negative control must be detected. Most need one seed; one needs ten.
 const CONTROL_SEEDS: u64 = 60;
 
-/// Runs with tiered storage, each of which has a day after it.
+/// The number of runs with tiered storage. Each is followed by a simulated day.
 const TIERED_SEEDS: u64 = 6;
-/// Runs with a streams application.
+/// The number of runs with a streams application.
 const STREAMS_SEEDS: u64 = 8;
 const STREAMS_STEPS: u64 = 20_000;
 
@@ -43,9 +43,9 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
-fn everything_that_must_hold_holds_in_the_first_hundred_seeds() {
+fn invariants_hold_for_first_hundred_seeds() {
     let seen = check(0..100);
-    // A simulator in which nothing happens finds nothing either.
+    // Check coverage: a simulation in which nothing happens finds no bugs.
     assert!(seen.confirmed > 5_000 && seen.duplicates > 1_000 && seen.read > 20_000, "{seen:?}");
     assert!(
         seen.commits > 500 && seen.assignments > 100 && seen.metadata_changes > 150 && seen.deletions > 50,
@@ -58,12 +58,12 @@ fn everything_that_must_hold_holds_in_the_first_hundred_seeds() {
 }
 
 #[test]
-fn everything_that_must_hold_holds_in_the_second_hundred_seeds() {
+fn invariants_hold_for_second_hundred_seeds() {
     check(100..200);
 }
 
 #[test]
-fn everything_that_must_hold_holds_among_three_nodes() {
+fn invariants_hold_with_three_nodes() {
     let mut seen = Seen::default();
     for seed in 0..CLUSTER_SEEDS {
         let outcome = run(&Options::cluster(seed, CLUSTER_STEPS, 3));
@@ -84,7 +84,7 @@ fn everything_that_must_hold_holds_among_three_nodes() {
 }
 
 #[test]
-fn everything_that_must_hold_holds_among_four_and_five_nodes() {
+fn invariants_hold_with_four_and_five_nodes() {
     for (nodes, seeds) in [(4, [0, 2]), (5, [1, 5])] {
         let mut seen = Seen::default();
         for seed in seeds {
@@ -96,13 +96,13 @@ fn everything_that_must_hold_holds_among_four_and_five_nodes() {
             );
             seen.add(&outcome.seen);
         }
-        // A single run may have so many faults that nothing is confirmed in it.
+        // A single run may have so many faults that nothing is acknowledged.
         assert!(seen.confirmed > 0, "{nodes} nodes: {seen:?}");
     }
 }
 
 #[test]
-fn everything_that_must_hold_holds_among_nodes_with_different_roles() {
+fn invariants_hold_with_separate_process_roles() {
     let mut seen = Seen::default();
     for seed in 0..10 {
         let outcome = run(&Options::with_roles(seed, CLUSTER_STEPS));
@@ -112,27 +112,27 @@ fn everything_that_must_hold_holds_among_nodes_with_different_roles() {
     assert!(seen.confirmed > 100 && seen.controllers > 20 && seen.leaders > 100, "{seen:?}");
 }
 
-/// In the first run a log dir failed while a partition was made in it, and the node made a second folder in another
-/// one. In the second, retention went on while the end of the run read a partition.
+/// With the first seed, a log directory failed while a partition was being created in it, and the node created a second
+/// partition directory in another one. With the second, retention advanced while the final phase read a partition.
 #[test]
-fn what_was_found_among_three_nodes_stays_found() {
+fn three_node_regression_seeds_pass() {
     for seed in [4_085, 8_526] {
         let outcome = run(&Options::cluster(seed, STEPS, 3));
         assert_eq!(outcome.breach, None, "{}\nseed {seed}", outcome.trace);
     }
 }
 
-/// Steps of the runs that found something.
+/// The number of steps for the regression seeds.
 const FOUND_STEPS: u64 = 2_000;
-/// The clients of the runs below, which are older than transactions.
+/// The clients of the regression seeds, which predate transactions.
 const FOUND_CLIENTS: u32 = 0x1ff;
-/// Runs that found a fault, in the product or in the model, and whether their disks fail where the seed says nothing of
-/// it. The faults were log dirs that fail while partitions are made, at a clean stop, and at a start, and a retry of a
-/// batch that retention has dropped. None of the runs was without a log dir.
+/// Seeds that found a bug in the product or the model, each with whether to force disk errors. The bugs involved log
+/// directories failing during partition creation, clean shutdown and startup, and a retry of a batch that retention had
+/// deleted. None of these runs started without a log directory.
 const FOUND: [(u64, bool); 5] = [(61_103, false), (61_402, false), (70_029, false), (2_554, true), (110_618, false)];
 
 #[test]
-fn what_was_found_stays_found() {
+fn single_node_regression_seeds_pass() {
     for (seed, fails) in FOUND {
         let mut options = Options::new(seed, FOUND_STEPS);
         options.faults.disk_errors |= fails;
@@ -144,28 +144,29 @@ fn what_was_found_stays_found() {
 }
 
 #[test]
-fn a_node_without_any_one_of_its_safety_measures_is_found_out() {
+fn single_node_negative_controls_are_detected() {
     for control in CONTROLS {
         let caught = caught_by(control, 0..CONTROL_SEEDS, STEPS);
         assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
     }
 }
 
-/// Controls of a cluster that take tens or hundreds of seeds, which any change of the product moves.
-/// `cargo xtask sim --nodes 3 --controls --seeds 3000` runs them too.
+/// Cluster controls that need tens or hundreds of seeds, a number that shifts with any product change.
+/// `cargo xtask sim --nodes 3 --controls --seeds 3000` also runs these.
 const SLOW_CONTROLS: [Control; 3] = [Control::JoinedTooEarly, Control::VoteForgotten, Control::WipedReplicaLeads];
 
 #[test]
-fn a_cluster_without_one_of_its_safety_measures_is_found_out() {
+fn cluster_negative_controls_are_detected() {
     for control in CLUSTER_CONTROLS.into_iter().filter(|control| !SLOW_CONTROLS.contains(control)) {
         let caught = caught_by(control, 0..CONTROL_SEEDS, CLUSTER_STEPS);
         assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
     }
 }
 
-/// The store refuses, dawdles and forgets its answers. A day later it has what is needed and nothing else.
+/// The object store rejects and delays requests and drops responses. A day later, it contains exactly the needed
+/// objects.
 #[test]
-fn everything_that_must_hold_holds_with_tiered_storage() {
+fn invariants_hold_with_tiered_storage() {
     let mut seen = Seen::default();
     for seed in 0..TIERED_SEEDS {
         let outcome = run(&Options::tiered(seed, STEPS, 1));
@@ -178,7 +179,7 @@ fn everything_that_must_hold_holds_with_tiered_storage() {
 }
 
 #[test]
-fn a_store_that_forgets_what_it_has_confirmed_is_found_out() {
+fn object_store_that_loses_acknowledged_objects_is_detected() {
     for control in TIER_CONTROLS {
         let caught = caught_by(control, 0..CONTROL_SEEDS, STEPS);
         assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
@@ -186,7 +187,7 @@ fn a_store_that_forgets_what_it_has_confirmed_is_found_out() {
 }
 
 #[test]
-fn a_streams_application_counts_each_record_once_whatever_is_killed() {
+fn streams_application_counts_exactly_once_despite_kills() {
     let mut seen = Seen::default();
     for seed in 0..STREAMS_SEEDS {
         let outcome = run(&Options::streams(seed, STREAMS_STEPS, if seed % 4 == 3 { 3 } else { 1 }));
@@ -196,8 +197,8 @@ fn a_streams_application_counts_each_record_once_whatever_is_killed() {
     assert!(seen.counted > 200 && seen.instance_ends > 50 && seen.power_cuts > 5, "{seen:?}");
 }
 
-/// A consumer that accepts responses from both the old and the new leader counts twice in about one of 75 runs.
-/// `cargo xtask sim --streams --nodes 3 --steps 20000 --seeds 300` looks further.
+/// A consumer that accepts responses from both the old and the new leader double-counts in about one of 75 runs. `cargo
+/// xtask sim --streams --nodes 3 --steps 20000 --seeds 300` covers more seeds.
 #[test]
 fn late_responses_of_a_former_leader_are_not_counted_twice() {
     for seed in [38, 146] {
@@ -208,7 +209,7 @@ fn late_responses_of_a_former_leader_are_not_counted_twice() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run_of_a_streams_application() {
+fn streams_application_run_is_deterministic() {
     for seed in 0..2 {
         let [first, second] = [seed; 2].map(|seed| run(&Options::streams(seed, STREAMS_STEPS, 1)));
         assert_eq!((first.hash, first.steps), (second.hash, second.steps), "seed {seed}");
@@ -216,7 +217,7 @@ fn the_same_seed_gives_the_same_run_of_a_streams_application() {
 }
 
 #[test]
-fn an_application_without_transactions_is_found_out() {
+fn streams_application_without_transactions_is_detected() {
     for control in STREAMS_CONTROLS {
         let (seed, outcome) = caught_by(control, 0..CONTROL_SEEDS, STREAMS_STEPS).expect("it is caught");
         assert!(outcome.breach.as_ref().is_some_and(|why| why.contains("counts")), "{seed}: {:?}", outcome.breach);

@@ -1,29 +1,30 @@
-//! tokio's clock, stopped for tests that use sockets.
+//! Pauses tokio's clock for tests that use sockets.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-/// The clock stands as long as this lives.
+/// A guard that keeps the clock paused until it is dropped.
 #[derive(Debug)]
 pub struct StoppedClock {
-    /// The blocking task waits for its end.
+    /// The blocking task runs until this sender is dropped.
     _running: SyncSender<()>,
 }
 
-/// Stops tokio's clock: from now on only [`tokio::time::advance`] moves it.
+/// Pauses tokio's clock, so that only [`tokio::time::advance`] moves it.
 ///
-/// `#[tokio::test(start_paused = true)]` does not do for tests with sockets. There the runtime moves the clock to the
-/// next timer whenever no task can go on, and that is also so while bytes are on their way through the kernel. That
-/// takes no time on an idle machine and some on a busy one, and then a connection is closed for ten minutes of silence
-/// that never were. Only a blocking task keeps the runtime from it.
+/// `#[tokio::test(start_paused = true)]` is not enough for tests with sockets. The runtime auto-advances the clock to
+/// the next timer whenever all tasks are idle, including while bytes are in transit in the kernel. On a busy machine, a
+/// connection can then hit a ten-minute idle timeout without any real delay. Only a running blocking task inhibits
+/// auto-advance.
 ///
 /// # Panics
-/// Outside of a runtime with one thread, and when the clock is paused already.
+///
+/// Panics if called outside a current-thread runtime, or if the clock is already paused.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "no work is done there: it exists, which is all that tokio looks at")]
 pub fn stop_clock() -> StoppedClock {
     tokio::time::pause();
     let (running, ended) = sync_channel::<()>(0);
-    // Nothing is ever sent: it ends when the sender is dropped.
+    // Nothing is ever sent: the task exits when the sender is dropped.
     drop(tokio::task::spawn_blocking(move || ended.recv()));
     StoppedClock { _running: running }
 }
@@ -37,13 +38,13 @@ mod tests {
     use tokio::time::{Duration, Instant, advance, timeout};
 
     #[tokio::test]
-    async fn a_deadline_does_not_pass_while_a_peer_takes_its_time() {
+    async fn timeout_does_not_fire_while_waiting_for_slow_peer() {
         let _clock = stop_clock();
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback");
         let address = listener.local_addr().expect("bound");
         let peer = std::thread::Builder::new().spawn(move || {
             let (mut stream, _) = listener.accept().expect("accepts");
-            // Long enough for the runtime to find that there is nothing to do.
+            // Long enough for the runtime to become idle.
             (0..10_000).for_each(|_| std::thread::yield_now());
             stream.write_all(b"!").expect("writes");
         });
@@ -54,7 +55,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_moves_as_far_as_it_is_told() {
+    async fn stopped_clock_advances_by_requested_duration() {
         let _clock = stop_clock();
         let begun = Instant::now();
         advance(Duration::from_secs(5)).await;

@@ -1,7 +1,7 @@
-//! A test's own folder, port and clock, in place of those that it would share with the rest of the machine.
+//! Per-test directories, ports and clocks, in place of resources shared with the rest of the machine.
 //!
-//! A test that uses these passes or fails the same on a busy machine, beside another run of itself, and after one that
-//! was killed.
+//! A test that uses them behaves the same on a busy machine, concurrently with another run of itself, and after a run
+//! that was killed.
 
 mod clock;
 mod manual_clock;

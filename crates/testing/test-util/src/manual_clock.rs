@@ -1,17 +1,17 @@
-//! A clock that only its test moves.
+//! A clock that tests advance manually.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use types::{Clock, Monotonic, Timestamp};
 
-/// Where wall time begins: in September 2026.
+/// The initial wall-clock time, in September 2026.
 const BEGIN_MS: i64 = 1_790_000_000_000;
 
-/// A clock that stands until it is moved. Monotonic time begins at 0.
+/// A clock that only moves when advanced. Monotonic time starts at 0.
 #[derive(Debug, Default)]
 pub struct ManualClock(AtomicU64);
 
 impl ManualClock {
-    /// Moves it forward by `ms` milliseconds.
+    /// Advances the clock by `ms` milliseconds.
     pub fn advance(&self, ms: u64) {
         self.0.fetch_add(ms, Ordering::Relaxed);
     }

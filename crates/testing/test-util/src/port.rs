@@ -1,12 +1,12 @@
-//! A port of the loopback interface for one test.
+//! Reserves a loopback port for one test.
 
 use socket2::{Domain, Socket, Type};
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// A port that the system gives to nobody else while this lives.
+/// A port that the OS does not assign to anyone else until this is dropped.
 ///
-/// It is bound and not listened on, so connections to it are refused, until the test has something listen there. The
-/// usual way, to bind a port, release it and name it to a server, loses it now and then to another process.
+/// The port is bound but not listening, so connections are refused until the test starts a listener on it. The usual
+/// approach of binding a port, releasing it and passing it to a server occasionally loses the port to another process.
 #[derive(Debug)]
 pub struct ReservedPort {
     address: SocketAddr,
@@ -17,20 +17,21 @@ impl ReservedPort {
     /// Reserves a port.
     ///
     /// # Panics
-    /// When there is none.
+    ///
+    /// Panics if no port is available.
     #[must_use]
     #[expect(clippy::new_without_default, reason = "no port is the default one")]
     pub fn new() -> ReservedPort {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
         socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a free port");
-        // Linux lets several sockets have a port when all say so and none of them listens; servers say so. Said before
-        // the search for a port, it could find one that another test has reserved.
+        // Linux lets several sockets bind a port if all set `SO_REUSEADDR`, as servers do, and none is listening.
+        // Setting it before `bind` could select a port that another test has reserved.
         socket.set_reuse_address(true).expect("every system knows it");
         let address = socket.local_addr().ok().and_then(|address| address.as_socket()).expect("bound");
         ReservedPort { address, _socket: socket }
     }
 
-    /// `127.0.0.1` and the port.
+    /// Returns the reserved address on `127.0.0.1`.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -44,7 +45,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn connections_are_refused_until_somebody_listens_and_again_after() {
+    fn connections_are_refused_unless_a_listener_is_bound() {
         let port = ReservedPort::new();
         let refused = || TcpStream::connect(port.address()).expect_err("nobody listens").kind();
         assert_eq!(refused(), ErrorKind::ConnectionRefused);

@@ -1,34 +1,36 @@
-//! A folder for one test, which is removed with it.
+//! A temporary directory for one test, removed on drop.
 //!
-//! A folder that is named after the test and its process does not do. Process ids come again, after a restart or in
-//! another container that shares the folder for temporary files, and a killed run leaves its files. So a name that is
-//! taken is passed over.
+//! Naming the directory after the test and process ID is not enough: a killed run leaves its files, and process IDs
+//! repeat after a reboot or in another container that shares the temporary directory. Names that already exist are
+//! therefore skipped.
 
 use std::io::ErrorKind;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-/// Names that are tried: a folder that holds so many leftovers should be looked at.
+/// The maximum number of names to try. This many leftovers deserve investigation.
 const NAMES_MAX: u32 = 10_000;
 
-/// A folder that is removed, with all that is in it, when this is dropped.
+/// A directory that is removed recursively when this is dropped.
 #[derive(Debug)]
 pub struct Scratch(PathBuf);
 
 impl Scratch {
-    /// Makes a folder in the system's folder for temporary files.
+    /// Creates a directory in the system's temporary directory.
     ///
     /// # Panics
-    /// When that is not possible.
+    ///
+    /// Panics if the directory cannot be created.
     #[must_use]
     pub fn new(name: &str) -> Scratch {
         Scratch::within(&std::env::temp_dir(), name)
     }
 
-    /// Makes a folder in `parent`, which exists.
+    /// Creates a directory in `parent`, which must exist.
     ///
     /// # Panics
-    /// When that is not possible.
+    ///
+    /// Panics if the directory cannot be created.
     #[must_use]
     pub fn within(parent: &Path, name: &str) -> Scratch {
         for number in 0..NAMES_MAX {
@@ -53,8 +55,7 @@ impl Deref for Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // A test may have removed or renamed it. A folder that is left otherwise harms nothing: its name is passed
-        // over.
+        // The test may have removed or renamed the directory. A leftover is harmless, because its name is skipped.
         drop(std::fs::remove_dir_all(&self.0));
     }
 }
@@ -64,7 +65,7 @@ mod tests {
     use super::Scratch;
 
     #[test]
-    fn two_folders_of_one_name_are_two_and_each_goes_with_its_owner() {
+    fn same_name_gives_separate_directories_removed_on_drop() {
         let (first, second) = (Scratch::new("twins"), Scratch::new("twins"));
         std::fs::write(first.join("file"), "of the first").expect("writes");
         assert!(!second.join("file").exists());
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_run_left_is_not_taken_over() {
+    fn leftover_directory_is_not_reused() {
         let parent = Scratch::new("parent");
         std::fs::create_dir(parent.join("thalweg-x-0")).expect("a folder");
         std::fs::write(parent.join("thalweg-x-0/file"), "old").expect("writes");

@@ -1,11 +1,11 @@
-//! Kafka's own command line tools against the node: what an operator types on the first day.
+//! Runs Kafka's own command-line tools against the node, covering an operator's basic tasks.
 
 use conformance::fault::{During, Fault, ensure};
 use conformance::java::Java;
 use conformance::process::CLIENT_DEADLINE;
 use conformance::rig::Scene;
 
-/// kafka-consumer-groups.
+/// The main class of `kafka-consumer-groups.sh`.
 pub(super) const GROUPS_TOOL: &str = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";
 
 pub(super) fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
@@ -15,12 +15,12 @@ pub(super) fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// A tool with `--bootstrap-server`.
+/// Runs a tool with `--bootstrap-server` and returns its stdout.
 pub(super) fn ask(java: &mut Java, address: &str, class: &str, args: &[&str]) -> Result<String, Fault> {
     java.tool(class, &[&["--bootstrap-server", address], args].concat())
 }
 
-/// A tool that must refuse, and say all of `words`.
+/// Runs a tool that must fail and print all of `words`.
 pub(super) fn refused(java: &mut Java, address: &str, class: &str, args: &[&str], words: &[&str]) -> Result<(), Fault> {
     let answer = java.tool_any(class, None, &[&["--bootstrap-server", address], args].concat())?;
     let said = format!("{}\n{}", answer.stdout, answer.stderr);
@@ -156,7 +156,7 @@ pub(super) fn offsets(scene: &Scene<'_>) -> Result<(), Fault> {
         contains(&shell(java, "latest")?, &["t:0:500", "t:1:500"])?;
         contains(&shell(java, "earliest")?, &["t:0:0", "t:1:0"])?;
         contains(&shell(java, "max-timestamp")?, &["t:0:499", "t:1:499"])?;
-        // Record i stands at offset i / 2 and has the timestamp 1700000000000 + 10 i.
+        // Record `i` is at offset `i / 2` and has timestamp `1700000000000 + 10 * i`.
         contains(&shell(java, "1700000002005")?, &["t:0:101", "t:1:100"])?;
         contains(&shell(java, "1700000002000")?, &["t:0:100", "t:1:100"])?;
         let deleted = ask(java, &at, "DeleteRecordsCommand", &["--offset-json-file", &cut.display().to_string()])?;

@@ -1,6 +1,6 @@
-//! Attacks on an open listener, by their numbers (S01, ...) on the list of attacks. Each is laid on a node of its own
-//! under a [`siege::Siege`], which holds that memory stays under a stated bound, that an honest client is served all
-//! the while, that the node lives, and that its log stays short.
+//! Attacks on an unauthenticated listener, numbered as in docs/internals/attacks.md (S01, ...). Each runs against its
+//! own node under a [`siege::Siege`], which checks that memory stays within a stated bound, a well-behaved client is
+//! served throughout, the node survives, and its log output stays short.
 
 pub(super) mod bombs;
 pub(super) mod crowds;

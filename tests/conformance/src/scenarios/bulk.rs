@@ -1,4 +1,4 @@
-//! Much real text through kcat, and the same bytes back.
+//! Round-trips a large amount of real text through kcat and compares the bytes.
 
 use crate::text;
 use conformance::fault::{During, Fault, ensure};
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// MiB of text by default; `THALWEG_CONFORMANCE_TEXT_MIB=1024` for the whole gigabyte.
+/// The default text size in MiB. Set `THALWEG_CONFORMANCE_TEXT_MIB=1024` for a full gigabyte.
 const TEXT_MIB: u64 = 64;
 const DEADLINE: Duration = Duration::from_secs(600);
 
@@ -37,7 +37,7 @@ pub(super) fn text_through_kcat(scene: &Scene<'_>) -> Result<(), Fault> {
     ]);
     run(produce.arg(&sent), DEADLINE).during("kcat produces")?;
     let produced = now();
-    // kcat prints more than fits in memory: a shell gives it the file as its stdout.
+    // kcat's output does not fit in memory, so a shell redirects it to the file.
     let mut consume = Command::new("sh");
     consume.args(["-c", "exec \"$0\" \"$@\" >\"$BACK\""]).env("BACK", &back).arg(&kcat);
     consume.args(["-C", "-b", &node.address, "-t", "text", "-p", "0", "-o", "beginning", "-e", "-q"]);

@@ -1,4 +1,4 @@
-//! Three nodes of one cluster, and clients that know nothing of it.
+//! Scenarios with a three-node cluster and unmodified clients.
 
 use super::commands::{Cli, program};
 use super::observe::{get, sample};
@@ -12,10 +12,10 @@ use std::process::Command;
 
 const NODES: usize = 3;
 const RECORDS: usize = 5_000;
-/// Records of each partition that a group has not read.
+/// The number of unread records per partition for the group.
 const UNREAD: usize = 100;
 
-/// A consumer that names its rack reads from the replica there, also where another leads (KIP-392).
+/// A consumer with `client.rack` fetches from the replica in its rack, even if that is a follower (KIP-392).
 pub(super) fn reads_by_rack(scene: &Scene<'_>) -> Result<(), Fault> {
     let (program, kcat) = (program(scene)?, peers::kcat()?);
     let watched: Vec<String> = (0..NODES).map(|_| format!("127.0.0.1:{}", scene.port())).collect();
@@ -55,8 +55,8 @@ pub(super) fn reads_by_rack(scene: &Scene<'_>) -> Result<(), Fault> {
     running.into_iter().try_for_each(Running::kill)
 }
 
-/// A group's coordinator knows how many records it has to read in partitions that other nodes lead. Transactions' ends,
-/// which stand in each partition, do not count.
+/// Checks that a group's coordinator reports lag for partitions led by other nodes. The transaction markers in each
+/// partition must not count.
 fn lag_is_told_once(cli: &Cli, lines: &Path, watched: &[String]) -> Result<(), Fault> {
     cli.text(&["topic", "create", "spread", "--partitions", "6", "--replication-factor", "3"])?;
     for partition in 0..6 {

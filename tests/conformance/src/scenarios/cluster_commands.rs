@@ -1,4 +1,4 @@
-//! `thalweg cluster` on three nodes with records: replicas move, a node goes, and the commands tell of it.
+//! Tests `thalweg cluster` on three nodes with data: replica moves, a stopped node, and how the commands report them.
 
 use super::commands::{Cli, contains, program};
 use conformance::fault::{During, Fault, ensure};
@@ -10,9 +10,9 @@ use std::cell::RefCell;
 
 const RECORDS: usize = 600;
 const SETTINGS: [(&str, &str); 2] = [
-    // Its topic has a replica on every node, so no node could be drained.
+    // The lag history topic has a replica on every node, so no node could be drained.
     ("thalweg.group.lag.history", "false"),
-    // Plans leave out a broker that is fenced, which a busy machine must not bring about.
+    // Reassignment plans skip fenced brokers, so a busy machine must not cause fencing.
     ("broker.session.timeout.ms", "60000"),
 ];
 
@@ -59,7 +59,7 @@ fn stop(node: Running) -> Result<(), Fault> {
     ensure(status.success(), || format!("SIGTERM ended a node with {status}"))
 }
 
-/// Makes a topic with records in all of its partitions, and returns their lines, sorted.
+/// Creates a topic with records in all partitions, and returns their lines, sorted.
 fn filled(scene: &Scene<'_>, all: &[Cli], topic: &str, assignment: &str) -> Result<Vec<String>, Fault> {
     all[0].text(&["topic", "create", topic, "--replica-assignment", assignment])?;
     await_replicas(all, topic, |replicas| !replicas.is_empty())?;
@@ -77,7 +77,7 @@ fn holds(cli: &Cli, topic: &str, lines: &[String]) -> Result<(), Fault> {
     ensure(read == lines, || format!("{topic} has other records: {read:?}"))
 }
 
-/// `move`, `drain` and `balance`, each seen to its end.
+/// Runs `move`, `drain` and `balance`, and waits for each to complete.
 fn replicas_move(all: &[Cli]) -> Result<(), Fault> {
     let cli = &all[0];
     contains(&cli.text(&["cluster", "move", "rides", "-p", "0", "--to", "3,2"])?, &["WILL BE", "copies"])?;
@@ -115,7 +115,7 @@ fn the_missing_node_is_named(cli: &Cli) -> Result<(), Fault> {
     contains(&health.text(), &["broker 3", "pair-0"])
 }
 
-/// A move to a node that is stopped never ends.
+/// Cancels a reassignment to a stopped node, which would never complete.
 fn a_move_is_taken_back(running: &[Cli]) -> Result<(), Fault> {
     let cli = &running[0];
     cli.text(&["cluster", "move", "stuck", "--to", "1,3", "--execute"])?;
@@ -126,7 +126,8 @@ fn a_move_is_taken_back(running: &[Cli]) -> Result<(), Fault> {
     contains(&cli.text(&["cluster", "moves"])?, &["nothing is being moved"])
 }
 
-/// Node 2 was the last in sync, and node 3 is back: it leads only when it is told to.
+/// Node 2 was the last ISR member and node 3 has restarted. Node 3 must become leader only through an explicit unclean
+/// election.
 fn a_replica_out_of_sync_leads(cli: &Cli, lines: &[String]) -> Result<(), Fault> {
     let says = |told: &Value, start: &str| why_of(told, "pair-0").is_some_and(|why| why.starts_with(start));
     let can_be_elected = |told: &Value| says(told, "has no leader") && told["nodes"][2]["fenced"] == false;
@@ -136,7 +137,7 @@ fn a_replica_out_of_sync_leads(cli: &Cli, lines: &[String]) -> Result<(), Fault>
     holds(cli, "pair", lines)
 }
 
-/// The reason that `cluster describe` gives for a partition.
+/// Returns the reason that `cluster describe` gives for an under-replicated partition.
 fn why_of<'t>(told: &'t Value, partition: &str) -> Option<&'t str> {
     let listed = told["under_replicated"]["partitions"].as_array()?;
     listed.iter().find(|one| one["partition"] == partition)?["why"].as_str()
@@ -146,7 +147,7 @@ fn ids(list: &Value) -> Vec<i64> {
     list.as_array().into_iter().flatten().filter_map(Value::as_i64).collect()
 }
 
-/// Waits until each of these nodes tells the wanted replicas of a topic's partitions, all of them in sync.
+/// Waits until every node reports the expected replicas for a topic's partitions, all in sync.
 fn await_replicas(nodes: &[Cli], topic: &str, wanted: impl Fn(&[Vec<i64>]) -> bool) -> Result<(), Fault> {
     let is_settled = |told: &Value| {
         let partitions = || told["partitions"].as_array().into_iter().flatten();
@@ -156,7 +157,7 @@ fn await_replicas(nodes: &[Cli], topic: &str, wanted: impl Fn(&[Vec<i64>]) -> bo
     nodes.iter().try_for_each(|cli| await_json(cli, &["topic", "describe", topic], is_settled).map(drop))
 }
 
-/// Repeats a command until it succeeds with the wanted JSON.
+/// Repeats a command until it succeeds and its JSON output satisfies `wanted`.
 fn await_json(cli: &Cli, words: &[&str], wanted: impl Fn(&Value) -> bool) -> Result<Value, Fault> {
     let last = RefCell::new(String::new());
     let look = || {

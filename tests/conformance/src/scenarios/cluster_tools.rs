@@ -1,4 +1,4 @@
-//! Apache's tools for clusters, against three nodes whose controllers come and go.
+//! Runs Apache Kafka's cluster tools against three nodes while controllers join and leave the quorum.
 
 use super::admin::{ask, contains};
 use conformance::fault::{During, Fault, ensure, fail};
@@ -9,7 +9,7 @@ use conformance::rig::Scene;
 
 const QUORUM: &str = "MetadataQuorumCommand";
 const MOVES: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
-/// Seen with a freshly formatted Apache Kafka 4.4.0 with a dynamic quorum. `4.4-IV2` is level 33.
+/// The feature levels of a freshly formatted Apache Kafka 4.4.0 with a dynamic quorum. `4.4-IV2` is level 33.
 const FRESH_FEATURES: [(&str, &str); 7] = [
     ("metadata.version", "4.4-IV2"),
     ("transaction.version", "2"),
@@ -49,7 +49,8 @@ pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
     running.into_iter().try_for_each(Running::kill)
 }
 
-/// kafka-metadata-quorum add-controller reads who joins from that controller's own files.
+/// Adds controllers with `kafka-metadata-quorum add-controller`, which reads each controller's identity from its own
+/// files.
 fn controllers_join(java: &mut Java, at: &str, joining: &[Plan]) -> Result<(), Fault> {
     for plan in joining {
         let config = plan.config.display().to_string();
@@ -66,7 +67,7 @@ fn controllers_join(java: &mut Java, at: &str, joining: &[Plan]) -> Result<(), F
     })
 }
 
-/// The tools ask a controller itself, whichever of them is the active one (KIP-919).
+/// Checks that the tools can bootstrap from any controller, whether or not it is the active one (KIP-919).
 fn controllers_answer(java: &mut Java, plans: &[Plan]) -> Result<(), Fault> {
     for plan in plans {
         let at = format!("127.0.0.1:{}", plan.controller_port);
@@ -81,7 +82,7 @@ fn controllers_answer(java: &mut Java, plans: &[Plan]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// kafka-features.
+/// Downgrades and upgrades a feature with `kafka-features`.
 fn a_feature_goes_down_and_up(java: &mut Java, all: &str) -> Result<(), Fault> {
     for (verb, level) in [("downgrade", 0), ("upgrade", 1)] {
         let changed = ask(java, all, "FeatureCommand", &[verb, "--feature", &format!("streams.version={level}")])?;
@@ -94,7 +95,7 @@ fn a_feature_goes_down_and_up(java: &mut Java, all: &str) -> Result<(), Fault> {
     Ok(())
 }
 
-/// kafka-reassign-partitions, kafka-leader-election, kafka-log-dirs.
+/// Tests `kafka-reassign-partitions`, `kafka-leader-election` and `kafka-log-dirs`.
 fn replicas_move(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fault> {
     ask(java, at, "TopicCommand", &["--create", "--topic", "rides", "--replica-assignment", "1:2,2:1"])?;
     java.peer(&["produce-rich", at, "rides", "2", "200", "none"])?;
@@ -112,7 +113,7 @@ fn replicas_move(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fau
             Ok((told.matches("is completed.").count() == 2).then_some(()))
         },
     )?;
-    // Node 2 has kept its replica of rides-1, so it still leads that.
+    // Node 2 kept its replica of rides-1, so it is still that partition's leader.
     let elected = ask(java, at, "LeaderElectionCommand", &["--election-type", "preferred", "--all-topic-partitions"])?;
     contains(&elected, &["Successfully completed leader election (PREFERRED)", "rides-1"])?;
     let leads_both = || {
@@ -124,7 +125,8 @@ fn replicas_move(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fau
     ensure(dirs.matches("\"partition\":\"rides-").count() == 4, || dirs.clone())
 }
 
-/// kafka-reassign-partitions proposes a move, begins it with a throttle that it cannot end under, and takes it back.
+/// Uses `kafka-reassign-partitions` to generate a reassignment, start it with a throttle too low to finish, and cancel
+/// it.
 fn a_throttled_move_is_cancelled(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fault> {
     let create = ["--create", "--topic", "slow", "--replica-assignment", "1"];
     ask(java, at, "TopicCommand", &create)?;
@@ -147,7 +149,7 @@ fn a_throttled_move_is_cancelled(scene: &Scene<'_>, java: &mut Java, at: &str) -
     contains(&ask(java, at, MOVES, &["--list"])?, &["No partition reassignments found."])
 }
 
-/// kafka-metadata-quorum remove-controller, asked of the others.
+/// Removes controller 1 with `kafka-metadata-quorum remove-controller`, sent to the other nodes.
 fn a_controller_leaves(java: &mut Java, at: &str) -> Result<(), Fault> {
     let described = ask(java, at, QUORUM, &["describe", "--replication"])?;
     let line = described.lines().find(|line| line.starts_with("1\t") || line.starts_with("1 "));

@@ -1,4 +1,4 @@
-//! Produce and consume: every client's records on every codec, read by every client, byte for byte.
+//! Cross-client round trips: every client must read every client's records, with every codec, byte for byte.
 
 use crate::clients::{self, CODECS};
 use crate::text;
@@ -6,7 +6,7 @@ use conformance::fault::{During, Fault, ensure};
 use conformance::process::tail;
 use conformance::rig::Scene;
 
-/// A few batches' worth.
+/// The number of lines, enough for a few batches.
 const LINES: usize = 1_500;
 
 pub(super) fn none(scene: &Scene<'_>) -> Result<(), Fault> {
@@ -39,7 +39,7 @@ fn pairwise(scene: &Scene<'_>, codec: &str) -> Result<(), Fault> {
     std::fs::write(&file, &want).during(file.display())?;
     let clients = clients::all(scene)?;
     for (name, client) in &clients {
-        // kcat's topic comes into being by itself; kafka-topics makes the others.
+        // kcat's topic is auto-created; `kafka-topics` creates the others.
         let topic = format!("{codec}-{name}");
         if *name != "kcat" {
             scene.java(|java| {
@@ -65,7 +65,7 @@ fn pairwise(scene: &Scene<'_>, codec: &str) -> Result<(), Fault> {
         let dumped = scene.java(|java| java.tool("DumpLogSegments", &["--files", &log]))?;
         let stored = format!("compresscodec: {codec}");
         let batches: Vec<&str> = dumped.lines().filter(|line| line.starts_with("baseOffset:")).collect();
-        // librdkafka leaves a batch as it is where compressing a record or two gains nothing.
+        // librdkafka sends a batch uncompressed if compressing a record or two saves nothing.
         let kept = batches.iter().any(|batch| batch.contains(&stored))
             && batches.iter().all(|batch| batch.contains(&stored) || batch.contains("compresscodec: none"));
         ensure(kept, || format!("{topic} is not stored as {codec}: {}", tail(&dumped)))?;
@@ -82,7 +82,7 @@ fn first_difference(got: &[u8], want: &[u8]) -> String {
     format!("{} bytes for {}; at {at}: {:?} for {:?}", got.len(), want.len(), around(got), around(want))
 }
 
-/// Keys, null keys, tombstones, headers with null values and set timestamps, over several partitions.
+/// Round-trips keys, null keys, tombstones, headers with null values and explicit timestamps over several partitions.
 pub(super) fn rich(scene: &Scene<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     for codec in CODECS {

@@ -1,5 +1,5 @@
-//! Our own command line, as a user types it: against Apache Kafka, for it speaks nothing but the protocol, and against
-//! our node.
+//! Tests the `thalweg` CLI as a user would run it, against both Thalweg and Apache Kafka. The CLI uses only the Kafka
+//! protocol.
 
 use super::{group_commands, record_commands, transaction_commands};
 use conformance::fault::{During, Fault, ensure, fail};
@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// The demo streams a million records on a machine that may be busy.
+/// The timeout for the demo, which streams a million records on a possibly busy machine.
 const DEMO_DEADLINE: Duration = Duration::from_secs(300);
 
-/// A terminal's, less those that the hints take.
+/// The height of a terminal, minus the lines for the hints.
 const SCREEN_LINES: usize = 18;
 
-/// The program. It may not be built when the scenarios themselves are tested against Kafka.
+/// Returns the `thalweg` binary. Skips if it is not built and the scenarios are being validated against Kafka.
 pub(super) fn program(scene: &Scene<'_>) -> Result<PathBuf, Fault> {
     match peers::thalweg() {
         Err(_) if scene.rig.target == Kind::Kafka => Err(Fault::Skipped("`thalweg` is not built".to_owned())),
@@ -35,15 +35,15 @@ pub(super) fn against_the_node(scene: &Scene<'_>) -> Result<(), Fault> {
     against(scene, scene.rig.target)
 }
 
-/// Our program, talking to a broker.
+/// The `thalweg` CLI, configured for one broker.
 pub(super) struct Cli {
     pub(super) program: PathBuf,
-    /// The broker's.
+    /// The bootstrap address.
     pub(super) address: String,
 }
 
 impl Cli {
-    /// The program for a broker that runs.
+    /// Returns the CLI for a running broker.
     pub(super) fn of(scene: &Scene<'_>, node: &Node) -> Result<Cli, Fault> {
         Ok(Cli { program: program(scene)?, address: node.address.clone() })
     }
@@ -63,7 +63,7 @@ impl Cli {
         run(self.command(words).stdin(stdin), CLIENT_DEADLINE)
     }
 
-    /// Refused with one sentence on stderr and nothing on stdout.
+    /// Runs a command that must fail with one line on stderr and nothing on stdout.
     pub(super) fn refused(&self, words: &[&str]) -> Result<(), Fault> {
         let said = run_any(&mut self.command(words), CLIENT_DEADLINE)?;
         let shown = || {
@@ -94,7 +94,7 @@ fn against(scene: &Scene<'_>, kind: Kind) -> Result<(), Fault> {
     let want: Vec<String> = (0..2_000).map(|number| format!("key-{}\tline {number}", number % 13)).collect();
     std::fs::write(&lines, want.join("\n") + "\n").during(lines.display())?;
     cli.fed(&["produce", "rides", "--key-separator", "\\t"], &lines)?;
-    // With 2,000 records over three partitions only each partition has an order.
+    // Records are only ordered within each of the three partitions, so sort before comparing.
     let sorted = |text: &str| {
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
         lines.sort();
@@ -121,7 +121,7 @@ fn against(scene: &Scene<'_>, kind: Kind) -> Result<(), Fault> {
     node.stop()
 }
 
-/// `thalweg demo --once`: ends by itself, with its own verdict on every record.
+/// `thalweg demo --once` exits on its own after verifying every record.
 pub(super) fn demo(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     let mut command = Command::new(program);
@@ -132,7 +132,7 @@ pub(super) fn demo(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(count >= 1_000_000, || format!("no `verified N records` of a million in: {said}"))
 }
 
-/// `thalweg demo`: a node is killed under the events, and all of them are there. It is told on one screen.
+/// `thalweg demo` kills a node under load and loses no records. Its output fits on one screen.
 pub(super) fn demo_of_several_nodes(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     let mut command = Command::new(program);
@@ -150,7 +150,7 @@ pub(super) fn demo_of_several_nodes(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(left.is_empty(), || format!("folders of the demo are left: {left:?}"))
 }
 
-/// `thalweg demo --surge --once`, and the same in SQL: prices on a node of its own, with a verdict on them.
+/// `thalweg demo --surge --once` and its SQL variant compute prices on their own node and verify them.
 pub(super) fn demo_of_surge_pricing(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     for (form, word) in [("--surge", "free drivers"), ("--sql", "FROM LATEST(demand) d LEFT JOIN supply s")] {
@@ -163,7 +163,7 @@ pub(super) fn demo_of_surge_pricing(scene: &Scene<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Ctrl-C in the middle of a demo: one sentence, and nothing of it stays.
+/// Ctrl-C during a demo exits with a short message and leaves no files behind.
 pub(super) fn demo_is_stopped(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     let folder = scene.path("tmp");
@@ -183,7 +183,7 @@ pub(super) fn demo_is_stopped(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(left == 0, || format!("{left} folders are left in {}", folder.display()))
 }
 
-/// `consume --follow | head -1`, where no second record ever comes.
+/// `consume --follow | head -1` exits even though no second record ever arrives.
 pub(super) fn follower_ends(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     let node = scene.plan()?.start(scene)?;
@@ -212,7 +212,7 @@ pub(super) fn follower_ends(scene: &Scene<'_>) -> Result<(), Fault> {
     }
 }
 
-/// Whatever asks the node to end leaves a data dir that needs no recovery; SIGHUP comes from a terminal that is closed.
+/// Every termination signal causes a clean shutdown that needs no recovery. SIGHUP comes from a closed terminal.
 pub(super) fn signals(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     for (number, signal) in [Signal::TERM, Signal::INT, Signal::HUP].into_iter().enumerate() {
@@ -229,7 +229,7 @@ pub(super) fn signals(scene: &Scene<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// N of `verified N records`, with or without separators between thousands; 0 when it is not said.
+/// Parses N from `verified N records`, with or without thousands separators. Returns 0 if it is absent.
 fn verified(said: &str) -> u64 {
     let number =
         |line: &str| Some(line.split_once("verified ")?.1.split_once(" records")?.0.replace([',', ' ', '_'], ""));
@@ -241,7 +241,7 @@ mod tests {
     use super::verified;
 
     #[test]
-    fn the_demos_count_is_read() {
+    fn demo_verified_count_is_parsed() {
         assert_eq!(verified("read 3 s\nverified 1,000,000 records in 12 s\n"), 1_000_000);
         assert_eq!(verified("verified nothing\n"), 0);
     }

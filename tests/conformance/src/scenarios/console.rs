@@ -1,4 +1,5 @@
-//! The console's pages in Chromium, on a real node. `THALWEG_CONSOLE_PICTURES` names a folder for the guide's pictures.
+//! Tests the console's pages in Chromium against a real node. `THALWEG_CONSOLE_PICTURES` sets a directory for the
+//! guide's screenshots.
 
 use super::commands::program;
 use conformance::fault::{During, Fault, ensure, fail};
@@ -11,11 +12,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// All pages together.
+/// The timeout for all pages together.
 const PAGES_DEADLINE: Duration = Duration::from_secs(300);
 const RIDES: usize = 400;
 
-/// Every page is used as people do, is fit for a screen reader, and says when its cluster is gone.
+/// Exercises every page as a user would, and checks that it is accessible to screen readers and reports an unreachable
+/// cluster.
 pub(super) fn pages_in_a_browser(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no console".to_owned()));
@@ -68,7 +70,7 @@ pub(super) fn pages_in_a_browser(scene: &Scene<'_>) -> Result<(), Fault> {
     if status.success() { Ok(()) } else { fail(format!("the end of the console: {status}")) }
 }
 
-/// Three nodes with a topic that all of them have; the first one has a console.
+/// Starts three nodes with a topic replicated to all of them. The first node serves a console.
 fn several_nodes(scene: &Scene<'_>, program: &Path, console: &str) -> Result<Vec<Running>, Fault> {
     let plans: Result<Vec<Plan>, Fault> = (0..3).map(|_| scene.plan_of(Kind::Thalweg)).collect();
     let mut plans = Plan::together(plans?);
@@ -85,7 +87,7 @@ fn several_nodes(scene: &Scene<'_>, program: &Path, console: &str) -> Result<Vec
     Ok(nodes)
 }
 
-/// An identity provider at which everybody is carol, and its address.
+/// Starts an identity provider that authenticates everyone as carol. Returns its URL and process.
 fn provider(scene: &Scene<'_>, program: &Path) -> Result<(String, Running), Fault> {
     let papers = scene.path("papers");
     let mut init = Command::new(program);
@@ -99,7 +101,7 @@ fn provider(scene: &Scene<'_>, program: &Path) -> Result<(String, Running), Faul
     Ok((format!("https://localhost:{port}"), provider))
 }
 
-/// A node whose users have passwords, or tokens of that provider.
+/// Starts a node that authenticates users with passwords or with tokens from `issuer`.
 fn with_logins(scene: &Scene<'_>, program: &Path, console: &str, issuer: &str) -> Result<Running, Fault> {
     let paper = |name: &str| scene.path("papers").join(name).display().to_string();
     let mut command = Command::new(program);
@@ -122,8 +124,8 @@ fn with_logins(scene: &Scene<'_>, program: &Path, console: &str, issuer: &str) -
     Ok(node)
 }
 
-/// Dead letters of `orders`, as headers with values in JSON: of Connect, Spring, Kafka Streams and a share group, whose
-/// letters lack the record's headers.
+/// The headers, with JSON values, of dead-letter records from `orders`, in the formats of Connect, Spring, Kafka
+/// Streams and share groups. Share group dead letters omit the original record's headers.
 const LETTERS: [&[(&str, &str)]; 4] = [
     &[("trace", "\"7\""), ("__connect.errors.topic", "\"orders\""), ("__connect.errors.partition", "\"0\"")],
     &[
@@ -136,7 +138,7 @@ const LETTERS: [&[(&str, &str)]; 4] = [
     &[("__dlq.errors.topic", "\"orders\""), ("__dlq.errors.partition", "\"2\""), ("__dlq.errors.offset", "\"0\"")],
 ];
 
-/// Rides, a group that has read a part of them, and dead letters.
+/// Creates test data: rides, a group that has consumed some of them, and dead-letter records.
 fn fill(scene: &Scene<'_>, program: &Path, address: &str) -> Result<(), Fault> {
     let thalweg = |args: &[&str]| run(Command::new(program).args(args).args(["-b", address]), CLIENT_DEADLINE);
     thalweg(&["topic", "create", "rides", "--partitions", "4"])?;

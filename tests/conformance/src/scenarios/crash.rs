@@ -1,4 +1,4 @@
-//! Ends of a node, wished and unwished: what was acknowledged with acks=all is there afterwards, in order and once.
+//! Clean shutdowns and crashes: records acknowledged with acks=all must survive, in order and exactly once.
 
 use conformance::fault::{Fault, ensure};
 use conformance::node::Node;
@@ -6,7 +6,7 @@ use conformance::process::now;
 use conformance::rig::Scene;
 use std::time::Duration;
 
-/// Kills by default; `THALWEG_CONFORMANCE_ROUNDS` for more.
+/// The default number of kills. `THALWEG_CONFORMANCE_ROUNDS` overrides it.
 const ROUNDS: u32 = 8;
 const PARTITIONS: &str = "3";
 
@@ -19,7 +19,8 @@ fn create(scene: &Scene<'_>, address: &str, topic: &str) -> Result<(), Fault> {
     scene.java(|java| java.tool("TopicCommand", &args)).map(|_| ())
 }
 
-/// R31, R20: an idempotent producer goes on through every kill; after the last its acks are checked against the log.
+/// An idempotent producer keeps running through every kill. Afterward, its acknowledged records are checked against the
+/// log.
 pub(super) fn kill_9_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?.with("log.segment.bytes", "1048576");
     let mut node = plan.start(scene)?;
@@ -27,7 +28,7 @@ pub(super) fn kill_9_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     scene.java(|java| java.peer(&["load-start", &node.address, "load", PARTITIONS]))?;
     let mut back = Vec::new();
     for round in 0..rounds() {
-        // Different numbers of acks, so that the kills fall at different places.
+        // Vary the number of acknowledgements, so that the kills occur at different points.
         let more = (200 + 373 * (round % 7)).to_string();
         scene.java(|java| java.peer(&["load-await", &more, "240"]))?;
         node.kill()?;
@@ -41,8 +42,8 @@ pub(super) fn kill_9_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// Ends the load once more of it was acked; nothing of it failed, and all of it is there, which a check that is told
-/// wrong numbers notices.
+/// Stops the load after further acknowledgements, and checks that no send failed and all records are present. A
+/// negative control confirms that the check detects wrong numbers.
 pub(super) fn end_load(scene: &Scene<'_>, node: &Node) -> Result<String, Fault> {
     scene.java(|java| {
         java.peer(&["load-await", "500", "240"])?;
@@ -53,7 +54,7 @@ pub(super) fn end_load(scene: &Scene<'_>, node: &Node) -> Result<String, Fault> 
     })
 }
 
-/// SIGTERM while producers send: status 0, the marker of a clean stop, nothing acked lost.
+/// SIGTERM under load must exit with status 0, write the clean shutdown marker, and lose no acknowledged records.
 pub(super) fn sigterm_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     let node = plan.start(scene)?;
@@ -78,8 +79,8 @@ pub(super) fn sigterm_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// A topic whose creation was confirmed is there after a kill, with its configs; one whose deletion was confirmed is
-/// not.
+/// After a kill, a topic whose creation was acknowledged exists with its configs, and one whose deletion was
+/// acknowledged does not.
 pub(super) fn topics_survive(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     let mut node = plan.start(scene)?;

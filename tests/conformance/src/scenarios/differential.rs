@@ -1,6 +1,5 @@
-//! The steps of `crates/broker/server/tests/differential`, against a broker as a process. With Kafka in our node's
-//! place nothing may differ from the transcript that is checked in, and with `THALWEG_DIFFERENTIAL_RECORD` set it is
-//! written again.
+//! Runs the steps of `crates/broker/server/tests/differential` against a broker process. When the target is Kafka, its
+//! responses must match the checked-in transcript. Setting `THALWEG_DIFFERENTIAL_RECORD` regenerates the transcript.
 
 use conformance::fault::Fault;
 use conformance::node::{Kind, Node};
@@ -9,9 +8,9 @@ use conformance::rig::{Scene, workspace};
 use std::process::Command;
 use std::time::Duration;
 
-/// The test that runs them.
+/// The name of the test that runs the steps.
 const TEST: &str = "every_api_and_version_answers_as_kafka_does";
-/// Kafka leaves some requests unanswered, and the test may have to be compiled.
+/// The timeout. Kafka never responds to some requests, and the test may need to be compiled.
 const DEADLINE: Duration = Duration::from_secs(900);
 
 pub(super) fn every_api(scene: &Scene<'_>) -> Result<(), Fault> {
@@ -26,7 +25,8 @@ pub(super) fn every_api(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// Both brokers live: the part of the page that is about requests, and whether something differs that is not explained.
+/// Runs the steps against both brokers. Returns the page's requests section, and an error if there are unexplained
+/// differences.
 pub(crate) fn both(scene: &Scene<'_>) -> Result<(String, Result<(), Fault>), Fault> {
     let (kafka, ours) = (fresh(scene, Kind::Kafka)?, fresh(scene, Kind::Thalweg)?);
     let page = scene.path("requests.md");
@@ -45,18 +45,18 @@ pub(crate) fn both(scene: &Scene<'_>) -> Result<(String, Result<(), Fault>), Fau
 
 fn test() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // The test's message stands at the end of its output, and not a backtrace.
+    // Make the output end with the test's message rather than a backtrace.
     command.current_dir(workspace()).env("RUST_BACKTRACE", "0");
-    // The same packages as in `cargo xtask test`: with others, features differ and the server is compiled once more.
+    // Use the same packages as `cargo xtask test`. Otherwise the features differ and the server is recompiled.
     command.args(["test", "--quiet", "--workspace", "--exclude", "thalweg-simulator", "--exclude", "fuzz"]);
     command.args(["--test", "differential", "--", "--exact", TEST]);
     command
 }
 
-/// A running broker that has seen nothing yet.
+/// Starts a newly formatted broker.
 fn fresh(scene: &Scene<'_>, kind: Kind) -> Result<Node, Fault> {
     let plan = scene.plan_of(kind)?.configured().with_default_retention().with("group.initial.rebalance.delay.ms", "0");
-    // The answers of Kafka that are checked in came from a cluster without it.
+    // The checked-in Kafka responses came from a cluster without ELR.
     plan.format(scene, &["--feature", "eligible.leader.replicas.version=0"])?;
     plan.start(scene)
 }

@@ -1,4 +1,4 @@
-//! The files on disk: Kafka's DumpLogSegments reads ours, and `thalweg storage dump` reads Kafka's.
+//! On-disk compatibility: Kafka's DumpLogSegments reads Thalweg's files, and `thalweg storage dump` reads Kafka's.
 
 use crate::clients::CODECS;
 use conformance::fault::{During, Fault, ensure, fail};
@@ -9,7 +9,7 @@ use conformance::rig::Scene;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Words that DumpLogSegments prints of a file that is not in order.
+/// Phrases that DumpLogSegments prints for an invalid file.
 const COMPLAINTS: &[&str] = &[
     "mismatch",
     "non-consecutive",
@@ -25,9 +25,10 @@ const COMPLAINTS: &[&str] = &[
 const SEGMENT_BYTES: &str = "segment.bytes=1048576";
 const INDEX_INTERVAL_BYTES: &str = "index.interval.bytes=1024";
 
-/// A stopped node whose log dir holds rich topics of every codec, deleted records, a grown topic and groups.
+/// Fills a node's log directory with topics for every codec, deleted records, an expanded topic and groups, then stops
+/// the node.
 pub(super) fn filled(scene: &Scene<'_>, plan: Plan) -> Result<Plan, Fault> {
-    // Members of the consumer protocol learn of each other with their heartbeats.
+    // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     let plan = plan
         .with("group.initial.rebalance.delay.ms", "100")
         .with("group.consumer.min.heartbeat.interval.ms", "500")
@@ -65,7 +66,7 @@ pub(super) fn filled(scene: &Scene<'_>, plan: Plan) -> Result<Plan, Fault> {
     Ok(plan)
 }
 
-/// Files below a log dir, sorted, whose names end with `suffix`.
+/// Returns the sorted files that end with `suffix` in the partition directories that start with `folder_prefix`.
 pub(super) fn files(data: &Path, folder_prefix: &str, suffix: &str) -> Result<Vec<PathBuf>, Fault> {
     let mut found = Vec::new();
     for folder in std::fs::read_dir(data).during(data.display())? {
@@ -105,7 +106,7 @@ pub(super) fn dump_log_segments(scene: &Scene<'_>) -> Result<(), Fault> {
     a_changed_byte_is_noticed(scene, &plan.data.join("rich-none-1/00000000000000000000.log"))
 }
 
-/// The negative control: with one bit of a record's value turned, the same look at the same dump must fail.
+/// Negative control: the same check must fail when one bit of a record value is flipped.
 fn a_changed_byte_is_noticed(scene: &Scene<'_>, log: &Path) -> Result<(), Fault> {
     let mut bytes = std::fs::read(log).during(log.display())?;
     let middle = bytes.len() / 2;
@@ -118,7 +119,7 @@ fn a_changed_byte_is_noticed(scene: &Scene<'_>, log: &Path) -> Result<(), Fault>
     ensure(noticed, || "a segment with a turned bit was taken for sound".to_owned())
 }
 
-/// Every kind of file of the rich topics through DumpLogSegments.
+/// Runs DumpLogSegments on every kind of file of the `rich-` topics.
 pub(super) fn dump_segments_of(scene: &Scene<'_>, data: &Path) -> Result<(), Fault> {
     let logs = files(data, "rich-", ".log")?;
     ensure(logs.len() > 5 * 2, || format!("{} segments: none has rolled", logs.len()))?;
@@ -159,7 +160,7 @@ pub(super) fn dump_metadata_log(scene: &Scene<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The metadata log and its snapshots through the decoder of metadata records.
+/// Runs DumpLogSegments with the metadata decoder on the metadata log and its snapshots.
 pub(super) fn dump_metadata_of(scene: &Scene<'_>, data: &Path) -> Result<String, Fault> {
     let mut logs = files(data, "__cluster_metadata-0", ".log")?;
     ensure(!logs.is_empty(), || "no metadata log".to_owned())?;
@@ -170,8 +171,8 @@ pub(super) fn dump_metadata_of(scene: &Scene<'_>, data: &Path) -> Result<String,
     Ok(dumped)
 }
 
-/// Needs our command line, so it runs whichever broker is under test: every batch and index entry as Kafka's own tool
-/// sees them.
+/// Checks that `thalweg storage dump` reports the same batches and index entries as Kafka's tool. This tests the CLI,
+/// so it runs regardless of the broker under test.
 pub(super) fn storage_dump_reads_kafka(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = match peers::thalweg() {
         Err(_) if scene.rig.target == Kind::Kafka => return Err(Fault::Skipped("`thalweg` is not built".to_owned())),
@@ -215,8 +216,8 @@ pub(super) fn storage_dump_reads_kafka(scene: &Scene<'_>) -> Result<(), Fault> {
     verify_notices(&program, &plan.data)
 }
 
-/// The numbers that tell an entry of our dump: a batch's position, first and last offset and count; an index entry's
-/// offset (and position); a producer.
+/// Extracts the identifying numbers of each entry in Thalweg's dump: a batch's position and offsets, an index entry's
+/// offset and position, or a producer's state.
 fn numbers_of_ours(dumped: &str, suffix: &str) -> Vec<Vec<i64>> {
     let start = match suffix {
         ".log" => "batch at ",
@@ -233,7 +234,7 @@ fn numbers_of_ours(dumped: &str, suffix: &str) -> Vec<Vec<i64>> {
     dumped.lines().filter(|line| line.starts_with(start)).map(entry).collect()
 }
 
-/// The same numbers from DumpLogSegments.
+/// Extracts the corresponding numbers from DumpLogSegments output.
 fn numbers_of_kafkas(dumped: &str, suffix: &str) -> Vec<Vec<i64>> {
     let (start, labels): (&str, &[&str]) = match suffix {
         ".log" => ("baseOffset: ", &[" position: ", "baseOffset: ", "lastOffset: "]),
@@ -244,7 +245,7 @@ fn numbers_of_kafkas(dumped: &str, suffix: &str) -> Vec<Vec<i64>> {
     dumped.lines().filter(|line| line.starts_with(start)).map(|line| after(line, labels)).collect()
 }
 
-/// The number after each label.
+/// Parses the number after each label.
 fn after(line: &str, labels: &[&str]) -> Vec<i64> {
     let number = |label: &&str| {
         let (_, rest) = line.split_once(*label)?;
@@ -254,7 +255,7 @@ fn after(line: &str, labels: &[&str]) -> Vec<i64> {
     labels.iter().filter_map(number).collect()
 }
 
-/// `storage verify` passes what Kafka wrote, and with one bit turned it does not.
+/// Checks that `storage verify` accepts Kafka's files and rejects them after one bit is flipped.
 fn verify_notices(program: &Path, data: &Path) -> Result<(), Fault> {
     let verify = || run(Command::new(program).args(["storage", "verify"]).arg(data), CLIENT_DEADLINE);
     verify().during("verifying what Kafka wrote")?;
@@ -271,7 +272,7 @@ mod tests {
     use super::{numbers_of_kafkas, numbers_of_ours};
 
     #[test]
-    fn both_dumps_are_read_alike() {
+    fn both_dump_formats_parse_to_same_numbers() {
         let ours = "batch at 174: offsets 3..11, 9 records, 330 bytes, epoch 1, none\n  3 2026: key \"offset 1\"\n";
         let theirs = "Dumping x\nbaseOffset: 3 lastOffset: 11 count: 9 isControl: false position: 174 CreateTime: 1\n";
         assert_eq!(numbers_of_ours(ours, ".log"), [[174, 3, 11]]);

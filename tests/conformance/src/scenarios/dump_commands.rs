@@ -1,4 +1,4 @@
-//! `thalweg storage dump --output json`, as a program reads it, on segments that a node has written.
+//! Tests the machine-readable output of `thalweg storage dump --output json` on segments written by a node.
 
 use super::commands::Cli;
 use conformance::fault::{During, Fault, ensure};
@@ -38,7 +38,7 @@ fn of_committed_offsets(lines: &[Value]) -> Result<(), Fault> {
     ensure(seen == Some(wanted), || format!("no commit of offset 3 in {lines:?}"))
 }
 
-/// The lines of a partition's first segment, each of which must be JSON.
+/// Dumps a partition's first segment and parses each line as JSON.
 fn dumped(cli: &Cli, partition: &Path) -> Result<Vec<Value>, Fault> {
     let segment = partition.join("00000000000000000000.log").display().to_string();
     let text = cli.text(&["storage", "dump", "--records", "--output", "json", &segment])?;

@@ -1,5 +1,5 @@
-//! `durability` of topics and `log.durability` of the node: what they say when asked, and whether acks=all waits for
-//! the disk.
+//! Tests the topic config `durability` and the broker config `log.durability`: how they are described, and whether
+//! acks=all waits for fsync.
 
 use super::admin::{ask, contains, refused};
 use super::attacks::requests::{produce, wall_ms};
@@ -11,10 +11,11 @@ use conformance::node::Kind;
 use conformance::rig::Scene;
 use conformance::wire::connect;
 
-/// Requests with acks=all, one after another.
+/// The number of sequential acks=all requests.
 const REQUESTS: u32 = 60;
 
-/// Rounds of group commit that the requests to `topic` took. The node's own records need some too, but far fewer.
+/// Returns the number of group commits that the requests to `topic` caused. The node's own records cause some too, but
+/// far fewer.
 fn rounds(address: &str, metrics: &str, topic: &str) -> Result<f64, Fault> {
     let so_far = || Ok::<_, Fault>(sample(&get(metrics, "/metrics")?.1, &["thalweg_commits_total"]));
     let before = so_far()?;
@@ -27,7 +28,7 @@ fn rounds(address: &str, metrics: &str, topic: &str) -> Result<f64, Fault> {
     Ok(so_far()? - before)
 }
 
-/// Whether acks=all waits for the disk on each of the topics.
+/// Checks for each topic whether acks=all waits for fsync.
 fn expect(address: &str, metrics: &str, topics: &[(&str, bool)]) -> Result<(), Fault> {
     for (topic, waits) in topics {
         let rounds = rounds(address, metrics, topic)?;
@@ -40,7 +41,7 @@ fn expect(address: &str, metrics: &str, topics: &[(&str, bool)]) -> Result<(), F
     Ok(())
 }
 
-/// All configs of a topic as Kafka's tool shows them.
+/// Returns all configs of a topic as printed by `kafka-configs`.
 fn described(java: &mut Java, at: &str, topic: &str) -> Result<String, Fault> {
     ask(java, at, "ConfigCommand", &["--entity-type", "topics", "--entity-name", topic, "--describe", "--all"])
 }

@@ -1,4 +1,4 @@
-//! Every example in the help of every command is run, as a user copies it into a shell.
+//! Runs every example in every command's help, as a user would paste it into a shell.
 
 use super::commands::program;
 use super::guide::AUTHORIZER;
@@ -9,7 +9,8 @@ use conformance::rig::Scene;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Makes the topics and groups that examples name, again after each example that may have deleted them.
+/// Commands that create the topics and groups that the examples use. They are rerun after any example that may have
+/// deleted them.
 const THERE: [&str; 10] = [
     "thalweg topic create rides orders load copy users test-1 -p 2 --if-not-exists",
     "thalweg config set --topic rides retention.ms=-1 --unset retention.bytes",
@@ -22,9 +23,10 @@ const THERE: [&str; 10] = [
     "thalweg schema register rides-value ride.avsc",
     r#"sed 's/"Ride"/"Ride","doc":"by car"/' ride.avsc | thalweg schema register rides-value - -t avro"#,
 ];
-/// The answer to clients that may be anybody.
+/// The error returned to unauthenticated clients.
 const NO_LOGIN: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
-/// Examples that need another cluster, and the answer of this one: it has one node, and nobody logs in.
+/// Examples that need a different cluster, with the error expected from this single-node cluster without
+/// authentication.
 const REFUSED: [(&str, &str); 12] = [
     ("thalweg cluster drain 3", "there is no broker 3"),
     ("thalweg cluster drain 3 --execute", "there is no broker 3"),
@@ -40,7 +42,7 @@ const REFUSED: [(&str, &str); 12] = [
     ("thalweg token end 6rhYFzCBSuSLQh4KGWsYhQ", NO_LOGIN),
 ];
 
-/// A folder in which `thalweg` is a program on the path.
+/// A working directory and environment with `thalweg` on the `PATH`.
 struct Shell {
     folder: PathBuf,
     path: String,
@@ -60,7 +62,7 @@ impl Shell {
         run(&mut self.command(line), CLIENT_DEADLINE).map(|said| said.text())
     }
 
-    /// The examples of a command and of all below it, in the order of the help.
+    /// Returns the examples of a command and all its subcommands, in help order.
     fn examples(&self, command: &str) -> Result<Vec<String>, Fault> {
         let help = self.text(&format!("{command} --help"))?;
         let section = |heading: &'static str| {
@@ -76,7 +78,8 @@ impl Shell {
     }
 }
 
-/// Runs them all: those for a cluster, then those for the files that its node has left, then those that start a node.
+/// Runs all examples: first those that need a cluster, then those that read the stopped node's files, then those that
+/// start a server.
 pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("examples are about Thalweg's own program".to_owned()));
@@ -118,13 +121,13 @@ pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
     of_nodes.iter().try_for_each(|example| try_node(scene, &shell, example))
 }
 
-/// Whether an example surely leaves all that [`THERE`] makes.
+/// Returns whether an example is known to preserve everything that [`THERE`] creates.
 fn leaves_data_alone(example: &str) -> bool {
     const WORDS: [&str; 8] = ["list", "describe", "get", "cluster", "token", "user", "acl", "security"];
     example.split(' ').skip(1).take(2).any(|word| WORDS.contains(&word))
 }
 
-/// Whether an example goes on until it is told to end.
+/// Returns whether an example runs until it is stopped.
 fn serves(example: &str) -> bool {
     let commands = ["server", "schema-registry", "rest-proxy", "console", "sql-server"];
     commands.iter().any(|command| example.starts_with(&format!("thalweg {command}")))
@@ -157,7 +160,7 @@ fn try_one(shell: &Shell, example: &str) -> Result<(), Fault> {
     }
 }
 
-/// The file that examples call server.properties, of a node that was never formatted.
+/// Writes the `server.properties` that the examples use, for an unformatted node.
 fn write_configuration(scene: &Scene<'_>, shell: &Shell) -> Result<(), Fault> {
     let (port, controller) = (scene.port(), scene.port());
     let text = format!(
@@ -171,7 +174,7 @@ fn write_configuration(scene: &Scene<'_>, shell: &Shell) -> Result<(), Fault> {
     std::fs::write(&file, text).during(file.display())
 }
 
-/// A node serves until it is told to end. Its ports may be taken on this machine.
+/// Runs an example that starts a server, then stops it. Its default ports are replaced, because they may be in use.
 fn try_node(scene: &Scene<'_>, shell: &Shell, example: &str) -> Result<(), Fault> {
     const PORTS: [&str; 5] = [":9092", ":8080", ":8081", ":8082", ":8088"];
     let line = PORTS.iter().fold(example.to_owned(), |line, port| line.replace(port, &format!(":{}", scene.port())));

@@ -1,5 +1,5 @@
-//! One data dir, two brokers: Kafka starts on what Thalweg stopped cleanly and serves the same, and the other way
-//! round. Each formats its dir with its own defaults.
+//! Data directory compatibility: Kafka starts on a directory that Thalweg shut down cleanly and serves the same data,
+//! and vice versa. Each broker formats its directory with its own defaults.
 
 use super::admin::GROUPS_TOOL;
 use super::disk;
@@ -12,8 +12,8 @@ use conformance::process::{CLIENT_DEADLINE, now};
 use conformance::rig::Scene;
 use conformance::wire;
 
-/// Everything that a broker must serve alike: every record, the topics with partitions and configs, offsets of logs and
-/// groups.
+/// Verifies all records, and returns the state that both brokers must report identically: topics with partitions and
+/// configs, log offsets and group offsets.
 fn served(scene: &Scene<'_>, address: &str) -> Result<(String, String), Fault> {
     scene.java(|java| {
         for codec in CODECS.iter().filter(|codec| **codec != "none") {
@@ -42,7 +42,7 @@ fn served(scene: &Scene<'_>, address: &str) -> Result<(String, String), Fault> {
     })
 }
 
-/// A topic as it is described, with its configs by name: each broker has an order of its own.
+/// Sorts the configs in a topic description line, because each broker orders them differently.
 fn configs_in_order(line: &str) -> String {
     let Some((topic, configs)) = line.split_once("Configs: ") else { return line.to_owned() };
     let mut configs: Vec<&str> = configs.split(',').collect();
@@ -50,7 +50,7 @@ fn configs_in_order(line: &str) -> String {
     format!("{topic}Configs: {}", configs.join(","))
 }
 
-/// All groups with their states, and what they have committed.
+/// Returns all groups with their states and committed offsets.
 fn groups(java: &mut Java, address: &str) -> Result<String, Fault> {
     let server = ["--bootstrap-server", address];
     let listed = java.tool(GROUPS_TOOL, &[&server[..], &["--list", "--state", "--type"]].concat())?;
@@ -67,7 +67,7 @@ fn same(what: &str, before: &(String, String), after: &(String, String)) -> Resu
     ensure(before.1 == after.1, || format!("{what}: offsets were\n{}\nand are\n{}", before.1, after.1))
 }
 
-/// First the node under test, then the other kind, which also writes; then the first one again.
+/// Runs the first broker, then the other implementation, which also writes, and then the first broker again.
 fn there_and_back(scene: &Scene<'_>, first: Plan) -> Result<(), Fault> {
     let other = if first.kind == Kind::Thalweg { Kind::Kafka } else { scene.rig.target };
     let node = first.start(scene)?;
@@ -123,8 +123,8 @@ fn there_and_back(scene: &Scene<'_>, first: Plan) -> Result<(), Fault> {
     node.stop()
 }
 
-/// Snapshots of the metadata come often, and what they hold goes within seconds, so that the other broker has no log
-/// from its beginning.
+/// Configs that snapshot the metadata often and delete its log within seconds, so that the other broker must start from
+/// a snapshot.
 const TRIMMING: [(&str, &str); 5] = [
     ("metadata.max.idle.interval.ms", "50"),
     ("metadata.log.segment.ms", "500"),
@@ -134,7 +134,7 @@ const TRIMMING: [(&str, &str); 5] = [
 ];
 const FIRST_METADATA_SEGMENT: &str = "__cluster_metadata-0/00000000000000000000.log";
 
-/// Runs the node until its metadata log begins later than it did.
+/// Runs the node until the first segment of its metadata log has been deleted.
 fn await_trimmed(scene: &Scene<'_>, plan: &Plan) -> Result<(), Fault> {
     let node = plan.start(scene)?;
     let (mut stream, until) = (wire::connect(&node.address)?, now() + CLIENT_DEADLINE);
@@ -145,7 +145,7 @@ fn await_trimmed(scene: &Scene<'_>, plan: &Plan) -> Result<(), Fault> {
     node.stop()
 }
 
-/// The folder as the node under test formats it by itself.
+/// Kafka takes over a directory that the node under test formatted automatically.
 pub(super) fn kafka_takes_over(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     if plan.kind == Kind::Kafka {
@@ -156,12 +156,12 @@ pub(super) fn kafka_takes_over(scene: &Scene<'_>) -> Result<(), Fault> {
     if plan.kind == Kind::Thalweg {
         await_trimmed(scene, &plan)?;
     }
-    // A node that lists other ports than before must not be confused by it either: the config has them from here on.
+    // A change of listener ports must not confuse the node either. From here on, the ports come from the config file.
     there_and_back(scene, plan)
 }
 
-/// Only our formatting tool and then Kafka: a dynamic quorum of one voter, at our default features and at an older
-/// release's.
+/// Kafka starts on a directory that only `thalweg storage format` has written: a dynamic quorum of one voter, with the
+/// default features and with those of an older release.
 pub(super) fn kafka_starts_on_ours(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka && peers::thalweg().is_err() {
         return Err(Fault::Skipped("`thalweg` is not built".to_owned()));
@@ -185,18 +185,18 @@ pub(super) fn kafka_starts_on_ours(scene: &Scene<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The folder as `storage format` of the broker under test makes it, with Kafka's own options.
+/// Both brokers share a directory created by the tested broker's `storage format`, using Kafka's options.
 pub(super) fn storage_format(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?.configured();
     plan.format(scene, &[])?;
-    // A second time it must refuse, and with --ignore-formatted pass without a change.
+    // Formatting again must fail, and with `--ignore-formatted` must succeed without changes.
     ensure(plan.format(scene, &[]).is_err(), || "it formatted a folder that was formatted".to_owned())?;
     plan.format(scene, &["--ignore-formatted"])?;
     let plan = disk::filled(scene, plan)?;
     there_and_back(scene, plan)
 }
 
-/// The folder as Kafka's own `kafka-storage format --standalone` makes it, filled by Kafka.
+/// Takes over a directory created by `kafka-storage format --standalone` and filled by Kafka.
 pub(super) fn kafka_formatted(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = scene.plan_of(Kind::Kafka)?;
     plan.format(scene, &[])?;

@@ -1,4 +1,4 @@
-//! Figures that are printed for people to judge: wall time on a shared machine is no test.
+//! Measurements that are printed but not asserted, because wall time on a shared machine is unreliable.
 
 use conformance::fault::Fault;
 use conformance::node::Kind;
@@ -11,7 +11,7 @@ const PARTITIONS: u64 = 1_000;
 pub(super) fn start_and_memory(scene: &Scene<'_>) -> Result<(), Fault> {
     let mut plan = scene.plan()?;
     if plan.kind == Kind::Thalweg {
-        // The node chooses, and its `ready` line says what.
+        // Let the node pick a port. Its `ready` line reports which.
         plan.port = 0;
     }
     let mut firsts = Vec::new();

@@ -1,8 +1,8 @@
-//! The same workload on Apache Kafka and on our node, and then a comparison file by file: segments, indexes, producer
-//! snapshots, checkpoints and the metadata log, decoded by Kafka's own tool. They are the same but for ids, times and
-//! the differences in [`WANTED`].
+//! Runs the same workload on Apache Kafka and on Thalweg, then compares their files: segments, indexes, producer
+//! snapshots, checkpoints and the metadata log, decoded by Kafka's own tool. They must match except for IDs, timestamps
+//! and the differences in [`WANTED`].
 //!
-//! Records are sent one after the other, so that both brokers are given the same batches.
+//! Records are sent one at a time, so that both brokers receive the same batches.
 
 use super::disk::without_complaint;
 use conformance::fault::{During, Fault, ensure};
@@ -27,8 +27,8 @@ const GROUPS_TO_COME: &str =
     "share groups and streams groups are not served yet, so a new cluster does not begin with them";
 const EPOCH_AT_FIRST_BATCH: &str = "Kafka notes an epoch when it begins to lead, this node with the first batch of it";
 
-/// Differences on purpose: the end of a file's name, a part of a line in it (empty: the whole file), and why. Such
-/// lines are left out on both sides.
+/// Intentional differences: a file name suffix, a line prefix (empty for the whole file), and the reason. Matching
+/// lines are ignored on both sides.
 const WANTED: &[(&str, &str, &str)] = &[
     ("cleaner-offset-checkpoint", "", "nothing is compacted yet, so there is nothing to note about it"),
     (
@@ -70,7 +70,7 @@ const WORKLOAD: &[&str] = &[
     "delete gone",
 ];
 
-/// The topics that stay.
+/// The directory prefixes of the topics that are not deleted.
 const TOPICS: [&str; 4] = ["plain-", "codecs-", "idempotent-", "cut-"];
 
 pub(super) fn same_workload(scene: &Scene<'_>) -> Result<(), Fault> {
@@ -84,7 +84,7 @@ pub(super) fn same_workload(scene: &Scene<'_>) -> Result<(), Fault> {
     let differ = compared(&without_wanted(&kafkas), &without_wanted(&ours));
     ensure(differ.is_empty(), || format!("{} files differ:\n    {}", differ.len(), differ.join("\n    ")))?;
     let lines: usize = ours.values().map(Vec::len).sum();
-    // A comparison of nothing would pass as well.
+    // Guard against a vacuous comparison.
     for part in ["plain-0/00000000000000000003.log", ".timeindex", "idempotent-0/00000000000000000003.snapshot"] {
         ensure(ours.keys().any(|name| name.contains(part)), || format!("no {part}: {:?}", ours.keys()))?;
     }
@@ -107,7 +107,7 @@ fn without_wanted(files: &Files) -> Files {
     kept
 }
 
-/// Every file that differs, with the first line that does.
+/// Describes every file that differs, with its first differing line.
 fn compared(kafkas: &Files, ours: &Files) -> Vec<String> {
     let mut differ = Vec::new();
     for name in kafkas.keys().chain(ours.keys()).collect::<BTreeSet<_>>() {
@@ -129,11 +129,11 @@ fn compared(kafkas: &Files, ours: &Files) -> Vec<String> {
     differ
 }
 
-/// The workload on a fresh broker of this kind, and what it has left.
+/// Runs the workload on a fresh broker and returns its decoded files.
 fn written(scene: &Scene<'_>, kind: Kind) -> Result<Files, Fault> {
     let plan = scene.plan_of(kind)?.configured();
     plan.format(scene, &[])?;
-    // A snapshot of the metadata after every change.
+    // Take a metadata snapshot after every change.
     let plan = plan.with("metadata.log.max.record.bytes.between.snapshots", "1");
     let started = unix_ms()?;
     let node = plan.start(scene)?;
@@ -147,7 +147,7 @@ fn written(scene: &Scene<'_>, kind: Kind) -> Result<Files, Fault> {
         }
     }
     drop(java);
-    // The stop itself changes who leads.
+    // Read the snapshot before stopping, because shutdown changes the leaders.
     let snapshot = whole_snapshot(scene, &plan)?;
     node.stop()?;
     let mut files = files(scene, &plan)?;
@@ -159,9 +159,9 @@ fn written(scene: &Scene<'_>, kind: Kind) -> Result<Files, Fault> {
     Ok(files)
 }
 
-/// The times in the records of the workload, in ms.
+/// The range of record timestamps in the workload, in milliseconds.
 const RECORDS_DATED: RangeInclusive<u64> = 1_700_000_000_000..=1_700_000_010_000;
-/// The names before the times in a producers' snapshot.
+/// The labels that precede timestamps in a producer snapshot dump.
 const TIMES: [&str; 2] = ["lastTimestamp: ", " timestamp: "];
 
 fn unix_ms() -> Result<u64, Fault> {
@@ -169,8 +169,9 @@ fn unix_ms() -> Result<u64, Fault> {
     Ok(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Takes the times out of a line about a producer; each has to be one of `noted`. Kafka notes the time in the
-/// producer's last record. This node notes when it got that record, and so does not forget a producer of old records.
+/// Masks the timestamps in a producer's line, after checking that each is within `noted`. Kafka stores the timestamp of
+/// the producer's last record. Thalweg stores the time at which it received that record, so it does not expire
+/// producers of old records.
 fn take_times(line: &mut String, noted: &RangeInclusive<u64>) -> Result<(), Fault> {
     for name in TIMES {
         let Some(at) = line.find(name).map(|at| at + name.len()) else { continue };
@@ -184,7 +185,7 @@ fn take_times(line: &mut String, noted: &RangeInclusive<u64>) -> Result<(), Faul
     Ok(())
 }
 
-/// The first snapshot that holds all of the workload, whose last change took a topic away.
+/// Waits for a snapshot that covers the whole workload, whose last change deletes a topic.
 fn whole_snapshot(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
     let until = now() + CLIENT_DEADLINE;
     loop {
@@ -197,13 +198,13 @@ fn whole_snapshot(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> 
     }
 }
 
-/// The records of the newest snapshot of the metadata.
+/// Returns the records of the newest metadata snapshot.
 fn snapshot(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
     let snapshots = super::disk::files(&plan.data, "__cluster_metadata-0", ".checkpoint")?;
     let Some(newest) = snapshots.last() else { return Ok(Vec::new()) };
     let mut records = dumped(scene, newest, &["--cluster-metadata-decoder"])?;
     records.retain(|line| line.starts_with("payload: "));
-    // One topic's records may come before another's.
+    // The order of topics is unspecified.
     records.sort();
     Ok(records)
 }
@@ -236,13 +237,13 @@ fn files(scene: &Scene<'_>, plan: &Plan) -> Result<Files, Fault> {
             .any(|kind| line.contains(kind))
     };
     let mut of_topics: Vec<String> = records.iter().filter(of_topics).cloned().collect();
-    // Kafka takes the order of a topic's configs from a hash map.
+    // Kafka writes a topic's configs in hash map order.
     of_topics.sort();
     files.insert("the metadata log's topics".to_owned(), of_topics);
     Ok(files)
 }
 
-/// A text file's lines without ids, sorted where both brokers take the order from a map; none for what is no text.
+/// Returns a text file's lines with IDs masked, sorted if their order comes from a map. Returns `None` for other files.
 fn text(path: &Path, name: &str) -> Result<Option<Vec<String>>, Fault> {
     let known = ["checkpoint", "partition.metadata", "meta.properties", ".kafka_cleanshutdown"];
     if !known.iter().any(|known| name.ends_with(known)) {
@@ -250,7 +251,8 @@ fn text(path: &Path, name: &str) -> Result<Option<Vec<String>>, Fault> {
     }
     let text = std::fs::read_to_string(path).during(path.display())?;
     let is_map = !name.contains('/');
-    // The log dir's checkpoints tell of internal topics as well, whose ends depend on when the broker was stopped.
+    // The log directory's checkpoints also list internal topics, whose end offsets depend on when the broker was
+    // stopped.
     let internal = |line: &&str| is_map && line.starts_with("__");
     let mut lines: Vec<String> = text.lines().filter(|line| !internal(line)).map(without_ids).collect();
     if is_map {
@@ -260,7 +262,7 @@ fn text(path: &Path, name: &str) -> Result<Option<Vec<String>>, Fault> {
     Ok(Some(lines))
 }
 
-/// The lines that Kafka's tool prints about a file, without the file's path.
+/// Returns the DumpLogSegments output for a file, with its path and IDs masked.
 fn dumped(scene: &Scene<'_>, path: &Path, options: &[&str]) -> Result<Vec<String>, Fault> {
     let file = path.display().to_string();
     let said = scene.java(|java| java.tool("DumpLogSegments", &[options, &["--files", &file]].concat()))?;
@@ -269,7 +271,7 @@ fn dumped(scene: &Scene<'_>, path: &Path, options: &[&str]) -> Result<Vec<String
     Ok(lines.map(|line| without_ids(&line.replace(&file, "it"))).collect())
 }
 
-/// Values that differ from run to run, by the names before them.
+/// The labels of values that vary between runs.
 const VARYING: &[&str] = &[
     "topic_id: ",
     "\"topicId\":\"",
@@ -283,7 +285,7 @@ const VARYING: &[&str] = &[
 ];
 
 fn without_ids(line: &str) -> String {
-    // Before a metadata record come its offset and append time, which are of this run.
+    // Drop the offset and append time before a metadata record, which vary between runs.
     let mut out = line.find(" payload: ").map_or(line, |at| &line[at + 1..]).to_owned();
     for name in VARYING {
         if let Some(at) = out.find(name).map(|at| at + name.len()) {
@@ -299,7 +301,7 @@ mod tests {
     use super::{Files, RECORDS_DATED, compared, take_times, without_ids};
 
     #[test]
-    fn the_times_of_producers_are_checked_before_they_are_taken_out() {
+    fn producer_timestamps_are_validated_before_masking() {
         let line = |time: &str| format!("producerId: 0 lastTimestamp: {time} lastOffset: 0 timestamp: {time}");
         let mut good = line("1700000001000");
         assert!(take_times(&mut good, &RECORDS_DATED).is_ok());
@@ -309,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_line_and_a_missing_file_are_noticed() {
+    fn changed_line_and_missing_file_are_detected() {
         let files = |last: &str| -> Files {
             [("a", vec!["1", "2"]), (last, vec!["3"])]
                 .into_iter()
@@ -324,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_taken_out_and_nothing_else() {
+    fn only_ids_are_masked() {
         assert_eq!(without_ids("topic_id: abc_-1"), "topic_id: <id>");
         assert_eq!(
             without_ids("| offset: 5 CreateTime: 1 payload: {\"topicId\":\"x\",\"a\":1}"),

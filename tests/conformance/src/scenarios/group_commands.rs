@@ -1,4 +1,4 @@
-//! `thalweg group`, against Kafka and against our node.
+//! Tests `thalweg group` against Kafka and Thalweg.
 
 use super::commands::{Cli, contains};
 use crate::members::{Ends, Member, has_reached, java};
@@ -7,11 +7,11 @@ use conformance::node::Kind;
 use conformance::rig::Scene;
 use conformance::wire;
 
-/// Each group has a topic of its own with its name. Record i of it has the timestamp 1700000000000 + 10 i and stands at
-/// offset i / 2 of partition i % 2.
+/// The number of records in each group's topic, which has the group's name. Record `i` has timestamp
+/// `1700000000000 + 10 * i` and is at offset `i / 2` of partition `i % 2`.
 const RECORDS: &str = "1000";
 
-/// Lists, describes, resets and deletes groups of a broker of this kind.
+/// Lists, describes, resets and deletes groups on the given broker.
 pub(super) fn work(scene: &Scene<'_>, cli: &Cli, kind: Kind) -> Result<(), Fault> {
     let at = cli.address.as_str();
     cli.refused(&["group", "describe", "absent"])?;
@@ -40,7 +40,7 @@ pub(super) fn work(scene: &Scene<'_>, cli: &Cli, kind: Kind) -> Result<(), Fault
     Ok(())
 }
 
-/// With a member: what it has, and that nobody takes it from it.
+/// With an active member, checks that its assignment is shown and that the group cannot be reset or deleted.
 fn with_members(scene: &Scene<'_>, cli: &Cli, group: &'static str, group_type: &str) -> Result<(), Fault> {
     let member = Member::start(scene, &java(group), (&cli.address, group, group), 1, &[])?;
     let ends: Ends = [(0, 500), (1, 500)].into();
@@ -59,20 +59,20 @@ fn with_members(scene: &Scene<'_>, cli: &Cli, group: &'static str, group_type: &
     member.leave(scene)
 }
 
-/// Kafka writes a type as `Classic`, and so may we.
+/// Returns the group type as spelled in `listed`. Kafka capitalizes it (`Classic`), and Thalweg may too.
 fn listed_type(listed: &str, group_type: &str) -> String {
     let capital = group_type[..1].to_uppercase() + &group_type[1..];
     if listed.contains(&format!("\"{capital}\"")) { capital } else { group_type.to_owned() }
 }
 
-/// Without members: offsets go where they are told to, and lag is what the records say.
+/// Without members, checks that offsets are reset as requested and that lag matches the records.
 fn resets(scene: &Scene<'_>, cli: &Cli, group: &str) -> Result<(), Fault> {
     let reset = |how: &[&str]| cli.text(&[&["group", "reset-offsets", group, "--output", "json"], how].concat());
     let row = |from: u32, to: u32| format!("\"topic\":\"{group}\",\"partition\":0,\"from\":{from},\"to\":{to}");
     let first = format!("{group}:0");
     let dry = reset(&["--topic", &first, "--to-earliest"])?;
     contains(&dry, &[&row(500, 0), "\"executed\":false"])?;
-    // Nothing has moved: from 500 again.
+    // The dry run changed nothing, so the offset is still 500.
     for (how, from, to) in [
         (&["--to-offset", "99999"][..], 500, 500),
         (&["--shift-by", "-40"], 500, 460),
@@ -87,7 +87,7 @@ fn resets(scene: &Scene<'_>, cli: &Cli, group: &str) -> Result<(), Fault> {
     let described = cli.text(&["group", "describe", group, "--output", "json"])?;
     let next = "\"lag\":400,\"lag_seconds\":";
     contains(&described, &[next, "\"next\":{\"offset\":100,\"timestamp_ms\":1700000002000}", "\"deleted_unread\":0"])?;
-    // Records that were deleted unread have no age any more.
+    // Records that were deleted before being read have no time lag.
     let cut = scene.path("cut-group.json");
     let json = format!(r#"{{"partitions": [{{"topic": "{group}", "partition": 0, "offset": 250}}], "version": 1}}"#);
     std::fs::write(&cut, json).during(cut.display())?;

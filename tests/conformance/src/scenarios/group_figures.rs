@@ -1,5 +1,5 @@
-//! Measures the costs of groups: a rebalance of many members, and heartbeats of both protocols beside ApiVersions, by
-//! frames written by hand.
+//! Measures the cost of groups with hand-encoded requests: a rebalance of many members, and heartbeats of both
+//! protocols compared with ApiVersions.
 
 mod modern;
 mod thousand;
@@ -24,10 +24,10 @@ const JOIN_GROUP: i16 = 11;
 const HEARTBEAT: i16 = 12;
 const SYNC_GROUP: i16 = 14;
 const API_VERSIONS: i16 = 18;
-/// COORDINATOR_NOT_AVAILABLE and COORDINATOR_LOAD_IN_PROGRESS, while the topic of the groups comes into being.
+/// COORDINATOR_NOT_AVAILABLE and COORDINATOR_LOAD_IN_PROGRESS, returned while the offsets topic is being created.
 const NOT_YET: [i16; 2] = [15, 14];
 
-/// A tick of [`cpu_ticks`], us.
+/// The length of one [`cpu_ticks`] tick, in microseconds.
 const TICK_US: f64 = 10_000.0;
 
 struct Member {
@@ -37,7 +37,7 @@ struct Member {
     others: Vec<String>,
 }
 
-/// Reads a reply's fields one after the other.
+/// A sequential reader for a response's fields.
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
@@ -75,7 +75,7 @@ fn bytes(of: &[u8]) -> Vec<u8> {
     [&u32::try_from(of.len()).unwrap_or(u32::MAX).to_be_bytes(), of].concat()
 }
 
-/// Sends to everybody, then reads everybody's answer: each has one request on its way.
+/// Sends one request for each member, then reads all responses.
 fn all(
     members: &mut [Member],
     ask: impl Fn(&Member) -> Vec<u8>,
@@ -94,8 +94,8 @@ fn all(
 
 fn join(member: &Member) -> Vec<u8> {
     let timeouts = [30_000_i32.to_be_bytes(), 60_000_i32.to_be_bytes()].concat();
-    // A consumer's subscription to the topic `t`, with other user data in each generation: the difference begins a
-    // rebalance, whichever member is heard first.
+    // A subscription to topic `t` whose user data changes in each generation. The change triggers a rebalance,
+    // whichever member joins first.
     let user_data = bytes(&member.generation.to_be_bytes());
     let subscription = [&[0, 0, 0, 0, 0, 1][..], &string("t"), &user_data].concat();
     let protocol = [&1_i32.to_be_bytes()[..], &string("range"), &bytes(&subscription)].concat();
@@ -133,7 +133,7 @@ fn heartbeat(member: &Member) -> Vec<u8> {
     frame(HEARTBEAT, 1, 3, &body)
 }
 
-/// Throttle time and code 0.
+/// Checks that the error code after the throttle time is 0.
 fn accepted(_: &mut Member, mut reply: Fields<'_>) -> Result<(), Fault> {
     let (_throttle, code) = (reply.i32()?, reply.i16()?);
     ensure(code == 0, || format!("answered {code}"))
@@ -147,7 +147,7 @@ fn rebalance(members: &mut [Member]) -> Result<(), Fault> {
     all(members, sync, accepted)
 }
 
-/// CPU time of a process in clock ticks, of which Linux shows 100 a second.
+/// Returns a process's CPU time in clock ticks. Linux reports 100 per second.
 fn cpu_ticks(pid: u32) -> Result<u64, Fault> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).during("its CPU time")?;
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
@@ -158,7 +158,7 @@ fn cpu_ticks(pid: u32) -> Result<u64, Fault> {
     }
 }
 
-/// Until the topic of the groups is there.
+/// Waits until the offsets topic exists and a coordinator is available.
 fn await_coordinator(node: &Node) -> Result<(), Fault> {
     let mut first = connect(&node.address)?;
     let until = now() + conformance::process::CLIENT_DEADLINE;
@@ -172,10 +172,10 @@ fn await_coordinator(node: &Node) -> Result<(), Fault> {
     }
 }
 
-/// A rebalance of all members takes each two requests, and nobody waits for more than the others; heartbeats cost about
-/// what the smallest request costs.
+/// A rebalance takes two requests per member, with no waiting except for the other members. A heartbeat costs about as
+/// much as the smallest request.
 pub(super) fn many_members(scene: &Scene<'_>) -> Result<(), Fault> {
-    // With Kafka's backlog of 50 a member whose SYN is dropped begins a second later.
+    // With Kafka's default backlog of 50, a member whose SYN is dropped starts a second late.
     let plan = super::groups::plan(scene)?.with("socket.listen.backlog.size", "1024");
     let node = plan.with("group.initial.rebalance.delay.ms", "1000").start(scene)?;
     await_coordinator(&node)?;
@@ -202,7 +202,7 @@ pub(super) fn many_members(scene: &Scene<'_>) -> Result<(), Fault> {
     let (heartbeats, smallest) = (ticks[1] - ticks[0], ticks[2] - ticks[1]);
     let each = |ticks: u64| ticks as f64 * TICK_US / (HEARTBEAT_ROUNDS * MEMBERS) as f64;
     scene.figure(&format!("CPU: {:.1} us a heartbeat, {:.1} us an ApiVersions", each(heartbeats), each(smallest)));
-    // A JVM compiles while the first of the two is measured.
+    // Kafka is exempt, because the JVM is still JIT-compiling during the first measurement.
     ensure(heartbeats <= 2 * smallest + 5 || node.kind == Kind::Kafka, || {
         format!("{heartbeats} ticks for heartbeats, {smallest} for as many ApiVersions")
     })?;

@@ -1,4 +1,4 @@
-//! Compares the records in `__consumer_offsets`, and runs Kafka's own tool for groups.
+//! Compares the records in `__consumer_offsets` with Kafka's, and runs `kafka-consumer-groups`.
 
 use super::admin::GROUPS_TOOL;
 use super::{disk, groups};
@@ -12,8 +12,8 @@ pub(super) fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
     parts.iter().try_for_each(|part| ensure(text.contains(part), || format!("no `{part}` in:\n{text}")))
 }
 
-/// The same session on both brokers: Kafka's decoder prints the same records, but for times, ids and what they are
-/// batched in.
+/// Runs the same group script on both brokers. Kafka's decoder must print the same records, apart from timestamps, IDs
+/// and batching.
 pub(super) fn records_are_kafkas(scene: &Scene<'_>) -> Result<(), Fault> {
     let mut said = Vec::new();
     for kind in [Kind::Kafka, scene.rig.target] {
@@ -23,7 +23,7 @@ pub(super) fn records_are_kafkas(scene: &Scene<'_>) -> Result<(), Fault> {
             .with("offsets.topic.num.partitions", "1")
             .with("group.consumer.min.heartbeat.interval.ms", "100")
             .with("group.consumer.heartbeat.interval.ms", "100")
-            // When a target is computed must not depend on the clock.
+            // Target assignment computation must not depend on timing.
             .with("group.consumer.assignment.interval.ms", "0");
         let node = plan.start(scene)?;
         scene.java(|java| java.peer(&["group-script", &node.address]))?;
@@ -39,7 +39,7 @@ pub(super) fn records_are_kafkas(scene: &Scene<'_>) -> Result<(), Fault> {
     let all = kafkas.join("\n");
     ensure(kafkas.len() >= 15, dump)?;
     contains(&all, &["<DELETE>", "static-one", "\"first\"", "\"classicMemberMetadata\":{"])?;
-    // Group metadata, offsets, and every kind of record of a consumer group that is written today.
+    // Expect group metadata, offsets, and every consumer group record type that is currently written.
     for kind in ["1", "2", "3", "5", "6", "7", "8", "16"] {
         contains(&all, &[&format!("{{\"type\":\"{kind}\"")])?;
     }
@@ -47,7 +47,7 @@ pub(super) fn records_are_kafkas(scene: &Scene<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The records of `__consumer_offsets` as Kafka's decoder prints them, without what differs between two sessions.
+/// Returns the records of `__consumer_offsets` as printed by Kafka's decoder, with run-specific values masked.
 fn decoded(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
     let logs = disk::files(&plan.data, "__consumer_offsets-", ".log")?;
     let mut records: Vec<String> = Vec::new();
@@ -55,7 +55,8 @@ fn decoded(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
         let log = log.display().to_string();
         let dumped = scene.java(|java| java.tool("DumpLogSegments", &["--offsets-decoder", "--files", &log]))?;
         disk::without_complaint(&log, &dumped)?;
-        // The sequence is the place in the batch: Kafka counts it although these batches have no producer.
+        // Drop the sequence, which is the position in the batch. Kafka prints it even though these batches have no
+        // producer.
         let lines = dumped.lines().filter_map(|line| line.strip_prefix("| offset: ")?.split_once(" headerKeys: "));
         records.extend(lines.map(|(head, record)| {
             let head = head.split_once(' ').map_or("", |(_offset, head)| head);
@@ -63,42 +64,42 @@ fn decoded(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
         }));
     }
     records.retain(|line| !waits_on(line));
-    // In a migration, the order of the members' heartbeats depends on their speed. So of that group only the order
-    // within each kind of record is compared. A member that waits for another one's partitions is written only if it
-    // asks meanwhile, so those records are left out.
+    // During a migration, the order of heartbeats depends on timing, so for that group only compare the order within
+    // each record type. Also drop the records of members that wait for unreleased partitions, which are written only if
+    // the member heartbeats in the meantime.
     let (mut migration, mut records): (Vec<String>, Vec<String>) =
         records.into_iter().partition(|line| line.contains(MIGRATION));
     migration.retain(|line| !line.contains(WAITS));
     migration.sort_by(|a, b| kind(a).cmp(&kind(b)));
     records.append(&mut migration);
-    // A target is written member by member, and a group of several removed so, in the order of a hash map.
+    // Target assignments and member removals are written per member, in hash map order.
     let is_one_kind = |a: &String, b: &String| kind(a).is_some_and(|of| OF_MEMBERS.contains(&of)) && kind(a) == kind(b);
     records.chunk_by_mut(is_one_kind).for_each(<[String]>::sort_unstable);
     Ok(records)
 }
 
-/// The part that the key of every record of the migrating group has, by whatever name its kind calls a group.
+/// A substring of every record key of the migrating group, whatever the key's field for the group ID is called.
 const MIGRATION: &str = ":\"migrating\"";
 
 /// `UNRELEASED_PARTITIONS` in a member's current assignment.
 const WAITS: &str = "\"state\":2";
 
-/// Whether a member that waits for another one's partitions has asked again before it got them. That depends on when
-/// the client sends its heartbeats; the record of the first time does not.
+/// Returns whether a record comes from a repeated heartbeat of a member that is waiting for unreleased partitions.
+/// Unlike the first such record, these depend on heartbeat timing.
 fn waits_on(line: &str) -> bool {
     let epoch = line.split_once("\"memberEpoch\":").and_then(|(_, rest)| rest.split(',').next());
     epoch.is_some_and(|epoch| line.contains(&format!("\"previousMemberEpoch\":{epoch},{WAITS}")))
 }
 
-/// Kinds of records that stand one after the other for several members: subscription, target and what each has.
+/// The record types written consecutively for several members: subscription, target assignment and current assignment.
 const OF_MEMBERS: [&str; 3] = ["5", "7", "8"];
 
-/// The kind of a record as its decoded key tells it.
+/// Returns the record type from a decoded key.
 fn kind(line: &str) -> Option<&str> {
     line.split_once("key: {\"type\":\"")?.1.split('"').next()
 }
 
-/// Times as T, ids as I, a group's members sorted: Kafka writes them in the order of a hash map.
+/// Replaces timestamps with T and IDs with I, and sorts a group's members, which Kafka writes in hash map order.
 fn normalised(line: &str) -> String {
     let mut out = String::new();
     let mut rest = line;
@@ -115,8 +116,8 @@ fn normalised(line: &str) -> String {
     format!("{head}\"members\":[{}{tail}", members.join(","))
 }
 
-/// The elements of a JSON array whose opening bracket was just read, and what begins with its closing one. Strings that
-/// hold brackets do not occur in these records.
+/// Splits a JSON array, starting after its opening bracket, into its elements and the text from its closing bracket on.
+/// These records contain no strings with brackets.
 fn elements(text: &str) -> (Vec<&str>, &str) {
     let (mut elements, mut from, mut depth) = (Vec::new(), 0, 0);
     for (at, byte) in text.bytes().enumerate() {
@@ -137,15 +138,15 @@ fn elements(text: &str) -> (Vec<&str>, &str) {
     (elements, "")
 }
 
-/// Place, length and replacement of the next time or id.
+/// Returns the position, length and replacement of the next timestamp or ID.
 fn next_varying(text: &str) -> Option<(usize, usize, &'static str)> {
-    // A hash may be negative, and its sign is as random as its digits; the -1 of a time that is not there is too short
-    // to be taken.
+    // A hash may be negative, and its sign is as random as its digits. The -1 of an absent timestamp is too short to
+    // match.
     let number = |at: usize| {
         let sign = usize::from(text[at..].starts_with('-'));
         sign + text[at + sign..].bytes().take_while(u8::is_ascii_digit).count()
     };
-    // Times, hashes over topic ids, and places in the metadata log.
+    // Timestamps, hashes of topic IDs, and metadata log offsets.
     let numbers = [("CreateTime: ", 3), ("imestamp\":", 3), ("\"metadataHash\":", 3), ("\"version\":", 1)];
     let times = numbers.into_iter().filter_map(|(name, digits)| {
         let found = text.match_indices(name).map(|(at, _)| at + name.len()).find(|at| number(*at) >= digits)?;
@@ -155,7 +156,7 @@ fn next_varying(text: &str) -> Option<(usize, usize, &'static str)> {
     let topic = "\"topicId\":\"";
     let topic_id = text.match_indices(topic).map(|(at, _)| at + topic.len()).find(|at| !text[*at..].starts_with("I\""));
     let topic_id = topic_id.map(|at| (at, text[at..].find('"').unwrap_or(0), "I"));
-    // Members of KIP-848 have ids without dashes.
+    // KIP-848 member IDs have no dashes.
     let member = "\"memberId\":\"";
     let quoted = |at: usize| text[at..].find('"').unwrap_or(0);
     let member_id = text.match_indices(member).map(|(at, _)| at + member.len()).find(|at| quoted(*at) == 22);
@@ -174,7 +175,7 @@ fn ask(java: &mut Java, address: &str, args: &[&str]) -> Result<String, Fault> {
     java.tool(GROUPS_TOOL, &[&["--bootstrap-server", address], args].concat())
 }
 
-/// kafka-consumer-groups: list, describe, reset-offsets, delete-offsets, delete.
+/// Tests `kafka-consumer-groups`: list, describe, reset-offsets, delete-offsets and delete.
 pub(super) fn tool(scene: &Scene<'_>) -> Result<(), Fault> {
     let node = groups::plan(scene)?.start(scene)?;
     scene.java(|java| {
@@ -189,7 +190,7 @@ pub(super) fn tool(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// The tool on the group `readers` of this client, which it deletes in the end.
+/// Runs the tool on the group `readers` with a member of the given client, and finally deletes the group.
 fn tool_on(scene: &Scene<'_>, at: &str, flavour: &'static str, kind: [&str; 2]) -> Result<(), Fault> {
     let [group_type, assignor] = kind;
     let member = Member::start(scene, &java(flavour), (at, "readers", "t"), 1, &[])?;
@@ -227,7 +228,7 @@ fn refused(java: &mut Java, address: &str, args: &[&str], why: &str) -> Result<(
     contains(&format!("{}{}", answer.stdout, answer.stderr), &[why]).during(args.join(" "))
 }
 
-/// Offsets of a group without members: moved by every rule, deleted, and the group with them.
+/// Resets an empty group's offsets with each strategy, deletes them, and then deletes the group.
 fn resets(java: &mut Java, at: &str) -> Result<(), Fault> {
     let reset = |java: &mut Java, how: &[&str], want: &str| {
         let args = [&["--reset-offsets", "--group", "readers", "--topic", "t:0", "--execute"], how].concat();
@@ -242,7 +243,8 @@ fn resets(java: &mut Java, at: &str) -> Result<(), Fault> {
     reset(java, &["--to-latest"], "500")?;
     reset(java, &["--shift-by", "-40"], "460")?;
     reset(java, &["--to-offset", "17"], "17")?;
-    // Record i of partition 0 stands at offset i / 2 and has the timestamp 1700000000000 + 10 i; this is record 200's.
+    // Record `i` of partition 0 is at offset `i / 2` and has timestamp `1700000000000 + 10 * i`. This is the time of
+    // record 200.
     reset(java, &["--to-datetime", "2023-11-14T22:13:22.000+00:00"], "100")?;
     let deleted = ask(java, at, &["--delete-offsets", "--group", "readers", "--topic", "t:1"])?;
     contains(&deleted, &["Successful"])?;
@@ -260,12 +262,12 @@ mod tests {
     use super::{normalised, waits_on};
 
     #[test]
-    fn times_and_ids_are_taken_out() {
+    fn timestamps_and_ids_are_masked() {
         let line = r#"0 CreateTime: 1790 key: {"group":"g"} payload: {"commitTimestamp":1790,"expireTimestamp":-1,"topicId":"abc_-1"}"#;
         let want =
             r#"0 CreateTime: T key: {"group":"g"} payload: {"commitTimestamp":T,"expireTimestamp":-1,"topicId":"I"}"#;
         assert_eq!(normalised(line), want);
-        // An id may itself begin with the letter that stands for ids.
+        // An ID may itself start with the placeholder letter.
         assert_eq!(normalised(r#"{"topicId":"I042W2uEToKgiPnbgu9xAA"}"#), r#"{"topicId":"I"}"#);
         let ids = "one-0b1f7f2e-1111-2222-3333-444455556666 two-0b1f7f2e-1111-2222-3333-444455556666";
         assert_eq!(normalised(ids), "one-I two-I");
@@ -279,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_that_asks_again_is_left_out() {
+    fn only_repeated_waiting_heartbeats_are_filtered() {
         let line = |previous: i32, state: i32| {
             format!(
                 r#"payload: {{"memberEpoch":3,"previousMemberEpoch":{previous},"state":{state},"assignedPartitions":[]}}"#

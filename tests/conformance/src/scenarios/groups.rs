@@ -1,4 +1,5 @@
-//! Consumer groups: members that come, go and die under load, a node that dies under them, and what a group keeps.
+//! Consumer group scenarios: members that join, leave and crash under load, broker crashes, and the state that a group
+//! retains.
 
 use crate::members::{Ends, Flavour, Member, flavours, has_reached, java, judge, partitions_read};
 use conformance::fault::{During, Fault, ensure};
@@ -9,15 +10,14 @@ use conformance::wire;
 
 const TOPIC: &str = "load";
 const PARTITIONS: usize = 6;
-/// Records that the load adds in a second: slow enough for an interpreter on a machine that has other work.
+/// The load in records per second, slow enough for an interpreted client on a busy machine.
 const PER_SECOND: &str = "1000";
-/// Kills of the node, each while a member joins.
+/// The number of times that the node is killed, each while a member is joining.
 const KILLS: usize = 6;
-/// The API that KIP-848 begins with.
+/// The API key of ConsumerGroupHeartbeat (KIP-848).
 const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
-/// A node whose groups are made quickly, and whose members of KIP-848 time out as soon as those of the classic
-/// protocol.
+/// Returns a plan with fast group formation, and a KIP-848 session timeout as short as that of the classic members.
 pub(super) fn plan(scene: &Scene<'_>) -> Result<Plan, Fault> {
     let plan = scene.plan()?;
     Ok([
@@ -32,7 +32,7 @@ pub(super) fn plan(scene: &Scene<'_>) -> Result<Plan, Fault> {
     .fold(plan, |plan, (key, value)| plan.with(key, value)))
 }
 
-/// Whether KIP-848 is served.
+/// Returns whether the broker supports KIP-848.
 pub(super) fn serves_consumer_protocol(node: &Node) -> Result<bool, Fault> {
     let versions = wire::api_versions(&mut wire::connect(&node.address)?)?;
     Ok(versions.iter().any(|row| row.0 == CONSUMER_GROUP_HEARTBEAT))
@@ -45,7 +45,7 @@ fn begin_load(scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
     })
 }
 
-/// Ends the load; where each partition ends.
+/// Stops the load and returns each partition's end offset.
 fn end_load(scene: &Scene<'_>, node: &Node) -> Result<Ends, Fault> {
     let said = scene.java(|java| {
         let stopped = java.peer(&["load-stop"])?;
@@ -61,7 +61,7 @@ fn end_load(scene: &Scene<'_>, node: &Node) -> Result<Ends, Fault> {
     Ok(ends)
 }
 
-/// A group and the members that it has or had.
+/// A group with its current and former members.
 struct Group {
     flavour: Flavour,
     members: Vec<Member>,
@@ -79,7 +79,7 @@ impl Group {
         Ok(())
     }
 
-    /// Until the member `index` has read from `partitions` partitions since `mark`.
+    /// Waits until member `index` has read from `partitions` partitions since `mark`.
     fn until_read(&self, scene: &Scene<'_>, index: usize, mark: usize, partitions: usize) -> Result<(), Fault> {
         let what = format!("reading of {partitions} partitions");
         self.members[index].until(scene, &what, |lines| (partitions_read(&lines[mark..]) >= partitions).then_some(()))
@@ -95,8 +95,7 @@ impl Group {
     }
 }
 
-/// Three members of each client come one after the other, one leaves, one dies; every group reads everything on its
-/// own.
+/// For each client, three members join in turn, one leaves and one crashes. Each group must read all records.
 pub(super) fn join_and_leave(scene: &Scene<'_>) -> Result<(), Fault> {
     let node = plan(scene)?.start(scene)?;
     let flavours = flavours(scene, serves_consumer_protocol(&node)?)?;
@@ -129,7 +128,7 @@ pub(super) fn join_and_leave(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// The node dies while members join and commit; groups go on, and committed offsets never go back.
+/// Kills the node while members join and commit. Groups must continue, and committed offsets must never go backward.
 pub(super) fn node_killed(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = plan(scene)?;
     let mut node = plan.start(scene)?;
@@ -138,7 +137,8 @@ pub(super) fn node_killed(scene: &Scene<'_>) -> Result<(), Fault> {
     begin_load(scene, &node)?;
     for round in 0..KILLS {
         groups.iter_mut().try_for_each(|group| group.join(scene, &node))?;
-        // The number of acks places the kill before, in and after the rebalance that the new member began.
+        // The number of acknowledgements times the kill before, during or after the rebalance that the new member
+        // triggered.
         scene.java(|java| java.peer(&["load-await", &(40 + 130 * (round % 3)).to_string(), "240"]))?;
         node.kill()?;
         node = plan.start(scene)?;
@@ -165,8 +165,8 @@ pub(super) fn node_killed(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// Members of different clients and of both protocols share one group under load: it is upgraded when the first of
-/// KIP-848 joins, and downgraded when the last of those has gone; one of them dies in between.
+/// Members of different clients and both protocols share one group under load. The group is upgraded when the first
+/// KIP-848 member joins and downgraded when the last one leaves. One of them crashes in between.
 pub(super) fn clients_share(scene: &Scene<'_>) -> Result<(), Fault> {
     let node = plan(scene)?.start(scene)?;
     let all = flavours(scene, true)?;
@@ -209,11 +209,11 @@ fn groups_of_type(scene: &Scene<'_>, address: &str, kind: &str) -> Result<String
     scene.java(|java| java.tool(super::admin::GROUPS_TOOL, &args))
 }
 
-/// Kafka takes the data dir over under living members of KIP-848, and gives it back: the log tells either broker what
-/// members have, so that they keep their partitions and read on.
+/// Kafka takes over the data directory while KIP-848 members are running, then hands it back. Each broker recovers the
+/// assignments from the log, so members keep their partitions and continue reading.
 pub(super) fn brokers_change(scene: &Scene<'_>) -> Result<(), Fault> {
     let first = plan(scene)?;
-    // It formats its folder by itself, and from then on has the ports that both brokers share.
+    // The first start formats the directory. After that, the node uses the ports that both brokers share.
     first.start(scene)?.stop()?;
     let first = first.configured();
     let other = if first.kind == Kind::Thalweg { Kind::Kafka } else { Kind::Thalweg };
@@ -252,8 +252,8 @@ pub(super) fn brokers_change(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// A static member comes back to what it had, and nobody else notices (KIP-345); a cooperative one gives away only what
-/// moves (KIP-429); every client can begin at a time.
+/// A static member regains its assignment without a rebalance (KIP-345), a cooperative member revokes only the
+/// partitions that move (KIP-429), and every client can seek to a timestamp.
 pub(super) fn come_back(scene: &Scene<'_>) -> Result<(), Fault> {
     let node = plan(scene)?.start(scene)?;
     scene.java(|java| {
@@ -263,8 +263,8 @@ pub(super) fn come_back(scene: &Scene<'_>) -> Result<(), Fault> {
     static_member(scene, &node)?;
     cooperative_member(scene, &node)?;
     for flavour in flavours(scene, serves_consumer_protocol(&node)?)? {
-        // Record i has the timestamp 1700000000000 + 10 i and stands at offset i / 6 of partition i % 6: this is record
-        // 600's.
+        // Record `i` has timestamp `1700000000000 + 10 * i` and is at offset `i / 6` of partition `i % 6`. This is the
+        // time of record 600.
         let group = format!("{}-seeks", flavour.name);
         let at = (node.address.as_str(), group.as_str(), TOPIC);
         let member = Member::start(scene, &flavour, at, 1, &["seek=1700000006000"])?;
@@ -282,7 +282,7 @@ pub(super) fn come_back(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// The lines of a kind: `assigned`, `revoked`, `generation`.
+/// Returns the sorted lines of one kind, such as `assigned`, `revoked` or `generation`.
 fn of_kind<'a>(lines: &'a [String], kind: &str) -> Vec<&'a str> {
     let mut found: Vec<&str> = lines.iter().map(String::as_str).filter(|line| line.starts_with(kind)).collect();
     found.sort_unstable();
@@ -304,7 +304,7 @@ fn static_member(scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
     has(&goes, 0, PARTITIONS / 2)?;
     has(&stays, mark, PARTITIONS / 2)?;
     let mark = stays.mark(scene)?;
-    // Its client says no goodbye for a static member.
+    // The client sends no LeaveGroup for a static member.
     goes.leave(scene)?;
     let back = start(3, "group.instance.id=goes")?;
     has(&back, 0, PARTITIONS / 2)?;
@@ -337,7 +337,7 @@ fn cooperative_member(scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
     first.leave(scene)
 }
 
-/// The offsets that a group has committed, as Kafka's tool says.
+/// Returns a group's committed offsets as reported by `kafka-consumer-groups`.
 fn committed(scene: &Scene<'_>, address: &str, group: &str) -> Result<Ends, Fault> {
     let args = ["--bootstrap-server", address, "--describe", "--offsets", "--group", group];
     let said = scene.java(|java| java.tool(super::admin::GROUPS_TOOL, &args))?;

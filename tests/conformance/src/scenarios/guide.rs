@@ -1,4 +1,5 @@
-//! The guide, as a reader copies it: every command, and the programs in every language that has a client here.
+//! Runs the guide as a reader would copy it: every command, and the sample programs in every language that has a client
+//! installed.
 
 mod cluster;
 mod queries;
@@ -15,7 +16,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The pages in the order in which they are read: each goes on with what those before have made.
+/// The pages in reading order. Each builds on the state that the earlier ones created.
 const PAGES: [&str; 15] = [
     "start.md",
     "sql.md",
@@ -33,19 +34,19 @@ const PAGES: [&str; 15] = [
     "troubleshoot.md",
     "migrate-node.md",
 ];
-/// The reader is a super user, so that the pages on rights can be followed.
+/// Configs that make the reader a super user, so that the pages on ACLs can be followed.
 pub(super) const AUTHORIZER: [&str; 2] =
     ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"];
-/// A page about a node of its own, which runs from its `sh node` block on.
+/// A page that runs its own node, starting at its `sh node` block.
 const SECURITY: &str = "security.md";
-/// This page's commands are for three machines.
+/// A page whose commands are for three machines.
 const CLUSTER: &str = "cluster.md";
-/// Commands for a machine of one's own: `cargo xtask package --try` runs them on a fresh Debian.
+/// Kinds of blocks that need a dedicated machine. `cargo xtask package --try` runs them on a fresh Debian.
 const ELSEWHERE: [&str; 3] = ["sh debian", "sh upgrade", "sh source"];
 /// Kinds of blocks that are shown and not run.
 const SHOWN: [&str; 3] = ["text", "properties", "csharp"];
 
-/// A node, and the places that stand on the pages for it.
+/// A simulated reader, with the node addresses that replace those in the pages.
 struct Reader<'s> {
     scene: &'s Scene<'s>,
     path: String,
@@ -98,7 +99,7 @@ pub(super) fn works_when_copied(scene: &Scene<'_>) -> Result<(), Fault> {
     cluster::works_when_copied(&reader)
 }
 
-/// The page about security, whose node listens on the port that everybody has, which a test must not take.
+/// Runs the security page. Its node listens on the default port, which a test must not use, so the port is rewritten.
 pub(super) fn security_works_when_copied(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("this is about Thalweg's own guide".to_owned()));
@@ -130,13 +131,13 @@ pub(super) fn security_works_when_copied(scene: &Scene<'_>) -> Result<(), Fault>
     ensure(status.success(), || format!("the end of the node: {status}"))
 }
 
-/// A page with commands that no test runs would be forgotten.
+/// Checks that no page with commands is left untested.
 fn all_pages_are_read() -> Result<(), Fault> {
     let folder = workspace().join("docs/book");
     let mut others = BTreeSet::new();
     for entry in std::fs::read_dir(&folder).during(folder.display())?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        // Pictures are in folders.
+        // Skip the image directories.
         if !name.ends_with(".md") {
             continue;
         }
@@ -183,7 +184,7 @@ impl Reader<'_> {
                 Ok(command)
             }),
             "js" => self.say_lagos(kind, peers::node_script("zstd.mjs"), |zstd| {
-                // Beside the packages, where Node looks for them.
+                // Write the script next to the packages, where Node looks for them.
                 let file = zstd.with_file_name(format!("guide-{}.mjs", std::process::id()));
                 std::fs::write(&file, &text).during(file.display())?;
                 let mut command = Command::new("node");
@@ -218,7 +219,7 @@ impl Reader<'_> {
         Ok(node)
     }
 
-    /// A node of the reader's own, on a port that nobody has.
+    /// Starts and stops the reader's own node, on a free port.
     fn serve(&self, text: &str) -> Result<(), Fault> {
         let text = text.trim().trim_start_matches("./");
         let node = self.start(&format!("{text} --listen 127.0.0.1:0"))?;
@@ -226,7 +227,7 @@ impl Reader<'_> {
         ensure(status.success(), || format!("its end: {status}"))
     }
 
-    /// Runs a program that sends a ride from Lagos and prints what it reads.
+    /// Runs a sample program that produces a ride from Lagos and prints what it consumes.
     fn say_lagos(
         &self,
         language: &str,
@@ -239,7 +240,7 @@ impl Reader<'_> {
     }
 }
 
-/// Ends at the first command that fails.
+/// Builds a shell command that exits at the first failure.
 fn strict_shell(text: &str) -> Command {
     let mut shell = Command::new("bash");
     shell.args(["-euo", "pipefail", "-c", text]);

@@ -1,9 +1,9 @@
-//! Two log dirs, two brokers, and neither is stopped: each is killed under load, and the other kind goes on with what
-//! is there.
+//! Crash takeover with two log directories: each broker is killed under load, and the other implementation continues
+//! from its files.
 //!
-//! Acknowledged records are in the page cache at least, with Kafka too, and outlive the process. The test compares the
-//! records that a producer had acknowledged through all of it, a compacted topic (of which Kafka has left gaps),
-//! configs, committed offsets, and in which log dir (KIP-858) each partition is.
+//! Acknowledged records are at least in the page cache, also with Kafka, and so survive the process. The test verifies
+//! all records acknowledged to a producer, a compacted topic (with gaps left by Kafka), configs, committed offsets, and
+//! each partition's log directory (KIP-858).
 
 use super::crash::end_load;
 use conformance::fault::{During, Fault, ensure};
@@ -14,21 +14,21 @@ use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Takeovers: there and back, twice.
+/// The number of takeovers: there and back, twice.
 const ROUNDS: u32 = 4;
-/// Records that are sent in a second: all of them are read at the end.
+/// The load in records per second. All records are read back at the end.
 const PER_SECOND: &str = "3000";
-/// Partitions of the topic under load: as many as both log dirs have some of.
+/// The partition count of the topic under load, enough to use both log directories.
 const LOADED: &str = "6";
-/// Kafka compacts what is there within a moment, and notes its high watermarks and log starts as often.
+/// Configs that make Kafka compact promptly and checkpoint its high watermarks and log start offsets as often.
 const EAGER: [(&str, &str); 4] = [
     ("log.cleaner.backoff.ms", "100"),
     ("log.cleaner.min.cleanable.ratio", "0.01"),
     ("log.segment.bytes", "1048576"),
     ("num.partitions", "1"),
 ];
-/// Commands that make the data before the first takeover; the group has no members. The records' times are years old,
-/// and retention is longer.
+/// Commands that create the data before the first takeover. The group has no members. Record timestamps are years old,
+/// and retention is longer than that.
 const BEFORE: &[&str] = &[
     "create load 6 retention.ms=-1",
     "create configured 3 retention.ms=999999999999 max.message.bytes=7654321",
@@ -38,7 +38,7 @@ const BEFORE: &[&str] = &[
     "reset watchers configured 0 7",
     "reset watchers configured 2 9",
 ];
-/// Questions that every broker has to answer alike.
+/// Queries for which every broker must return the same results.
 const LOOKS: &[&str] = &[
     "configs configured retention.ms max.message.bytes cleanup.policy",
     "configs compacted retention.ms cleanup.policy min.cleanable.dirty.ratio",
@@ -48,19 +48,19 @@ const LOOKS: &[&str] = &[
     "list made-",
 ];
 
-/// Starts with the broker under test; the other one is Kafka, or the one under test again where that is Kafka.
+/// Starts with the broker under test and alternates with Kafka. If Kafka is under test, it takes over from itself.
 pub(super) fn killed_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = EAGER.iter().fold(scene.plan()?.with_two_log_dirs(), |plan, (key, value)| plan.with(key, value));
     plan.format(scene, &[])?;
     let mut node = plan.start(scene)?;
     let mut java = client(scene, &node)?;
     asked(&mut java, BEFORE)?;
-    // Of a log that was not closed Kafka knows each producer's last batch only: an earlier one that comes again is out
-    // of order to it, and Java's producer then sends it once more under another epoch. So one request at a time.
+    // After an unclean shutdown, Kafka knows only each producer's last batch. It rejects a retry of an earlier batch as
+    // out of order, and the Java producer then resends it under a new epoch. So allow only one request in flight.
     scene.java(|java| java.peer(&["load-start", &node.address, "load", LOADED, PER_SECOND, "1"]))?;
     let mut seen = Seen { answers: looked(&mut java)?, places: BTreeMap::new() };
     for round in 0..ROUNDS {
-        // Different numbers of acks, so that the kills fall at different places.
+        // Vary the number of acknowledgements, so that the kills occur at different points.
         scene.java(|java| java.peer(&["load-await", &(300 + 373 * round).to_string(), "240"]))?;
         node.kill()?;
         seen.places_of(&plan)?;
@@ -82,7 +82,7 @@ pub(super) fn killed_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(dirs.len() == 2, || format!("both log dirs were to be used: {:?}", seen.places))
 }
 
-/// The answers and places before the last takeover.
+/// The query results and partition locations before the last takeover.
 struct Seen {
     answers: Vec<String>,
     /// The log dir of each partition.
@@ -92,7 +92,7 @@ struct Seen {
 impl Seen {
     fn answers_of(&self, java: &mut TablePeer, when: &str) -> Result<(), Fault> {
         let until = now() + CLIENT_DEADLINE;
-        // A coordinator reads its groups when it begins to lead them.
+        // Retry, because a new coordinator must first load its groups.
         let mut answers = looked(java)?;
         while answers != self.answers && now() < until {
             answers = looked(java)?;
@@ -101,7 +101,7 @@ impl Seen {
         ensure(answers == self.answers, || format!("{when}: before and after, {apart:?}"))
     }
 
-    /// A partition is in one log dir, and stays there.
+    /// Checks that each partition is in exactly one log directory and has not moved.
     fn places_of(&mut self, plan: &Plan) -> Result<(), Fault> {
         let mut places = BTreeMap::new();
         for dir in [&plan.data].into_iter().chain(&plan.second) {
@@ -120,7 +120,7 @@ impl Seen {
     }
 }
 
-/// The folders of partitions in a log dir.
+/// Returns the names of the partition directories in a log directory.
 fn partitions(dir: &Path) -> Result<Vec<String>, Fault> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).during(dir.display())? {
@@ -137,7 +137,7 @@ fn client(scene: &Scene<'_>, node: &Node) -> Result<TablePeer, Fault> {
     TablePeer::start("java", &node.address, &[], &scene.folder)
 }
 
-/// The commands by Java's client, none of which may be refused.
+/// Runs commands with the Java client, and fails if any returns an error.
 fn asked(java: &mut TablePeer, commands: &[&str]) -> Result<Vec<String>, Fault> {
     let mut all = Vec::new();
     for command in commands {
@@ -152,7 +152,8 @@ fn asked(java: &mut TablePeer, commands: &[&str]) -> Result<Vec<String>, Fault> 
     Ok(all)
 }
 
-/// Of the compacted topic the last values only: a broker may compact it at any time.
+/// Runs the queries. For the compacted topic, returns only each key's last value, because a broker may compact it at
+/// any time.
 fn looked(java: &mut TablePeer) -> Result<Vec<String>, Fault> {
     let mut answers = asked(java, LOOKS)?;
     let records = asked(java, &["offsets compacted 0"])?;
@@ -167,7 +168,7 @@ fn looked(java: &mut TablePeer) -> Result<Vec<String>, Fault> {
     Ok(answers)
 }
 
-/// Adds this round's changes: a topic, a config, an offset, and newer values of old keys.
+/// Applies this round's changes: a topic, a config, an offset, and new values for existing keys.
 fn changed(java: &mut TablePeer, round: u32) -> Result<(), Fault> {
     let commands = [
         format!("create made-{round} 2 retention.ms={}", 999_999_999_990_u64 + u64::from(round)),
@@ -180,11 +181,11 @@ fn changed(java: &mut TablePeer, round: u32) -> Result<(), Fault> {
     asked(java, &commands.each_ref().map(String::as_str)).map(|_| ())
 }
 
-/// Until an older value of a key is gone, which leaves a gap between offsets.
+/// Waits until compaction has removed an older value of a key, leaving an offset gap.
 fn await_compacted(java: &mut TablePeer) -> Result<(), Fault> {
     let until = now() + CLIENT_DEADLINE;
     loop {
-        // The active segment is not compacted; an append after `segment.ms` begins another.
+        // The active segment is not compacted. An append after `segment.ms` rolls a new one.
         let more =
             asked(java, &["send compacted partition=0;key=roll;value=x", "digest compacted 1", "offsets compacted 0"])?;
         let count = |prefix: &str, at: usize| -> Option<u64> {

@@ -1,4 +1,4 @@
-//! Kafka over HTTP, where requests are shorter than what they begin.
+//! Scenarios for the HTTP services, including operations that outlive the request that started them.
 
 use super::commands::program;
 use super::login::{VALIDATOR, provider};
@@ -11,10 +11,11 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
-/// Requests for records, each for a tenth of a second. A member joins its group in half a second.
+/// The maximum number of polls, each of 100 ms. A member takes 500 ms to join its group.
 const ASKED_MAX: usize = 100;
 
-/// A member joins though each request ends before it has, and records go to a topic that was deleted and is made again.
+/// A REST consumer joins its group even though each request times out first, and records can be produced to a topic
+/// that was deleted and re-created.
 pub(super) fn outlasts_its_requests(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no REST proxy".to_owned()));
@@ -54,10 +55,10 @@ pub(super) fn outlasts_its_requests(scene: &Scene<'_>) -> Result<(), Fault> {
     fail("the member has no records".to_owned())
 }
 
-/// The class in JAAS lines of PLAIN.
+/// The login module for PLAIN in JAAS configs.
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
-/// Configs of a node with the users admin, who may do everything, and alice.
+/// Returns the configs of a node with the users admin (a super user) and alice.
 pub(super) fn with_users() -> [String; 8] {
     let users = r#"username="admin" password="a:dmin" user_admin="a:dmin" user_alice="ali""#;
     [
@@ -76,7 +77,7 @@ pub(super) fn with_users() -> [String; 8] {
 /// A content type and a body.
 type Sent = Option<(&'static str, &'static str)>;
 
-/// Requests to the console: a user, a path, a body, and the status of the answer.
+/// Console requests: the user, path, body and expected status.
 const CONSOLE: [(&str, &str, Sent, &str); 7] = [
     ("", "/topics", None, "200"),
     ("", "/api/topics", None, "401"),
@@ -84,12 +85,12 @@ const CONSOLE: [(&str, &str, Sent, &str); 7] = [
     ("alice:ali", "/api/topics/rides", None, "200"),
     ("alice:ali", "/api/topics/fares", None, "403"),
     ("admin:a:dmin", "/api/topics/fares", None, "200"),
-    // Without the header that no other site can send along.
+    // Rejected because it lacks the anti-CSRF header.
     ("admin:a:dmin", "/api/topics", Some(("application/json", r#"{"name": "forged"}"#)), "403"),
 ];
 
-/// The status of a request to a service whose certificate this authority has signed. `user` has a name and a password,
-/// or a token after `Bearer`.
+/// Returns the HTTP status of a request to a service whose certificate is signed by `ca`. `user` is either a name and
+/// password, or `Bearer` and a token.
 fn status_of(user: &str, address: &str, path: &str, body: Option<(&str, &str)>, ca: &Path) -> Result<String, Fault> {
     let mut command = Command::new("curl");
     command.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", &format!("{address}{path}"), "--cacert"]).arg(ca);
@@ -101,16 +102,16 @@ fn status_of(user: &str, address: &str, path: &str, body: Option<(&str, &str)>, 
     if let Some((kind, body)) = body {
         command.args(["-H", &format!("Content-Type: {kind}"), "-d", body]);
     }
-    // It ends with an error when there is no answer, and says 000.
+    // Without a response, curl fails and prints 000.
     run_any(&mut command, CLIENT_DEADLINE).map(|said| said.text())
 }
 
-/// Configs of a store in a PEM file.
+/// Returns the configs for a key store or trust store in a PEM file.
 fn pem(store: &str, file: &Path) -> String {
     format!("ssl.{store}.type=PEM\nssl.{store}.location={}\n", file.display())
 }
 
-/// Asks Postgres' port for TLS, and for a user who has no password there.
+/// Connects to the Postgres port over TLS as a user who has no password there, and expects authentication to fail.
 fn turned_away_by_postgres(scene: &Scene<'_>, port: u16, ca: &Path) -> Result<(), Fault> {
     let Some(psql) = scene.peer("psql", peers::psql())? else { return Ok(()) };
     let mut psql = Command::new(psql);
@@ -120,7 +121,7 @@ fn turned_away_by_postgres(scene: &Scene<'_>, port: u16, ca: &Path) -> Result<()
     ensure(said.contains("password authentication failed"), || format!("a stranger with TLS hears: {said}"))
 }
 
-/// A node with users, TLS, and all services over HTTP; and its address.
+/// Starts a node with users, TLS and all HTTP services. Returns its process and address.
 fn protected_node(
     scene: &Scene<'_>,
     services: [&str; 3],
@@ -156,8 +157,8 @@ fn protected_node(
     Ok((node, address.replace("127.0.0.1", "localhost")))
 }
 
-/// Users of HTTP are those of the cluster: their passwords are checked, their rights hold, and what they do is in the
-/// audit log. TLS is that of the brokers, and a certificate that is replaced holds for the next connection.
+/// The HTTP services use the cluster's users: passwords are checked, ACLs apply, and actions are audited. They share
+/// the brokers' TLS settings, and a replaced certificate applies to the next connection.
 pub(super) fn has_the_clusters_users(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no REST proxy".to_owned()));
@@ -234,7 +235,8 @@ fn tells_of_a_refusal(audit: &Path) -> Result<(), Fault> {
     ensure(audit.lines().any(is_told), || format!("the audit log lacks a refusal: {audit}"))
 }
 
-/// A page follows a topic, and goes on where it was; each service describes what it serves, and nothing else.
+/// A web page can stream a topic as server-sent events and resume where it left off. Each service's OpenAPI document
+/// describes only what it serves.
 pub(super) fn events_and_documents(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no REST proxy".to_owned()));
@@ -283,7 +285,8 @@ pub(super) fn events_and_documents(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(status.success(), || format!("the end of the node: {status}"))
 }
 
-/// A well-known validator takes both documents, and each call that the proxy's has is served.
+/// Checks that a standard OpenAPI validator accepts both documents, and that every operation in the proxy's document is
+/// served.
 fn documents(scene: &Scene<'_>, registry: &str, (proxy, cluster): (&str, &str)) -> Result<(), Fault> {
     let python = peers::python()?;
     for address in [registry, proxy] {
@@ -300,7 +303,7 @@ fn documents(scene: &Scene<'_>, registry: &str, (proxy, cluster): (&str, &str)) 
     for (path, methods) in document["paths"].as_object().into_iter().flatten() {
         for method in methods.as_object().into_iter().flatten().map(|(method, _)| method.to_ascii_uppercase()) {
             if path.ends_with("/records") && method == "GET" && path.starts_with("/v3") {
-                // It goes on for ever, and was followed before.
+                // This endpoint streams forever, and was tested above.
                 continue;
             }
             let path = path.replace("{cluster}", cluster).replace("{topic}", "rides").replace("{partition}", "0");

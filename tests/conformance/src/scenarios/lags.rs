@@ -1,5 +1,5 @@
-//! Situations in which most monitors give a group a wrong lag. The command, the metrics and the console's page have to
-//! say how many records the group can read.
+//! Cases in which most monitoring tools report the wrong consumer lag. The CLI, the metrics and the console must all
+//! report the number of records that the group can actually read.
 
 use super::commands::program;
 use conformance::fault::{During, Fault, ensure};
@@ -13,8 +13,8 @@ use serde_json::Value;
 use std::io::Write;
 use std::process::Command;
 
-/// A group, whose topic has its name; commands of the table's peers; and the records that it can read then. `30*WORD`
-/// is a word thirty times.
+/// Each case: a group whose topic has the same name, the peer commands that set it up, and the expected lag. `30*WORD`
+/// repeats a word thirty times.
 const SITUATIONS: &[(&str, &[&str], u64)] = &[
     ("behind", &["create behind 1", "fill behind 100 10", "reset behind behind 0 40"], 60),
     ("cut", &["create cut 1", "fill cut 100 10", "reset cut cut 0 50", "cut cut 0 80"], 20),
@@ -154,7 +154,7 @@ pub(super) fn are_true_everywhere(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(status.success(), || format!("the end of the node: {status}"))
 }
 
-/// A command with `30*WORD` written out.
+/// Expands repetitions such as `30*WORD` in a command.
 fn repeated(command: &str) -> String {
     let words = command.split(' ').flat_map(|word| {
         let (count, one) =
@@ -164,12 +164,12 @@ fn repeated(command: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// A member of a streams group (KIP-1071) joins, or leaves with epoch -1. It reads the topic of the group's name.
-/// Kafka's library has such members only within a whole application.
+/// Sends a streams group heartbeat (KIP-1071) that joins, or leaves with epoch -1. The member reads the topic with the
+/// group's name. Kafka's library only creates such members within a full application.
 fn heartbeat(address: &str, group: &str, epoch: i32) -> Result<(), Fault> {
     let text = |text: &str| [&[u8::try_from(text.len() + 1).unwrap_or(u8::MAX)], text.as_bytes()].concat();
     let number = |number: i32| number.to_be_bytes().to_vec();
-    // Null, and lists of one and of no element, in their compact forms.
+    // The compact encodings of null, a one-element list and an empty list.
     let (null, one, none) = (vec![0_u8], vec![2_u8], vec![1_u8]);
     let reads = [text("0"), one.clone(), text(group), [none.as_slice(); 5].concat(), null.clone()].concat();
     let topology = if epoch < 0 { vec![0xff] } else { [vec![1], number(0), one, reads, null.clone()].concat() };
@@ -191,6 +191,6 @@ fn heartbeat(address: &str, group: &str, epoch: i32) -> Result<(), Fault> {
     let mut stream = wire::connect(address)?;
     stream.write_all(&wire::frame(88, 0, 5, &body.concat())).during("a heartbeat")?;
     let answer = wire::read_frame(&mut stream)?;
-    // Correlation id, tags, throttle time, and the error.
+    // The error code follows the correlation ID, tagged fields and throttle time.
     ensure(answer.get(9..11) == Some(&[0, 0]), || format!("a streams group answers {answer:?}"))
 }

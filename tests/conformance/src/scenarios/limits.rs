@@ -1,5 +1,4 @@
-//! Limits that a client or an operator sets: small fetches, waiting fetches, large batches, too many or too quiet
-//! connections.
+//! Client and operator limits: small fetches, long-poll fetches, large batches, and too many or idle connections.
 
 use crate::text;
 use conformance::fault::{During, Fault, ensure};
@@ -11,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// `kcat -b ADDRESS -t TOPIC -p 0` with these further words.
+/// Builds `kcat -b ADDRESS -t TOPIC -p 0` with the `further` arguments.
 fn kcat(kcat: &Path, address: &str, topic: &str, further: &[&str]) -> Command {
     let mut command = Command::new(kcat);
     command.args(["-b", address, "-t", topic, "-p", "0"]).args(further);
@@ -23,7 +22,7 @@ fn text_file(scene: &Scene<'_>, name: &str, bytes: u64) -> Result<PathBuf, Fault
     text::write(&path, bytes).map(|_| path)
 }
 
-/// A batch larger than what the fetch asks for comes all the same, or a consumer would stand still for ever.
+/// A batch larger than the fetch size limit is still returned. Otherwise a consumer would be stuck forever.
 pub(super) fn small_fetches(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = peers::kcat()?;
     let node = scene.plan()?.start(scene)?;
@@ -37,8 +36,8 @@ pub(super) fn small_fetches(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// A node that may open 500 files stops cleanly with 150 written partitions: their flush, several files each, is made
-/// in groups.
+/// A node limited to 500 open files shuts down cleanly with 150 dirty partitions, because it flushes them, with several
+/// files each, in groups.
 pub(super) fn descriptors(scene: &Scene<'_>) -> Result<(), Fault> {
     let (program, thalweg) = (peers::kcat()?, peers::thalweg()?);
     let mut command = Command::new("sh");
@@ -56,7 +55,7 @@ pub(super) fn descriptors(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(status.success(), || format!("SIGTERM ended it with {status}"))
 }
 
-/// A fetch at the log end that may wait for minutes is answered when a record comes, well before.
+/// A fetch at the log end with a wait of minutes returns as soon as a record arrives.
 pub(super) fn waiting_fetch(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = peers::kcat()?;
     let node = scene.plan()?.start(scene)?;
@@ -68,7 +67,7 @@ pub(super) fn waiting_fetch(scene: &Scene<'_>) -> Result<(), Fault> {
     produce(&first)?;
     let wait = ["-C", "-o", "beginning", "-u", "-X", "fetch.wait.max.ms=290000", "-X", "socket.timeout.ms=300000"];
     let consumer = Running::start(&mut kcat(&program, &node.address, "t", &wait), &scene.path("consumer.log"))?;
-    // From here on it fetches at the log end.
+    // From here on, the consumer fetches at the log end.
     consumer.await_line(CLIENT_DEADLINE, |line| (line == "first").then_some(()))?;
     let second = scene.path("second.txt");
     std::fs::write(&second, "second\n").during(second.display())?;
@@ -82,7 +81,7 @@ pub(super) fn waiting_fetch(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// Refused where the topic says so, taken where the topic allows more.
+/// A large batch is rejected or accepted according to the topic's `max.message.bytes`.
 pub(super) fn oversized_batch(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = peers::kcat()?;
     let node = scene.plan()?.start(scene)?;
@@ -102,7 +101,7 @@ pub(super) fn oversized_batch(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// `connections.max.idle.ms`: a connection without requests is closed; one with requests is not.
+/// `connections.max.idle.ms` closes an idle connection but not an active one.
 pub(super) fn idle_connections(scene: &Scene<'_>) -> Result<(), Fault> {
     let idle_max = Duration::from_secs(2);
     let node = scene.plan()?.with("connections.max.idle.ms", "2000").start(scene)?;
@@ -111,12 +110,12 @@ pub(super) fn idle_connections(scene: &Scene<'_>) -> Result<(), Fault> {
     let pause = Duration::from_millis(300);
     idle.set_read_timeout(Some(pause)).during("read timeout")?;
     let (until, mut asked) = (now() + CLIENT_DEADLINE, now());
-    // Its read times out while the connection is open: the pause between two requests of the busy one.
+    // While the idle connection is open, its read timeout paces the requests on the active one.
     while expect_close(&mut idle).is_err() {
         ensure(now() < until, || "an idle connection stays open".to_owned())?;
         let before = std::mem::replace(&mut asked, now());
         if let Err(fault) = api_versions(&mut busy) {
-            // On a machine that is busy itself, the pause may have been longer than it was meant to be.
+            // On a loaded machine, the pause may have exceeded the idle timeout.
             ensure(now() - before >= idle_max, || format!("a connection that is in use: {fault:?}"))?;
             busy = connect(&node.address)?;
         }
@@ -124,7 +123,7 @@ pub(super) fn idle_connections(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// `max.connections.per.ip`: what is over is refused, what is there goes on, and room that is made can be used.
+/// `max.connections.per.ip` rejects excess connections, keeps existing ones, and frees slots when connections close.
 pub(super) fn connections_per_ip(scene: &Scene<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.with("max.connections.per.ip", "20").start(scene)?;
     let mut open = Vec::new();

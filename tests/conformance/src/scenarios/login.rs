@@ -1,4 +1,4 @@
-//! Real clients show who they are: by certificate, password and token, all over TLS. Wrong ones are told so.
+//! Real clients authenticate over TLS with certificates, passwords and tokens. Wrong credentials get a clear error.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -16,22 +16,23 @@ use std::process::Command;
 
 const PASSWORD: &str = "alice-secret";
 const TOKEN_KEY: &str = "key-of-the-tokens";
-/// How a client may come: without a name, and as alice. The first two have listeners of their own.
+/// The connection methods: anonymous TLS, and then each way to authenticate as alice. The first two have their own
+/// listeners.
 const METHODS: [&str; 6] = ["tls", "mtls", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
-/// The class that makes Kafka check signatures of tokens.
+/// The callback handler that makes Kafka verify token signatures.
 pub(super) const VALIDATOR: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
 
-/// A client as a program whose last arguments are METHOD ADDRESS TOPIC FOLDER SECRET.
+/// A client program whose last arguments are METHOD ADDRESS TOPIC FOLDER SECRET.
 struct Client {
     name: &'static str,
     program: PathBuf,
     first: Vec<String>,
 }
 
-/// A node with a listener for everybody, one for certificates, and one for everything else.
+/// The credentials and listener addresses of a node with a TLS listener, an mTLS listener and a SASL listener.
 struct Place {
     folder: PathBuf,
-    /// Alice's certificate in it is another authority's.
+    /// A directory in which alice's certificate is signed by another CA.
     forged: PathBuf,
     forged_token: String,
     everybody: String,
@@ -61,7 +62,8 @@ pub(super) fn clients_log_in(scene: &Scene<'_>) -> Result<(), Fault> {
             "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,CERTIFICATES:SSL,PASSWORDS:SASL_SSL,EVERYBODY:SSL",
         );
     let plan = with_users(plan, &folder);
-    // Below 10 s kafkajs logs in before each request. Kafka 4.4.0 refuses that, so that kafkajs cannot use it then.
+    // Below 10 s, kafkajs reauthenticates before each request. Kafka 4.4.0 rejects that, so kafkajs cannot use it with
+    // such a setting.
     let reauth_ms = if plan.kind == Kind::Thalweg { "9000" } else { "0" };
     let plan = plan.with("listener.name.passwords.connections.max.reauth.ms", reauth_ms);
     let credential = |hash: &str| format!("SCRAM-SHA-{hash}=[name=alice,password={PASSWORD}]");
@@ -86,7 +88,7 @@ pub(super) fn clients_log_in(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// Shows the certificate of the node, and lets alice in by password and by the tokens of an identity provider.
+/// Configures the node's certificate, and lets alice authenticate with a password or an identity provider's token.
 fn with_users(plan: Plan, folder: &str) -> Plan {
     let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
@@ -113,8 +115,7 @@ fn with_users(plan: Plan, folder: &str) -> Plan {
         .with("group.initial.rebalance.delay.ms", "0")
 }
 
-/// S45: what is secret stands in no line of the log at any level, in no core file, and in no file that every user of
-/// the machine may read.
+/// S45: secrets appear in no log line at any level, in no core dump, and in no world-readable file.
 fn s45_secrets_are_kept(node: &Node, place: &Place, data: &Path) -> Result<(), Fault> {
     let pem = std::fs::read_to_string(place.folder.join("node-1.pem")).during("the node's key")?;
     let key = pem.lines().skip_while(|line| !line.contains("PRIVATE KEY")).nth(1).unwrap_or_default();
@@ -169,8 +170,9 @@ impl Client {
         run(&mut self.command(place, &place.folder, method, secret), CLIENT_DEADLINE).map(drop)
     }
 
-    /// A wrong password is told in Kafka's words, which each client passes on but kafka-python: it tries until its time
-    /// is over. So all go at once. For certificates and tokens each client has words of its own, the same on Kafka.
+    /// Checks that wrong credentials are rejected. Every client passes on Kafka's message for a wrong password, except
+    /// kafka-python, which retries until it times out; all attempts therefore run concurrently. For certificates and
+    /// tokens, each client has its own message, the same as with Kafka.
     fn is_refused(&self, place: &Place) -> Result<(), Fault> {
         let (known, forged) = (&place.folder, &place.forged);
         let wrong = [
@@ -194,7 +196,7 @@ impl Client {
 }
 
 impl Place {
-    /// Certificates of our own making, and a provider of tokens.
+    /// Generates certificates and a token provider.
     fn new(scene: &Scene<'_>) -> Result<Place, Fault> {
         let (folder, forged) = (scene.path("security"), scene.path("forged"));
         for folder in [&folder, &forged] {
@@ -205,14 +207,14 @@ impl Place {
         }
         let folder = std::fs::canonicalize(&folder).during(folder.display())?;
         let (token, forged_token) = (provider(&folder.join("keys.json"))?, provider(&forged.join("keys.json"))?);
-        // It knows whom it talks to, and is a stranger itself.
+        // The forged client trusts the node's CA, but the node does not trust its certificate.
         std::fs::copy(folder.join("ca.pem"), forged.join("ca.pem")).during("copying the authority")?;
         let [everybody, certificates, passwords] = [const { String::new() }; 3];
         Ok(Place { folder, forged, forged_token, everybody, certificates, passwords, token })
     }
 }
 
-/// Makes an identity provider's key, writes its public half to `path`, and returns a token for alice.
+/// Generates an identity provider's key, writes the public key to `path`, and returns a token for alice.
 pub(super) fn provider(path: &Path) -> Result<String, Fault> {
     let failed = |_| Fault::Failed("a key for tokens cannot be made".to_owned());
     let (random, algorithm) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
@@ -225,7 +227,7 @@ pub(super) fn provider(path: &Path) -> Result<String, Fault> {
         r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"one","use":"sig","alg":"ES256","x":"{x}","y":"{y}"}}]}}"#
     );
     std::fs::write(path, keys).during(path.display())?;
-    // From 2023 to 2096: no test should fail for its date.
+    // Valid from 2023 to 2096, so that no test fails because of the date.
     let claims =
         r#"{"sub":"alice","aud":"kafka","iss":"https://id.example","scope":"x","iat":1700000000,"exp":4000000000}"#;
     let encoded = [r#"{"alg":"ES256","kid":"one","typ":"JWT"}"#, claims].map(|part| URL_SAFE_NO_PAD.encode(part));
@@ -234,8 +236,8 @@ pub(super) fn provider(path: &Path) -> Result<String, Fault> {
     Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
 }
 
-/// kcat by certificate and by password. Debian's has an older librdkafka, whose SCRAM neither Kafka 4 nor this node
-/// accepts.
+/// Tests kcat with a certificate and a password. Debian's kcat has an older librdkafka, whose SCRAM neither Kafka 4 nor
+/// Thalweg accepts.
 fn kcat(scene: &Scene<'_>, place: &Place) -> Result<(), Fault> {
     let Some(program) = scene.peer("kcat", peers::kcat())? else { return Ok(()) };
     let file = |name: &str| place.folder.join(name).display().to_string();
@@ -264,7 +266,7 @@ fn kcat(scene: &Scene<'_>, place: &Place) -> Result<(), Fault> {
     ensure(!said.status.success() && said.stderr.contains("Invalid username or password"), || said.stderr.clone())
 }
 
-/// A Java client with a provider's token. It reads it only from a file that its own JVM is allowed.
+/// Tests a Java client with a bearer token. It runs in its own JVM, which must be allowed to read the token file.
 fn java_by_bearer_token(place: &Place) -> Result<(), Fault> {
     let (token, config) = (place.folder.join("token.jwt"), place.folder.join("oauth.properties"));
     std::fs::write(&token, &place.token).during(token.display())?;
@@ -284,7 +286,7 @@ fn java_by_bearer_token(place: &Place) -> Result<(), Fault> {
     ensure(said.text().contains("logins"), || format!("with a bearer token: {}", said.stderr))
 }
 
-/// Kafka's own tools, with the configuration that `thalweg security` writes, and with SCRAM.
+/// Tests Kafka's own tools with the configuration that `thalweg security` writes, and with SCRAM.
 fn java_tools(scene: &Scene<'_>, place: &Place) -> Result<(), Fault> {
     if scene.peer("java-tools", peers::kafka_jars())?.is_none() {
         return Ok(());
@@ -326,7 +328,7 @@ fn java_tools(scene: &Scene<'_>, place: &Place) -> Result<(), Fault> {
     ensure(described.contains("SCRAM-SHA-256=iterations=8192"), || described.clone())
 }
 
-/// `kafka-acls`: a right is given, shown, and taken back.
+/// Adds, lists and removes an ACL with `kafka-acls`.
 fn acls(scene: &Scene<'_>, place: &Place, config: &str) -> Result<(), Fault> {
     let ask = |further: &[&str]| {
         let args = [&["--bootstrap-server", &place.passwords, "--command-config", config], further].concat();
@@ -342,14 +344,14 @@ fn acls(scene: &Scene<'_>, place: &Place, config: &str) -> Result<(), Fault> {
     ensure(!listed.contains(shown), || format!("the right is still there: {listed}"))
 }
 
-/// `kafka-delegation-tokens`, and a login by what it has made.
+/// Tests `kafka-delegation-tokens`, and authenticates with the token that it creates.
 fn delegation_tokens(scene: &Scene<'_>, place: &Place, config: &str) -> Result<(), Fault> {
     let ask = |further: &[&str]| {
         let args = [&["--bootstrap-server", &place.passwords, "--command-config", config], further].concat();
         scene.java(|java| java.tool("org.apache.kafka.tools.DelegationTokenCommand", &args))
     };
     let made = ask(&["--create", "--max-life-time-period", "-1", "--renewer-principal", "User:bob"])?;
-    // A line of a table: id, secret, owner, requester, renewers and times.
+    // The table row has the token ID, HMAC, owner, requester, renewers and times.
     let row = made.lines().find(|line| line.contains("User:alice")).unwrap_or_default();
     let mut words = row.split_whitespace();
     let (Some(id), Some(hmac)) = (words.next(), words.next()) else { return fail(format!("no token: {made}")) };
@@ -375,7 +377,7 @@ fn delegation_tokens(scene: &Scene<'_>, place: &Place, config: &str) -> Result<(
     ensure(!described.contains(&id), || format!("the token is still there: {described}"))
 }
 
-/// `thalweg token`, whose output is what a client's configuration needs.
+/// Tests `thalweg token`, whose output can be used directly in a client configuration.
 fn own_tokens(place: &Place, config: &str) -> Result<(), Fault> {
     let ask = |words: &[&str], config: &str| {
         let mut command = Command::new(peers::thalweg()?);

@@ -1,4 +1,5 @@
-//! Mistakes of an operator who sets up a cluster. Each gets a message with its cause, and none passes for success.
+//! Operator mistakes during cluster setup. Each must produce a message that names the cause, and none may appear to
+//! succeed.
 
 use super::commands::{Cli, contains, program};
 use conformance::fault::{During, Fault, ensure};
@@ -8,7 +9,8 @@ use conformance::rig::Scene;
 
 const GIVES_UP: &str = "initial.broker.registration.timeout.ms";
 
-/// Node 1 is a controller alone and the only voter of a dynamic quorum. Node 2 is a broker alone.
+/// Two nodes: node 1 is a dedicated controller and the only voter of a dynamic quorum, and node 2 is a dedicated
+/// broker.
 struct Pair {
     plan: Plan,
     controller: Running,
@@ -19,7 +21,7 @@ struct Pair {
 impl Pair {
     fn start(scene: &Scene<'_>) -> Result<Pair, Fault> {
         let plan = as_controller(scene.plan_of(Kind::Thalweg)?.configured());
-        // A busy machine must not cost the broker its session.
+        // The broker's session must not expire on a busy machine.
         let plan = plan.with("broker.session.timeout.ms", "3600000");
         plan.format(scene, &[])?;
         let controller = ready(scene, &plan)?;
@@ -67,10 +69,11 @@ pub(super) fn other_cluster(scene: &Scene<'_>) -> Result<(), Fault> {
     ends_with(stranger.launch(scene)?, &format!("{} belongs to another cluster", for_controllers(&pair.plan)))
 }
 
-/// The quorum's thread panics rather than cut committed records. The broker used to go on without that thread.
+/// The Raft thread panics rather than truncate committed records, and the broker must then exit. It used to keep
+/// running without that thread.
 pub(super) fn controller_formatted_anew(scene: &Scene<'_>) -> Result<(), Fault> {
     let pair = Pair::start(scene)?;
-    // With so many records the broker's log is the longer one, however late it fetches.
+    // This many records keep the broker's log longer than the new controller's, however late it fetches.
     pair.cli.text(&["topic", "create", "t", "--partitions", "200"])?;
     pair.controller.kill()?;
     std::fs::remove_dir_all(&pair.plan.data).during("the controller's data")?;
@@ -125,7 +128,7 @@ pub(super) fn absent_nodes(scene: &Scene<'_>) -> Result<(), Fault> {
     broker.await_line(CLIENT_DEADLINE, |line| names_it(line).then_some(()))
 }
 
-/// A formatted broker that looks for its quorum at `controller`.
+/// Returns a formatted broker that bootstraps its quorum from `controller`.
 fn broker_of(scene: &Scene<'_>, controller: &Plan, id: &str) -> Result<Plan, Fault> {
     let plan = as_broker(joining(scene, controller, id)?);
     plan.format(scene, &["--no-initial-controllers"])?;
@@ -157,7 +160,7 @@ fn ready(scene: &Scene<'_>, plan: &Plan) -> Result<Running, Fault> {
     Ok(running)
 }
 
-/// The node ends by itself, fails, and says `why`.
+/// Checks that the node exits on its own with status 1 and prints `why`.
 fn ends_with(node: Running, why: &str) -> Result<(), Fault> {
     node.await_end(CLIENT_DEADLINE)?;
     contains(&node.said(), &[why])?;

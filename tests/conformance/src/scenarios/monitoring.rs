@@ -1,4 +1,4 @@
-//! The board and the alerts that we ship, with Prometheus between them and a node: every query has data.
+//! Tests the shipped dashboard and alerts with a real Prometheus that scrapes a node. Every query must return data.
 
 use super::commands::{Cli, program};
 use super::observe::{free, get};
@@ -13,7 +13,7 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-/// The names of metrics in alerts begin with one of these.
+/// The prefixes of metric names in the alerts.
 const PREFIXES: [&str; 4] = ["kafka_", "thalweg_", "process_", "up"];
 
 pub(super) fn board_and_alerts(scene: &Scene<'_>) -> Result<(), Fault> {
@@ -65,7 +65,8 @@ fn promtool_accepts(scene: &Scene<'_>, bin: &Path, metrics: &str) -> Result<(), 
     run(Command::new(promtool).args(["check", "metrics"]).stdin(file), CLIENT_DEADLINE).map(drop)
 }
 
-/// Prometheus with our alerts, reading from the node many times a second; with its address.
+/// Starts Prometheus with the shipped alerts, scraping the node several times per second. Returns its process and
+/// address.
 fn start(scene: &Scene<'_>, bin: &Path, metrics: &str) -> Result<(Running, String), Fault> {
     let (config, address) = (scene.path("prometheus.yml"), free(scene)?);
     let rules = workspace().join("packaging/monitoring/alerts.yml");
@@ -86,7 +87,7 @@ fn start(scene: &Scene<'_>, bin: &Path, metrics: &str) -> Result<(Running, Strin
 
 fn ask(address: &str, path: &str) -> Result<Value, Fault> {
     let (status, body) = get(address, &format!("/api/v1/{path}"))?;
-    // A long answer comes in pieces, each with its length before it.
+    // A long response is chunked, so drop the chunk lengths.
     let json = body.split("\r\n").filter(|piece| piece.len() > 8 || piece.starts_with('{')).collect::<String>();
     self::json(&format!("{path}: {status}"), &json)
 }
@@ -95,7 +96,7 @@ fn json(what: &str, text: &str) -> Result<Value, Fault> {
     serde_json::from_str(text).map_err(|error| Fault::Failed(format!("{what}: {error}: {text}")))
 }
 
-/// Every `expr` of the board.
+/// Collects every `expr` in the dashboard.
 fn collect(value: &Value, queries: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
@@ -107,7 +108,7 @@ fn collect(value: &Value, queries: &mut BTreeSet<String>) {
     }
 }
 
-/// The metrics that alerts name.
+/// Returns the metric names that the alerts use.
 fn names(alerts: &str) -> BTreeSet<String> {
     let is_name = |word: &&str| PREFIXES.iter().any(|prefix| word.starts_with(prefix));
     let lines = alerts.lines().skip_while(|line| !line.contains("rules:"));

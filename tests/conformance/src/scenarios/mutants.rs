@@ -1,8 +1,8 @@
-//! Tests of the rig: a broker that is broken in one way, and each client's row must fail, for that reason and at that
-//! step.
+//! Mutation tests of the harness: with a broker that has one specific fault, each client's table row must fail for that
+//! reason and at that step.
 //!
-//! The proxy breaks it (`tests/conformance/src/proxy.rs`); the wrong hash is a client with another partitioner. Each
-//! has its control: the same rows through an honest proxy, which all clients pass.
+//! The proxy injects the faults (`tests/conformance/src/proxy.rs`), except for the wrong hash, which is a client with
+//! another partitioner. As a control, all clients must pass the same rows through a fault-free proxy.
 
 use super::table;
 use conformance::fault::{During, Fault, ensure, fail};
@@ -23,10 +23,10 @@ const HEADERS: &str = "nulls_and_headers";
 const IDEMPOTENT: &str = "idempotent";
 const COMMITTING: &str = "a_group_goes_on_where_it_committed";
 
-/// The results of a row, client by client.
+/// The result of a row for each client.
 type Ran = Vec<(&'static str, Result<(), String>)>;
 
-/// A node that advertises the proxy before it.
+/// A node that advertises the proxy in front of it.
 struct Broken {
     node: Node,
     proxy: Proxy,
@@ -43,7 +43,7 @@ impl Broken {
         Ok(Broken { node, proxy, data: plan.data })
     }
 
-    /// The peers of these families, as far as they can be had.
+    /// Starts the available peers of the given client families.
     fn peers(&self, scene: &Scene<'_>, families: &[&'static str], settings: &[&str]) -> Result<Vec<TablePeer>, Fault> {
         let mut peers = Vec::new();
         for family in families {
@@ -54,15 +54,15 @@ impl Broken {
         Ok(peers)
     }
 
-    /// The row by each of these peers, and what became of it.
+    /// Runs a row with each peer and returns the results.
     fn row(&self, name: &str, peers: &mut [TablePeer]) -> Result<Ran, Fault> {
         let rows = table::rows()?;
         let row = rows.iter().find(|row| row.name == name);
         let row = row.ok_or_else(|| Fault::Failed(format!("the table has no row {name}")))?;
-        // One that cannot do the row has nothing to say about it.
+        // Skip clients that do not support the row.
         let peers = peers.iter_mut().filter(|peer| row.limit(peer.family).is_none()).collect::<Vec<_>>();
         let count = peers.len();
-        // All at once: they wait for brokers, and for retries that a broken one costs them.
+        // Run concurrently, because the clients spend time waiting for the broker and retrying.
         let done = std::thread::scope(|scope| {
             let run = |peer: &mut TablePeer| (peer.family, row.run(peer, &crate::table::Site::alone(&self.data)));
             let threads: Vec<_> = peers.into_iter().map(|peer| scope.spawn(move || run(peer))).collect();
@@ -76,7 +76,7 @@ impl Broken {
         Ok(done.into_iter().map(|(family, result)| (family, told(result))).collect())
     }
 
-    /// Every peer's row must pass.
+    /// Checks that the row passes with every peer.
     fn passed(&self, row: &str, peers: &mut [TablePeer]) -> Result<(), Fault> {
         for (family, result) in self.row(row, peers)? {
             result.map_err(Fault::Failed).during(format!("{row} by {family} through the proxy"))?;
@@ -84,7 +84,7 @@ impl Broken {
         Ok(())
     }
 
-    /// Every family's row must fail with a reason that holds all of `intended`.
+    /// Checks that the row fails for every family, with a message that contains all of `intended`.
     fn caught(&self, scene: &Scene<'_>, row: &str, families: &[&'static str], intended: &[&str]) -> Result<(), Fault> {
         caught(row, &self.row(row, &mut self.peers(scene, families, &[])?)?, intended)
     }
@@ -100,7 +100,7 @@ fn caught(row: &str, ran: &Ran, intended: &[&str]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The control: with nothing broken, the same rows pass through the same proxy.
+/// The control case: without a fault, the same rows pass through the same proxy.
 pub(super) fn honest(scene: &Scene<'_>) -> Result<(), Fault> {
     let broken = Broken::start(scene, Mutant::Honest)?;
     let mut peers = broken.peers(scene, FAMILIES, &[])?;
@@ -113,8 +113,7 @@ pub(super) fn honest(scene: &Scene<'_>) -> Result<(), Fault> {
     broken.node.stop()
 }
 
-/// The control for producers that are not known again: answers are lost alike, and what comes a second time is not
-/// appended a second time.
+/// The control for the forgotten producers mutant: responses are also dropped, but retries are deduplicated.
 pub(super) fn lost_answers(scene: &Scene<'_>) -> Result<(), Fault> {
     let broken = Broken::start(scene, Mutant::LostAnswers)?;
     let mut peers = broken.peers(scene, FAMILIES, &[])?;
@@ -142,7 +141,7 @@ pub(super) fn dropped_headers(scene: &Scene<'_>) -> Result<(), Fault> {
     broken.node.stop()
 }
 
-/// The first records that are fetched are those of partition 0.
+/// The first fetched records come from partition 0.
 pub(super) fn foreign_records(scene: &Scene<'_>) -> Result<(), Fault> {
     let broken = Broken::start(scene, Mutant::ForeignRecords)?;
     let intended = ["`read $t 1 ", "line 1: `record 1 0 key=~ value=a ", "where `record 1 0 key=~ value=b "];
@@ -157,7 +156,7 @@ pub(super) fn lost_commit(scene: &Scene<'_>) -> Result<(), Fault> {
     broken.node.stop()
 }
 
-/// The node client checks no checksums.
+/// The Node client is excluded because it does not verify CRCs.
 pub(super) fn wrong_crc(scene: &Scene<'_>) -> Result<(), Fault> {
     let broken = Broken::start(scene, Mutant::WrongCrc)?;
     let families = ["java", "librdkafka", "go", "kafka-python"];
@@ -185,7 +184,7 @@ pub(super) fn off_by_one(scene: &Scene<'_>) -> Result<(), Fault> {
     broken.node.stop()
 }
 
-/// librdkafka's own default is CRC-32, the Node client's another sign of murmur2.
+/// librdkafka's default partitioner uses CRC-32, and the Node client's handles the sign of murmur2 differently.
 pub(super) fn wrong_hash(scene: &Scene<'_>) -> Result<(), Fault> {
     let broken = Broken::start(scene, Mutant::Honest)?;
     let row = "keys_choose_partitions_as_murmur2_does";
@@ -206,7 +205,8 @@ pub(super) fn stale_generation(scene: &Scene<'_>) -> Result<(), Fault> {
     broken.node.stop()
 }
 
-/// A member joins twice; in its second generation, a commit of the first one must be refused, and so must a heartbeat.
+/// Joins a member twice, then checks that a commit and a heartbeat from the first generation are rejected in the
+/// second.
 fn generation(broken: &Broken) -> Result<(), Fault> {
     let mut stream = wire::connect(&broken.proxy.address)?;
     let text = |text: &str| {
@@ -217,14 +217,15 @@ fn generation(broken: &Broken) -> Result<(), Fault> {
     let first = join(&mut stream, "")?;
     let second = join(&mut stream, &first.1)?;
     ensure((first.0, second.0) == (1, 2), || format!("generations {} and {}", first.0, second.0))?;
-    // Group, generation, member, and for a commit: retention time, one topic with one partition, offset 5, no metadata.
+    // Group, generation and member ID. A commit adds the retention time, one topic with one partition, offset 5 and no
+    // metadata.
     let mut member = text("generations");
     member.extend(1_i32.to_be_bytes());
     member.extend(text(&first.1));
     let mut commit = member.clone();
     commit.extend((-1_i64).to_be_bytes());
     commit.extend([0, 0, 0, 1]);
-    // The one topic that is there for sure.
+    // The only topic that is certain to exist.
     commit.extend(text("__consumer_offsets"));
     commit.extend([0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5, 0xFF, 0xFF]);
     let answer = ask(&mut stream, HEARTBEAT, 0, &member)?;
@@ -237,14 +238,14 @@ fn generation(broken: &Broken) -> Result<(), Fault> {
     ensure(code == ILLEGAL_GENERATION, || format!("a commit of generation 1 in generation 2 is answered with {code}"))
 }
 
-/// JoinGroup 2 as the only member, and its SyncGroup 0: the generation and the member's id. The coordinator may have to
-/// be made first.
+/// Sends JoinGroup v2 and SyncGroup v0 as the only member, waiting for the coordinator if needed. Returns the
+/// generation and member ID.
 fn join(stream: &mut TcpStream, member: &str) -> Result<(i32, String), Fault> {
     let text = |text: &str| [&i16::try_from(text.len()).unwrap_or(0).to_be_bytes()[..], text.as_bytes()].concat();
-    // A group's coordinator comes with its topic, which a look-up makes.
+    // FindCoordinator creates the offsets topic, which the group coordinator needs.
     while ask(stream, 10, 0, &text("generations"))?.get(..2) != Some(&[0, 0]) {}
-    // Group, session and rebalance timeout, member, protocol type, one protocol with its metadata. Another metadata
-    // each time: a rebalance.
+    // Group, session and rebalance timeouts, member ID, protocol type, and one protocol. Its metadata differs each
+    // time, which triggers a rebalance.
     let mut body = text("generations");
     body.extend(10_000_i32.to_be_bytes());
     body.extend(10_000_i32.to_be_bytes());
@@ -277,7 +278,7 @@ fn join(stream: &mut TcpStream, member: &str) -> Result<(i32, String), Fault> {
     Ok((generation, member))
 }
 
-/// The answer's body, after its correlation id.
+/// Sends a request and returns the response body after the correlation ID.
 fn ask(stream: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>, Fault> {
     stream.write_all(&wire::frame(key, version, 3, body)).during(format!("sending API {key}"))?;
     let frame = wire::read_frame(stream).during(format!("API {key}"))?;

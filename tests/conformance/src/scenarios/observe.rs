@@ -1,4 +1,4 @@
-//! The opt-in HTTP listener: metrics that move, and health; and what hostile clients do to it (S49).
+//! Tests the opt-in HTTP listener: metrics, health checks, and hostile clients (S49).
 
 use crate::members::{Ends, Member, has_reached, java};
 use conformance::fault::{During, Fault, ensure};
@@ -9,10 +9,10 @@ use conformance::wire::{api_versions, connect, leads};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-/// Connections of S49: more than are answered at once.
+/// The number of connections in S49: more than are served concurrently.
 const HALF_OPEN: usize = 100;
 
-/// Status line and body of a GET.
+/// Sends a GET request and returns the status line and body.
 pub(super) fn get(address: &str, path: &str) -> Result<(String, String), Fault> {
     let mut stream = connect(address)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
@@ -23,13 +23,13 @@ pub(super) fn get(address: &str, path: &str) -> Result<(String, String), Fault> 
     Ok((head.lines().next().unwrap_or_default().to_owned(), body.to_owned()))
 }
 
-/// The sum of all samples whose line starts with a metric's name and holds every label.
+/// Returns the sum of all samples whose line contains every string in `holds`.
 pub(super) fn sample(text: &str, holds: &[&str]) -> f64 {
     let lines = text.lines().filter(|line| !line.starts_with('#') && holds.iter().all(|part| line.contains(part)));
     lines.filter_map(|line| line.rsplit_once(' ').and_then(|(_, value)| value.parse::<f64>().ok())).sum()
 }
 
-/// The text of a node's metrics, once a condition holds.
+/// Polls a node's metrics until `holds` is true, and returns their text.
 fn until(address: &str, what: &str, holds: impl Fn(&str) -> bool) -> Result<String, Fault> {
     let until = now() + CLIENT_DEADLINE;
     loop {
@@ -41,7 +41,7 @@ fn until(address: &str, what: &str, holds: impl Fn(&str) -> bool) -> Result<Stri
     }
 }
 
-/// An address for the HTTP listener of a scenario's node.
+/// Reserves an address for a node's HTTP listener.
 pub(super) fn free(scene: &Scene<'_>) -> Result<String, Fault> {
     Ok(format!("127.0.0.1:{}", scene.port()))
 }
@@ -53,7 +53,7 @@ fn only_thalweg(scene: &Scene<'_>) -> Result<(), Fault> {
     }
 }
 
-/// Groups of both protocols come, commit, go and are deleted, and the metrics follow them.
+/// The metrics track groups of both protocols as members join, commit and leave, and as groups are deleted.
 pub(super) fn metrics_of_groups(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let free = free(scene)?;
@@ -93,7 +93,8 @@ pub(super) fn metrics_of_groups(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// An operator subscribes with Kafka's own tool, and a Java consumer pushes (KIP-714).
+/// An operator creates a client metrics subscription with Kafka's tool, and a Java consumer pushes its metrics
+/// (KIP-714).
 pub(super) fn pushed_by_clients(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let free = free(scene)?;
@@ -113,10 +114,10 @@ pub(super) fn pushed_by_clients(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// A log dir whose disk has less room than is reserved is told of.
+/// The metrics report a log directory with less free space than the reserve.
 pub(super) fn full_log_dirs(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
-    // With an exbibyte in reserve every disk is nearly full, and none with nothing in reserve.
+    // With an exbibyte reserved, every disk is nearly full. With nothing reserved, none is.
     for (reserve, full) in [((1_i64 << 60).to_string(), 1.0), ("0".to_owned(), 0.0)] {
         let free = free(scene)?;
         let plan = scene.plan()?.with("thalweg.disk.reserve.bytes", &reserve);
@@ -129,8 +130,7 @@ pub(super) fn full_log_dirs(scene: &Scene<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Clients that say half a request, or a megabyte, or something else than GET: none of them changes anything, or keeps
-/// a scraper out for long.
+/// Partial requests, megabyte requests and non-GET requests change nothing and do not block a scraper for long.
 pub(super) fn s49_hostile_scrapers(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let http = free(scene)?;
@@ -152,7 +152,7 @@ pub(super) fn s49_hostile_scrapers(scene: &Scene<'_>) -> Result<(), Fault> {
         ensure(answer.starts_with(status), || format!("{request:?}: {answer}"))?;
     }
     let mut endless = connect(&http)?;
-    // It ends the connection in the middle, so that the rest may not be taken.
+    // The node closes the connection midway, so the write may fail.
     drop(endless.write_all(&[&b"GET /metrics HTTP/1.1\r\nX: "[..], &vec![b'x'; 1 << 20]].concat()));
     let (status, body) = get(&http, "/metrics")?;
     ensure(status.contains(" 200 ") && body.contains("# TYPE "), || format!("/metrics: {status}"))?;
@@ -161,7 +161,7 @@ pub(super) fn s49_hostile_scrapers(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// An answer that tells of an error counts as one, wherever in it the error stands; one that tells of none does not.
+/// Checks that a response counts as an error if it contains an error code at any level, and not otherwise.
 fn errors_are_counted(free: &str, stream: &mut TcpStream) -> Result<(), Fault> {
     let errors = || Ok::<f64, Fault>(sample(&get(free, "/metrics")?.1, &["request_errors", "ListOffsets", "total"]));
     let before = errors()?;

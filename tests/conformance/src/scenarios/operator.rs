@@ -1,4 +1,4 @@
-//! An operator's work by hand, and everything that commands and the node's log tell of it.
+//! Manual operator tasks, and what the commands and the node's log report about them.
 
 use super::commands::{Cli, contains, program};
 use conformance::fault::{During, Fault, ensure};
@@ -9,7 +9,7 @@ use conformance::wire;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// These are about our own node; with Kafka in its place there is nothing to see.
+/// Skips the scenario when Kafka is under test, because it only applies to Thalweg.
 fn only_thalweg(scene: &Scene<'_>) -> Result<(), Fault> {
     match scene.rig.target {
         Kind::Kafka => Err(Fault::Skipped("this is about Thalweg's own program".to_owned())),
@@ -17,14 +17,14 @@ fn only_thalweg(scene: &Scene<'_>) -> Result<(), Fault> {
     }
 }
 
-/// A file with one line in it.
+/// Writes a file with one line.
 fn line_file(scene: &Scene<'_>, line: &str) -> Result<PathBuf, Fault> {
     let path = scene.path("line.txt");
     std::fs::write(&path, format!("{line}\n")).during(path.display())?;
     Ok(path)
 }
 
-/// `consume --follow --timeout` went on for ever.
+/// Regression test: `consume --follow --timeout` never exited.
 pub(super) fn follower_ends_in_silence(scene: &Scene<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     let cli = Cli::of(scene, &node)?;
@@ -32,7 +32,7 @@ pub(super) fn follower_ends_in_silence(scene: &Scene<'_>) -> Result<(), Fault> {
     let said = cli.text(&["consume", "rides", "--follow", "--timeout", "1"])?;
     ensure(said == "only\n", || format!("a follower said {said:?}"))?;
     node.stop()?;
-    // The time that a member takes to join is no silence.
+    // The time that a member takes to join does not count toward the timeout.
     let node = scene.plan()?.with("group.initial.rebalance.delay.ms", "3000").start(scene)?;
     let cli = Cli::of(scene, &node)?;
     cli.fed(&["produce", "walks"], &line_file(scene, "only")?)?;
@@ -41,10 +41,10 @@ pub(super) fn follower_ends_in_silence(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// The demo's hints named a program that is not on the path.
+/// Regression test: the demo's hints named a binary that was not on the `PATH`.
 pub(super) fn hints_of_the_demo(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
-    // A place that a shell would take for three words.
+    // Use a path with spaces, which a shell would split.
     let folder = scene.path("a folder of mine");
     std::fs::create_dir(&folder).during(folder.display())?;
     let copy = folder.join("thalweg");
@@ -65,14 +65,14 @@ pub(super) fn hints_of_the_demo(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(status.success(), || format!("the demo's end: {status}"))
 }
 
-/// The demo's records were dated weeks ago, and gone with the next look at what is too old.
+/// Regression test: the demo's records had timestamps from weeks ago, and the next retention check deleted them.
 pub(super) fn records_of_the_demo(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let node = scene.plan()?.with("log.retention.check.interval.ms", "100").start(scene)?;
     let cli = Cli::of(scene, &node)?;
     cli.text(&["demo", "--once", "--records", "5000", "--bootstrap", &node.address])?;
     cli.text(&["topic", "create", "witness", "--partitions", "1", "--config", "retention.ms=1"])?;
-    // The first look may have been at the demo's records before they were there, the second was not.
+    // Wait for two retention checks. The first may have examined the demo's topic before its records were there.
     for _ in 0..2 {
         cli.fed(&["produce", "witness"], &line_file(scene, "old at once")?)?;
         let until = now() + CLIENT_DEADLINE;
@@ -85,7 +85,7 @@ pub(super) fn records_of_the_demo(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// `topic create` told of them, and `config set` did not.
+/// Regression test: `topic create` warned about configs that have no effect, but `config set` did not.
 pub(super) fn configs_without_effect(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let node = scene.plan()?.start(scene)?;
@@ -102,8 +102,8 @@ pub(super) fn configs_without_effect(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// The node also took the port after its own, for a controller that no node joins. A data dir of a node that had such a
-/// port starts without it.
+/// Regression test: a single node also opened the next port, for a controller listener that no node uses. A data
+/// directory from a node with such a listener must start without it.
 pub(super) fn one_port(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let before = scene.plan()?.configured();
@@ -126,12 +126,12 @@ fn listening(node: &Node) -> Result<usize, Fault> {
     listening_ports(node.running.pid())
 }
 
-/// How many TCP sockets a process listens on.
+/// Returns the number of TCP sockets that a process listens on.
 fn listening_ports(pid: u32) -> Result<usize, Fault> {
     let folder = format!("/proc/{pid}/fd");
     let mut inodes = Vec::new();
     for entry in std::fs::read_dir(&folder).during(&folder)? {
-        // A descriptor may be closed while they are listed.
+        // A descriptor may be closed during the listing.
         let target = entry.ok().and_then(|entry| std::fs::read_link(entry.path()).ok()).unwrap_or_default();
         let target = target.to_string_lossy().into_owned();
         inodes.extend(target.strip_prefix("socket:[").and_then(|rest| rest.strip_suffix(']')).map(str::to_owned));
@@ -149,7 +149,7 @@ fn listening_ports(pid: u32) -> Result<usize, Fault> {
     Ok(count)
 }
 
-/// A node that is started with arguments of its own, and not by a [`Plan`].
+/// A node started with explicit arguments instead of a [`Plan`].
 struct Own {
     running: Running,
     address: String,
@@ -170,7 +170,7 @@ impl Own {
     }
 }
 
-/// Half a minute went by without a word, and then the address alone was named.
+/// Regression test: with a wrong advertised address, commands hung for 30 seconds and then reported only the address.
 pub(super) fn advertised_address(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let node = scene.plan()?.with("advertised.listeners", "PLAINTEXT://nowhere.invalid:9092").start(scene)?;
@@ -186,7 +186,7 @@ pub(super) fn advertised_address(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// Levels were what the environment said at the start.
+/// Regression test: log levels could only be set through the environment at startup.
 pub(super) fn log_levels(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let program = program(scene)?;
@@ -207,7 +207,7 @@ pub(super) fn log_levels(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// Users of Kafka ask a JVM for its threads by SIGQUIT; our node ended by it.
+/// Regression test: SIGQUIT, which Kafka users send for a thread dump, terminated the node.
 pub(super) fn sigquit(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let program = program(scene)?;
@@ -224,7 +224,7 @@ pub(super) fn sigquit(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// The log told of none of this.
+/// Regression test: the log did not report topic changes, config changes or retention.
 pub(super) fn log_of_changes(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let node = scene.plan()?.with("log.retention.check.interval.ms", "100").start(scene)?;
@@ -242,7 +242,7 @@ pub(super) fn log_of_changes(scene: &Scene<'_>) -> Result<(), Fault> {
         (&["topic", "delete", "rides"], "topic rides is deleted"),
     ] {
         cli.text(words)?;
-        // Records go by the clock, and not because a client asked.
+        // Retention is time-based, so its log line names no client.
         let is_told =
             |line: &str| line.contains(told) && (words[0] == "produce" || line.contains("thalweg-cli at 127.0.0.1"));
         node.running.await_line(CLIENT_DEADLINE, |line| is_told(line).then_some(()))?;

@@ -164,7 +164,7 @@ pub(super) fn of_queries(scene: &Scene<'_>) -> Result<(), Fault> {
     ] {
         node.sql(status, user, &statement)?;
     }
-    // A user's statements have a quota, and large types do not keep others from creating queries.
+    // A user's statements have a quota, so large types cannot keep others from creating queries.
     let large = |n: usize| format!("CREATE TYPE t{n} AS STRUCT<{} INT>;", "f".repeat(100_000));
     (0..41).try_for_each(|n| node.sql(200, ALICE, &large(n)).map(drop))?;
     node.sql(403, ALICE, &large(41))?;

@@ -1,4 +1,4 @@
-//! Registries that write at the same time, and one of them is killed.
+//! Concurrent schema registrations on several registries, one of which is killed.
 
 use super::schema_figures::Client;
 use conformance::fault::{Fault, ensure};
@@ -11,21 +11,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 const NODES: usize = 3;
-/// Schemas, unless [`COUNT`] names another number. A thousand take a minute.
+/// The number of schemas, unless [`COUNT`] overrides it. A thousand take a minute.
 const SCHEMAS: usize = 100;
 const COUNT: &str = "THALWEG_REGISTRATIONS";
-/// Clients that register at the same time, spread over the nodes.
+/// The number of concurrent clients, spread over the nodes.
 const CLIENTS: usize = 48;
 
-/// Each of many schemas gets an id of its own, which any registry that is left knows: none is given twice, and none is
-/// lost.
+/// Each schema gets a unique ID that every surviving registry knows. No ID is assigned twice or lost.
 pub(super) fn of_registrations(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no schema registry".to_owned()));
     }
     let count = std::env::var(COUNT).ok().and_then(|count| count.parse().ok()).unwrap_or(SCHEMAS);
     let registries: Vec<String> = (0..NODES).map(|_| format!("127.0.0.1:{}", scene.port())).collect();
-    // The right to write has to outlive the node that is killed.
+    // The transaction state that grants the right to write must survive the killed node.
     let plan = |registry: &String| {
         let plan = scene.plan_of(Kind::Thalweg)?.started_with(&["--schema-registry", registry]);
         Ok(plan.with("transaction.state.log.replication.factor", "3"))
@@ -69,7 +68,7 @@ fn schema(number: usize) -> String {
     format!(r#"{{"type":"record","name":"R{number}","fields":[]}}"#)
 }
 
-/// Registers one schema after another until there is none left, each until a registry confirms it.
+/// Registers schemas until none are left, retrying each until a registry acknowledges it.
 fn register(
     (next, count): (&AtomicUsize, usize),
     registries: &[String],
@@ -89,12 +88,12 @@ fn register(
             match answer {
                 Ok(id) => break Ok(id),
                 Err(fault) if begun.elapsed() >= CLIENT_DEADLINE => break Err(fault),
-                // That one may have been killed.
+                // This registry may have been killed, so try the next.
                 Err(_) => (at, client) = (at + 1, None),
             }
         };
         let is_over = id.is_err();
-        // The receiver has gone when another one has failed.
+        // The receiver is gone if another client has failed.
         if confirmed.send(id.map(|id| (number, id))).is_err() || is_over {
             return;
         }

@@ -1,4 +1,4 @@
-//! `thalweg produce`, `consume`, `topic offsets`, `trim` and `bench`, against Kafka and against our node.
+//! Tests `thalweg produce`, `consume`, `topic offsets`, `trim` and `bench` against Kafka and Thalweg.
 
 use super::commands::{Cli, contains};
 use conformance::fault::{During, Fault, ensure};
@@ -6,7 +6,7 @@ use conformance::process::{CLIENT_DEADLINE, Running, Signal, run, run_any};
 use conformance::rig::Scene;
 use std::path::PathBuf;
 
-/// Records that a line of text cannot hold: bytes that are no text, a deletion, headers that repeat or have no value.
+/// Records that plain text lines cannot represent: binary data, a tombstone, and repeated or null headers.
 const RECORDS: &str = r#"{"topic":"one","partition":0,"offset":0,"timestamp":1700000000000,"key":"a","value":"line 1\nline 2","headers":[]}
 {"topic":"one","partition":1,"offset":0,"timestamp":1700000000001,"key":{"hex":"00ff"},"value":{"hex":"fffe00"},"headers":[{"key":"h","value":"é"},{"key":"h","value":null},{"key":"","value":{"hex":"80"}}]}
 {"topic":"one","partition":1,"offset":1,"timestamp":1700000000002,"key":null,"value":null,"headers":[]}
@@ -32,7 +32,7 @@ fn sorted(text: &str) -> Vec<String> {
     lines
 }
 
-/// The output of `consume` goes into `produce`, and the copy prints the same.
+/// Feeds the output of `consume` into `produce`, and checks that the copy is identical.
 fn round_trip(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
     cli.text(&["topic", "create", "one", "two", "-p", "2"])?;
     let back = |topic: &str| cli.text(&["consume", topic, "-o", "json"]);
@@ -49,7 +49,7 @@ fn round_trip(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
     contains(&refused.stderr, &["line 2", "`value`"])
 }
 
-/// Several topics, a pattern, headers, and the same place said in several ways.
+/// Tests multiple topics, a pattern, headers, and the different ways to specify a start position.
 fn places(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
     cli.text(&["topic", "create", "days", "-p", "1"])?;
     let day = |day: u32| {
@@ -75,7 +75,7 @@ fn places(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
     cli.refused(&["topic", "describe", "days"])
 }
 
-/// A group goes on after what was printed, alone and with another member.
+/// A group resumes after the last printed record, both with one member and with two.
 fn groups(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
     cli.text(&["topic", "create", "turns", "-p", "2"])?;
     let records = |from: u32| {
@@ -100,7 +100,7 @@ fn groups(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
         let line = format!("{} {value}", value % 2);
         first.await_line(CLIENT_DEADLINE, |said| (said == line).then_some(()))?;
     }
-    // The second member takes one of the partitions over, and nothing is read twice.
+    // The second member takes over one of the partitions, and nothing is read twice.
     let second = follow("second.log")?;
     let shared = || {
         let described = cli.text(&["group", "describe", "turns", "-o", "json"])?;
@@ -131,7 +131,7 @@ fn bench(cli: &Cli) -> Result<(), Fault> {
     )
 }
 
-/// Commands that only look, and wrong turns.
+/// Tests read-only commands and the hints for common usage mistakes.
 pub(super) fn looks(cli: &Cli) -> Result<(), Fault> {
     let nothing = run(&mut cli.command(&["topic", "list"]), CLIENT_DEADLINE)?;
     ensure(nothing.stdout.is_empty(), || format!("an empty list prints {}", nothing.text()))?;

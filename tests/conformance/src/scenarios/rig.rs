@@ -1,4 +1,4 @@
-//! Tests of the rig itself: that one scenario cannot make another one fail.
+//! Tests of the harness itself: one scenario must not be able to make another fail.
 
 use conformance::fault::{Fault, ensure};
 use conformance::process::{CLIENT_DEADLINE, Running, run};
@@ -7,13 +7,14 @@ use conformance::watchdog::Watchdog;
 use std::process::Command;
 use std::time::Duration;
 
-/// Producers that log in the shared JVM, as a scenario that failed may leave them.
+/// The number of producers that log in the shared JVM, as a failed scenario might leave behind.
 const CLIENTS: usize = 12;
-/// Questions meanwhile. While what a client logged still went into whichever answer was being made, it took 120.
+/// The number of commands sent in the meantime. When client logs still leaked into responses, 120 were enough to show
+/// it.
 const QUESTIONS: usize = 1_500;
 
-/// A dozen producers look for a broker where nobody listens, and log each try. However many questions are asked
-/// meanwhile, each gets its own answer and nothing of what they log.
+/// A dozen producers try to reach an unreachable broker and log each attempt. Every concurrent command must get its own
+/// response, without their log output.
 pub(super) fn whole_answers(scene: &Scene<'_>) -> Result<(), Fault> {
     let nobody = format!("127.0.0.1:{}", scene.port());
     scene.java(|java| {
@@ -32,7 +33,7 @@ pub(super) fn whole_answers(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(producers.count() == CLIENTS, || format!("{CLIENTS} producers are left behind, and this is found: {left:?}"))
 }
 
-/// A process whose parent was killed, and a client in the shared JVM: both are found, named and ended.
+/// An orphaned process and a client in the shared JVM are both detected, reported and stopped.
 pub(super) fn left_behind(scene: &Scene<'_>) -> Result<(), Fault> {
     let mut parent = Command::new("sh");
     parent.args(["-c", "cat /dev/zero >/dev/null & echo orphan $!; wait"]);
@@ -50,7 +51,7 @@ pub(super) fn left_behind(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(left.is_empty(), || format!("they were not ended: {left:?}"))
 }
 
-/// A scenario that waits for a process without end: it fails, and does not take the run with it.
+/// A scenario that waits forever for a process fails without hanging the whole run.
 pub(super) fn hang(scene: &Scene<'_>) -> Result<(), Fault> {
     let watchdog = Watchdog::start(Duration::from_millis(50))?;
     let forever = || run(Command::new("sh").args(["-c", "exec cat /dev/zero >/dev/null"]), CLIENT_DEADLINE);

@@ -1,4 +1,4 @@
-//! Costs of schemas and HTTP: figures for people to judge.
+//! Measures the cost of schemas and HTTP. The results are printed, not asserted.
 
 use super::commands::program;
 use conformance::fault::{During, Fault, ensure};
@@ -13,7 +13,7 @@ use std::process::Command;
 const SCHEMAS: usize = 10_000;
 const LOOK_UPS: usize = 10_000;
 const RECORDS: usize = 100_000;
-/// Records of one request over HTTP.
+/// The number of records per HTTP request.
 const TOGETHER: usize = 100;
 
 pub(super) fn of_schemas_and_http(scene: &Scene<'_>) -> Result<(), Fault> {
@@ -26,7 +26,7 @@ pub(super) fn of_schemas_and_http(scene: &Scene<'_>) -> Result<(), Fault> {
     command.args(["--schema-registry", &registry, "--rest-proxy", &proxy]);
     let node = Running::start(command.current_dir(&scene.folder), &scene.path("node.log"))?;
     let address = node.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-    // Runs one of our commands, and says how much CPU it took itself.
+    // Runs a `thalweg` command and returns its own CPU time.
     let thalweg = |line: &str| {
         let line = format!("{} {line} && times", program.display());
         let mut command = Command::new("bash");
@@ -75,7 +75,7 @@ pub(super) fn of_schemas_and_http(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(status.success(), || format!("the end of the node: {status}"))
 }
 
-/// As `thalweg schema export` prints them: a subject each, with a schema of ten fields.
+/// Generates schemas in the format of `thalweg schema export`, each with its own subject and ten fields.
 fn schemas() -> String {
     let mut lines = String::new();
     for number in 1..=SCHEMAS {
@@ -89,7 +89,7 @@ fn schemas() -> String {
     lines
 }
 
-/// The second line of `times`: user and system time of the shell's children, as `0m1.234s 0m0.567s`.
+/// Parses the second line of `times`: the user and system time of the shell's children, as in `0m1.234s 0m0.567s`.
 fn seconds_of_children(said: &str) -> Result<f64, Fault> {
     let one = |word: &str| {
         let (minutes, seconds) = word.strip_suffix('s')?.split_once('m')?;
@@ -99,7 +99,7 @@ fn seconds_of_children(said: &str) -> Result<f64, Fault> {
     words.sum::<Option<f64>>().ok_or_else(|| Fault::Failed(format!("`times` said {said}")))
 }
 
-/// A connection that asks one thing after another.
+/// A keep-alive HTTP connection for sequential requests.
 pub(super) struct Client {
     host: String,
     stream: BufReader<TcpStream>,
@@ -112,7 +112,7 @@ impl Client {
         Ok(Client { host: host.to_owned(), stream: BufReader::new(stream) })
     }
 
-    /// The body of the answer, which has to say 200.
+    /// Sends a request and returns the response body. Fails unless the status is 200.
     pub(super) fn ask(&mut self, line: &str, content_type: &str, body: &str) -> Result<String, Fault> {
         let Client { host, stream } = self;
         let head =

@@ -1,4 +1,4 @@
-//! Schemas of records between the clients of others and our own commands, through the registry of a node.
+//! Exchanges schema-encoded records between third-party clients and the `thalweg` CLI, using a node's Schema Registry.
 
 use super::commands::program;
 use conformance::fault::{During, Fault, ensure};
@@ -14,19 +14,19 @@ use std::process::Command;
 
 const FORMATS: [&str; 3] = ["avro", "json", "protobuf"];
 
-/// Adds the client for Rust, which takes minutes to compile.
+/// The environment variable that enables the Rust client, which takes minutes to compile.
 const WITH_RUST: &str = "THALWEG_RUST_CLIENT";
 
-/// A client of schema registries.
+/// A Schema Registry client.
 struct Client {
     name: &'static str,
-    /// The formats that it writes and reads here.
+    /// The formats that the client writes and reads in these tests.
     formats: &'static [&'static str],
-    /// The program, and what stands before its arguments.
+    /// The command prefix that runs the client.
     program: Vec<PathBuf>,
 }
 
-/// The clients that can be had.
+/// Returns the available clients.
 fn clients(scene: &Scene<'_>) -> Result<Vec<Client>, Fault> {
     type Found = Result<Vec<PathBuf>, Fault>;
     let python = || -> Found { Ok(vec![peers::python()?, peers::manifests().join("python_schemas.py")]) };
@@ -58,7 +58,7 @@ impl Client {
     }
 }
 
-/// Each client writes a record in each of its formats, through the registry of a node, and reads those of all others.
+/// Each client writes a record in each of its formats using the node's registry, and reads those of all other clients.
 pub(super) fn between_all(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no schema registry".to_owned()));
@@ -111,14 +111,14 @@ pub(super) fn between_all(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(status.success(), || format!("the end of the node: {status}"))
 }
 
-/// The records of a topic, in the order in which they were written.
+/// Returns the expected records of a topic, in write order.
 fn rides(clients: &[Client], topic: &str) -> Vec<String> {
     let writers = clients.iter().filter(|client| client.topics().iter().any(|own| own == topic));
     let names = writers.map(|client| client.name).chain(["thalweg"]);
     names.map(|name| format!("{{\"city\":\"{name}\",\"km\":7}}")).collect()
 }
 
-/// The value of a record that `consume -o json` has printed.
+/// Returns the hex-encoded value of a record printed by `consume -o json`.
 fn hex(line: &str) -> Result<String, Fault> {
     let record: Value = serde_json::from_str(line).map_err(std::io::Error::from).during("a record as JSON")?;
     match (&record["value"], &record["value"]["hex"]) {
@@ -128,7 +128,7 @@ fn hex(line: &str) -> Result<String, Fault> {
     }
 }
 
-/// Each side reads what the other one has written, in every format.
+/// The Python client and the CLI read each other's records in every format.
 pub(super) fn with_python(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no schema registry".to_owned()));
@@ -167,8 +167,8 @@ pub(super) fn with_python(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(status.success(), || format!("the end of the node: {status}"))
 }
 
-/// A topic that asks for its schemas takes records that name one, also one that was registered a moment ago, and tells
-/// other clients why theirs are refused.
+/// A topic with schema validation accepts records that reference one of its schemas, even a just-registered one, and
+/// explains why it rejects others.
 pub(super) fn topics_ask_for_schemas(scene: &Scene<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka knows no schemas".to_owned()));
@@ -194,7 +194,7 @@ pub(super) fn topics_ask_for_schemas(scene: &Scene<'_>) -> Result<(), Fault> {
     let mut peer = Command::new(&python);
     peer.arg(peers::manifests().join("python_schemas.py")).args([&format!("http://{registry}"), "write", &address]);
     run(peer.args(["rides-avro", "other-avro"]), CLIENT_DEADLINE).during("Python writes")?;
-    // The schema of another topic is none of this one's.
+    // A schema from another topic's subject is not valid for this topic.
     let ride = r#"{"city":"oslo","km":9}"#;
     well(&format!(
         "schema register strange-value - --type avro <<'END'\n{}\nEND",

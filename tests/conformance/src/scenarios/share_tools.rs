@@ -1,5 +1,5 @@
-//! Kafka's console share consumer and its tool for share groups. The expectations are those of Kafka 4.4.0:
-//! the scenario passes with `THALWEG_CONFORMANCE_TARGET=kafka`.
+//! Tests Kafka's console share consumer and `kafka-share-groups`. The expectations are those of Kafka 4.4.0: the
+//! scenario passes with `THALWEG_CONFORMANCE_TARGET=kafka`.
 
 use super::group_tools::{contains, words};
 use super::table;
@@ -10,7 +10,7 @@ use conformance::rig::Scene;
 use conformance::table_peer::TablePeer;
 use std::time::Duration;
 
-/// A tool is asked again for so long.
+/// How long a tool is retried.
 const DEADLINE: Duration = Duration::from_secs(60);
 const TOOL: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
 const CONSOLE: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
@@ -31,9 +31,9 @@ pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
         tools.await_row(&["--describe", "--group", "workers", "--state"], &["Empty", "0"])?;
         tools.reset(&["--to-earliest"], "0")?;
         tools.await_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "3"])?;
-        // A reset forgets how often records were delivered.
+        // A reset clears the delivery counts.
         tools.consume(&[], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
-        // The start offset that is stored is one write late, and the lag is not.
+        // The stored start offset is one write behind, but the lag is current.
         tools.await_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "0"])?;
         order("share one workers jobs", "joined")?;
         tools.await_row(&["--list", "--state"], &["workers", "Stable"])?;
@@ -58,13 +58,13 @@ struct Tools<'a> {
 }
 
 impl Tools<'_> {
-    /// All that the tool prints, whether it succeeds or not.
+    /// Runs the tool and returns all its output, whether or not it succeeds.
     fn said(&mut self, args: &[&str]) -> Result<String, Fault> {
         let answer = self.java.tool_any(TOOL, None, &[&["--bootstrap-server", self.address], args].concat())?;
         Ok(answer.stdout + &answer.stderr)
     }
 
-    /// Asks until a line ends with these words.
+    /// Repeats the tool until an output line ends with the words in `row`.
     fn await_row(&mut self, args: &[&str], row: &[&str]) -> Result<(), Fault> {
         let last = std::cell::RefCell::new(String::new());
         let missing = || format!("{args:?} prints no {row:?}:\n{}", last.borrow());

@@ -52,7 +52,7 @@ impl Node {
         command
     }
 
-    /// Waits until `service` is up after so many `restarts`, and returns its PID and its line in the health report.
+    /// Waits until `service` is up with the given restart count. Returns its PID and its line in the health report.
     fn await_up(&self, service: &str, restarts: u32) -> Result<(u32, String), Fault> {
         until(
             CLIENT_DEADLINE,
@@ -87,7 +87,7 @@ impl Node {
         Running::start(&mut command, &scene.path("producer.log"))
     }
 
-    /// Stops that producer, and checks that the topic has exactly its records.
+    /// Stops the producer, and checks that the topic has exactly its records.
     fn check_producer(&self, scene: &Scene<'_>, producer: &Running) -> Result<(), Fault> {
         std::fs::write(scene.path("done"), "").during("done")?;
         producer.await_end(CLIENT_DEADLINE)?;
@@ -120,7 +120,7 @@ pub(super) fn restart_and_end(scene: &Scene<'_>) -> Result<(), Fault> {
     }
     ensure(scene.path("data/__cluster_metadata-0/sql").is_dir(), || "SQL state is not in the data dir".to_owned())?;
     let children = [node.await_up("services", 3)?.0, node.await_up("sql", 3)?.0];
-    // Only the node gets the signal, and not its process group.
+    // Signal only the node, not its process group.
     signal(node.process.pid(), Signal::KILL)?;
     until(
         CLIENT_DEADLINE,

@@ -1,8 +1,8 @@
-//! The table of scenarios by every family of clients, side by side on one node; each row's topics and groups are the
-//! client's own.
+//! Runs the scenario table with every client family, concurrently on one node. Each client uses its own topics and
+//! groups for each row.
 //!
-//! With Kafka in our node's place and `THALWEG_CONFORMANCE_RECORD` set, what Kafka answers its Java client becomes the
-//! expectation.
+//! If the target is Kafka and `THALWEG_CONFORMANCE_RECORD` is set, Kafka's responses to its Java client are recorded as
+//! the expectations.
 
 use crate::table::{FILES, Row, Site, parse, written};
 use conformance::fault::{During, Fault, ensure, fail};
@@ -15,17 +15,17 @@ use std::path::PathBuf;
 
 /// The result of a row for one client.
 pub(crate) enum Outcome {
-    /// As expected.
+    /// The output matched the expectation.
     Same,
-    /// The client cannot do it, for this reason.
+    /// The client does not support the row, for the given reason.
     Limited(String),
-    /// The broker does not serve the API that the row is about.
+    /// The broker does not support the API that the row needs.
     NotServed,
-    /// Something else happened.
+    /// The output differed from the expectation.
     Different(String),
 }
 
-/// Row, client, outcome.
+/// The outcome for each row and client.
 pub(crate) type Outcomes = Vec<(String, &'static str, Outcome)>;
 
 pub(super) fn every_row(scene: &Scene<'_>) -> Result<(), Fault> {
@@ -49,7 +49,8 @@ pub(super) fn every_row(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-/// Every topic, the internal ones too, has a replica on each node, and a majority must be in sync.
+/// Runs the table on a cluster. Every topic, including the internal ones, has a replica on each node, and a majority
+/// must be in sync.
 fn on_a_cluster(scene: &Scene<'_>, nodes: usize) -> Result<(), Fault> {
     let replicated = |plan: Plan| {
         let topics = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"];
@@ -82,9 +83,9 @@ fn judge(scene: &Scene<'_>, outcomes: &Outcomes) -> Result<(), Fault> {
     ensure(failed.is_empty(), || format!("{} rows differ:\n    {}", failed.len(), failed.join("\n    ")))
 }
 
-/// Gives a node the configuration that the rows expect.
+/// Adds the configuration that the rows expect.
 pub(crate) fn plan(plan: Plan) -> Plan {
-    // Members of the consumer protocol learn of each other with their heartbeats.
+    // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     plan.with_default_retention()
         .with("group.initial.rebalance.delay.ms", "0")
         .with("auto.create.topics.enable", "false")
@@ -98,7 +99,7 @@ pub(crate) fn plan(plan: Plan) -> Plan {
         .with("share.coordinator.state.topic.num.partitions", "1")
 }
 
-/// Every row by every client that can be had, and then every shared row by every other one.
+/// Runs every row with every available client, then has each client read the shared rows written by the others.
 pub(crate) fn outcomes(scene: &Scene<'_>, kind: Kind, address: &str, site: &Site) -> Result<Outcomes, Fault> {
     let rows = rows()?;
     let served: Vec<i16> = wire::api_versions(&mut wire::connect(address)?)?.iter().map(|(key, _, _)| *key).collect();
@@ -121,7 +122,7 @@ pub(crate) fn outcomes(scene: &Scene<'_>, kind: Kind, address: &str, site: &Site
     Ok(outcomes)
 }
 
-/// Every peer on a thread of its own.
+/// Runs `work` for each peer on its own thread.
 fn at_once(peers: &mut [TablePeer], work: impl Fn(&mut TablePeer) -> Outcomes + Sync) -> Result<Outcomes, Fault> {
     let work = &work;
     let done = std::thread::scope(|scope| {
@@ -180,7 +181,7 @@ fn folder() -> PathBuf {
     workspace().join("tests/conformance/table")
 }
 
-/// All rows of all files.
+/// Parses the rows of all table files.
 pub(crate) fn rows() -> Result<Vec<Row>, Fault> {
     let mut rows = Vec::new();
     for file in FILES {

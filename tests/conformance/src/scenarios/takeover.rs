@@ -1,10 +1,10 @@
-//! A cluster of both kinds of nodes: Apache Kafka's are taken over by ours and given back, one after the other, while
-//! clients of every kind go on (`java/Bystanders.java`).
+//! Rolling migration in a mixed cluster: Apache Kafka nodes are replaced by Thalweg and back, one at a time, while
+//! clients of every kind keep running (`java/Bystanders.java`).
 //!
-//! Each node keeps its id, its ports and its log dir, and all of them are controllers, too. `thalweg takeover` says
-//! which one is next. A broker of Kafka's costs ten seconds of CPU to start, so by default one of three nodes is given
-//! to Kafka and taken over again. With `THALWEG_TAKEOVER_KILLS` all nodes begin as Kafka's. They are restarted once, to
-//! compare the pauses, then taken over and given back, and then so many are killed and started again as the other kind.
+//! Each node keeps its ID, ports and log directory, and all nodes are also controllers. `thalweg takeover` names the
+//! next node. A Kafka broker takes ten CPU seconds to start, so by default only one of three nodes is switched to Kafka
+//! and back. With `THALWEG_TAKEOVER_KILLS`, all nodes start as Kafka. They are restarted once for a baseline of the
+//! pauses, then migrated and rolled back, and finally that many are killed and restarted as the other implementation.
 
 use super::commands::{Cli, program};
 use conformance::fault::{Fault, ensure};
@@ -14,13 +14,13 @@ use conformance::rig::Scene;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// In each second: all of them are read by five groups.
+/// The load in records per second. Five groups read all records.
 const RECORDS: &str = "50";
 const PARTITIONS: &str = "4";
-/// Seconds that clients may take for what they do in one on a quiet machine.
+/// The timeout in seconds for client work that takes one second on an idle machine.
 const PATIENCE: &str = "300";
 
-/// The nodes of the cluster, the first one with id 1.
+/// The nodes of the cluster, with IDs from 1.
 struct Cluster<'s, 'r> {
     scene: &'s Scene<'r>,
     plans: Vec<Plan>,
@@ -28,7 +28,7 @@ struct Cluster<'s, 'r> {
 }
 
 impl<'s, 'r> Cluster<'s, 'r> {
-    /// Starts all of them at once: two are needed to elect a controller.
+    /// Starts all nodes concurrently, because electing a controller needs two.
     fn start(scene: &'s Scene<'r>, kinds: &[Kind]) -> Result<Self, Fault> {
         let configs = [
             ("offsets.topic.replication.factor", "3"),
@@ -44,7 +44,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
         let plans: Result<Vec<Plan>, Fault> = kinds.iter().map(plan).collect();
         let plans: Vec<Plan> = Plan::together(plans?).into_iter().map(Plan::quick).collect();
         for plan in &plans {
-            // Our tool formats for both, and needs no JVM.
+            // Thalweg's tool formats for both implementations and needs no JVM.
             plan.taken_over_by(Kind::Thalweg).format(scene, &[])?;
         }
         let running: Result<Vec<Running>, Fault> = plans.iter().map(|plan| plan.launch(scene)).collect();
@@ -60,7 +60,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
         self.plans.iter().map(Plan::address).collect::<Vec<_>>().join(",")
     }
 
-    /// Starts a node that has ended as a node of this kind.
+    /// Restarts a stopped node as the given implementation.
     fn go_on(&mut self, id: usize, kind: Kind) -> Result<(), Fault> {
         let plan = self.plans[id - 1].taken_over_by(kind);
         self.nodes[id - 1] = Some(plan.start(self.scene)?);
@@ -72,7 +72,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
         self.nodes[id - 1].take().ok_or_else(|| Fault::Failed(format!("node {id} does not run")))
     }
 
-    /// Follows `thalweg takeover` for so many nodes.
+    /// Follows the instructions of `thalweg takeover` for `count` nodes.
     fn follow(&mut self, cli: &Cli, words: &[&str], kind: Kind, count: usize) -> Result<(), Fault> {
         let log = self.scene.path("takeover.log");
         let leading = Running::start(&mut cli.command(&[&["takeover"], words].concat()), &log)?;
@@ -97,7 +97,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
         leading.kill()
     }
 
-    /// Restarts each node as the kind that it is, and waits for its replicas before the next one.
+    /// Restarts each node with the same implementation, waiting for its replicas to catch up before the next.
     fn restart_all(&mut self, cli: &Cli) -> Result<(), Fault> {
         for id in 1..=self.plans.len() {
             let kind = self.plans[id - 1].kind;
@@ -118,13 +118,13 @@ impl<'s, 'r> Cluster<'s, 'r> {
         Ok(())
     }
 
-    /// So many records more are written, and every group has read them.
+    /// Waits until `records` more records are written and every group has read them.
     fn clients_go_on(&self, records: &str) -> Result<(), Fault> {
         self.scene.java(|java| java.peer(&["bystanders-await", records, PATIENCE])).map(drop)
     }
 }
 
-/// Nothing is lost, nothing comes twice, and no group begins anew.
+/// No record is lost or duplicated, and no group starts over.
 pub(super) fn and_return_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     let kills = std::env::var("THALWEG_TAKEOVER_KILLS").ok().and_then(|kills| kills.parse::<usize>().ok());
     let first = if kills.is_some() { [Kind::Kafka; 3] } else { [Kind::Thalweg; 3] };
@@ -149,11 +149,11 @@ pub(super) fn and_return_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     for kill in 0..kills.unwrap_or(0) {
         let id = kill % first.len() + 1;
         let node = cluster.take(id)?;
-        // Now and then a node comes back as what it was.
+        // Occasionally restart a node with the same implementation.
         let kind = if (node.kind == Kind::Kafka) == (kill % 5 != 4) { Kind::Thalweg } else { Kind::Kafka };
         node.kill()?;
         cluster.go_on(id, kind)?;
-        // Different numbers of records, so that the next kill comes at another moment of the node's return.
+        // Vary the number of records, so that the next kill occurs at a different point of the node's recovery.
         cluster.clients_go_on(&(1 + 37 * (kill % 7)).to_string())?;
         cli.text(&["topic", "list"])?;
         println!("kill {kill}: node {id} goes on as {kind:?}");

@@ -1,5 +1,5 @@
-//! Tiered storage over stand-ins for S3 and Azure that others have made. Before S3 stands a proxy that refuses
-//! requests and cuts uploads in half.
+//! Tiered storage against third-party emulators of S3 and Azure. A proxy in front of S3 rejects requests and aborts
+//! uploads midway.
 
 use super::commands::{Cli, program};
 use crate::clients::java_console;
@@ -15,19 +15,20 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Records of a kilobyte: four segments, each of which takes two parts of an upload.
+/// The number of 1 KB records: four segments, each uploaded in two parts.
 const RECORDS: usize = 24_000;
 const SEGMENT_BYTES: u64 = 6_000_000;
-/// The name is so long that a node of Apache Kafka, whose plug-in notes where its objects are, copies nothing of it.
+/// A topic name so long that Apache Kafka, whose plugin records the object locations, would upload none of its
+/// segments.
 const TOPIC: &str = "rides-of-all-cities-and-of-all-the-companies-that-we-have-bought-since-2019";
 const STORE: &str = "thalweg-tiers";
-/// Bytes that the proxy passes on at a time where it does so in pieces.
+/// The number of bytes that the proxy forwards at a time when it fragments requests.
 const PIECE_BYTES: usize = 500;
-/// The account that azurite has for everybody; its key stands in its manual.
+/// Azurite's default account. Its key is published in the Azurite manual.
 const ACCOUNT: &str = "devstoreaccount1";
 const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
-/// Everything is read that was written, also after the topic was deleted and brought back; in the end nothing is left.
+/// All written records can be read, also after the topic is deleted and restored. In the end, no objects remain.
 pub(super) fn over_a_failing_s3(scene: &Scene<'_>) -> Result<(), Fault> {
     ours(scene)?;
     let (python, port) = (peers::moto()?, scene.port());
@@ -99,7 +100,8 @@ fn await_port(port: u16) -> Result<(), Fault> {
     until(CLIENT_DEADLINE, || format!("nothing listens on port {port}"), connect)
 }
 
-/// Writes, waits until the disk is nearly empty, and reads; deletes the topic, brings it back, and reads again.
+/// Produces, waits until the local disk is nearly empty, and consumes. Then deletes and restores the topic, and
+/// consumes again.
 fn work(scene: &Scene<'_>, store: &[String], objects: &dyn Fn() -> Result<usize, Fault>) -> Result<(), Fault> {
     let program = program(scene)?;
     let mut command = Command::new(&program);
@@ -158,7 +160,7 @@ fn work(scene: &Scene<'_>, store: &[String], objects: &dyn Fn() -> Result<usize,
     node.terminate(CLIENT_DEADLINE).map(drop)
 }
 
-/// Waits until a partition has no more on the disk than the segment that is written to, and one on its way.
+/// Waits until a partition's only local segments are the active one and one being uploaded.
 fn await_small(folder: &Path) -> Result<(), Fault> {
     let is_small = || {
         let files = std::fs::read_dir(folder).during(folder.display())?.flatten();
@@ -168,7 +170,7 @@ fn await_small(folder: &Path) -> Result<(), Fault> {
     until(CLIENT_DEADLINE, || format!("{} keeps what is in the store", folder.display()), is_small)
 }
 
-/// Stands before a server of HTTP, and breaks most connections in one of three ways, until it is dropped.
+/// An HTTP proxy that disrupts most connections in one of three ways, until it is dropped.
 struct FaultyProxy {
     port: u16,
     stopping: Arc<AtomicBool>,
@@ -186,7 +188,7 @@ impl FaultyProxy {
                     return;
                 }
                 let fate = [Fate::Refused, Fate::Cut(200_000), Fate::Pieces, Fate::Cut(6_000_000)][number % 4];
-                // A connection that cannot be passed on ends, as it should.
+                // If the connection cannot be forwarded, it closes, which is fine.
                 drop(std::thread::Builder::new().name("proxy".to_owned()).spawn(move || pass_on(client, server, fate)));
             }
         };
@@ -198,19 +200,19 @@ impl FaultyProxy {
 impl Drop for FaultyProxy {
     fn drop(&mut self) {
         self.stopping.store(true, Ordering::Relaxed);
-        // Only to wake the accepting thread; if it is gone, that is what is wanted.
+        // This only wakes the accept thread. Failure means that it has already exited.
         drop(TcpStream::connect(("127.0.0.1", self.port)));
     }
 }
 
-/// The fate of a connection.
+/// The fault injected into a connection.
 #[derive(Clone, Copy)]
 enum Fate {
-    /// The store is busy.
+    /// Respond with 503, as if the store were busy.
     Refused,
-    /// It ends after so many bytes of requests.
+    /// Close the connection after this many request bytes.
     Cut(usize),
-    /// Requests arrive in many small pieces.
+    /// Forward requests in many small fragments.
     Pieces,
 }
 

@@ -1,4 +1,4 @@
-//! `thalweg transaction` and `thalweg produce --transaction`, against Kafka and against our node.
+//! Tests `thalweg transaction` and `thalweg produce --transaction` against Kafka and Thalweg.
 
 use super::commands::{Cli, contains};
 use conformance::fault::{During, Fault, ensure};
@@ -7,13 +7,13 @@ use conformance::rig::Scene;
 use std::io::Write;
 use std::process::Stdio;
 
-/// One transaction that cannot be sent to its end, one that is committed, and what is told of them.
+/// Runs one transaction that fails midway and one that commits, and checks how they are reported.
 pub(super) fn work(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
     cli.text(&["topic", "create", "moved", "--partitions", "1"])?;
     cli.refused(&["transaction", "describe", "absent"])?;
     let lines = scene.path("moved.txt");
     let file = lines.display().to_string();
-    // More than a producer holds: much of it is appended before the last line turns out to be too long.
+    // Exceed the producer's buffer, so that much is appended before the last line is found to be too long.
     let text = ("x".repeat(899) + "\n").repeat(50_000) + &"x".repeat(2_000) + "\n";
     std::fs::write(&lines, text).during(&file)?;
     cli.refused(&["produce", "moved", &file, "--transaction", "--max-request-size", "1000"])?;
@@ -30,7 +30,7 @@ pub(super) fn work(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
     contains(&cli.text(&["transaction", "hanging", "--topic", "moved"])?, &["no transaction hangs"])
 }
 
-/// Ctrl-C in the middle of a transaction aborts it at once, and not when it times out.
+/// Ctrl-C during a transaction aborts it immediately, instead of waiting for its timeout.
 fn interrupted(cli: &Cli) -> Result<(), Fault> {
     let mut command = cli.command(&["produce", "moved", "--transaction"]);
     let mut producer = command.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().during("a producer")?;

@@ -1,4 +1,4 @@
-//! A group without members whose committed offsets only grow, looked at after every commit.
+//! A standalone offset committer. Its offsets only increase, and it fetches them after every commit.
 
 use super::{Cast, Client, TOPIC, World};
 use crate::wire::connection::Connection;
@@ -6,7 +6,7 @@ use crate::wire::messages;
 use conformance::fault::Fault;
 use history_checker::{Event, Span, Tick};
 
-/// Partitions that a group commits.
+/// The maximum number of partitions that a group commits.
 const PARTITIONS_MAX: i32 = 16;
 
 pub(super) struct Committer {

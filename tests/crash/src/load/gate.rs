@@ -1,31 +1,31 @@
-//! Where clients wait while the node is down, and where the rig waits for clients.
+//! The gate at which clients wait while the node is down, and at which the harness waits for the clients.
 
 use conformance::process::now;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// A client that keeps step waits no longer than this.
+/// The maximum time that a throttled client waits.
 const PACE: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct State {
-    /// Where the node is, while clients may work.
+    /// The node's address, while clients may work.
     address: Option<String>,
-    /// Counts the openings.
+    /// The number of times that the gate has been opened.
     generation: u64,
     over: bool,
-    /// No client comes in, though the gate is open.
+    /// Whether clients are blocked from entering even though the gate is open.
     barred: bool,
     working: usize,
-    /// Clients that rest with nothing left to confirm.
+    /// Idle clients that have no unacknowledged requests.
     done: BTreeSet<usize>,
     acked: u64,
-    /// For a report: how often each client has come in, and why it last left unless it is inside.
+    /// For stall reports: how often each client has entered and, unless it is inside, why it last left.
     visits: BTreeMap<usize, (u64, Option<String>)>,
 }
 
-/// The gate.
+/// Synchronizes the clients with the harness.
 pub(super) struct Gate {
     state: Mutex<State>,
     changed: Condvar,
@@ -41,7 +41,7 @@ impl Gate {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `holds`, or the deadline.
+    /// Waits until `holds` is true. Returns `false` at the deadline.
     fn wait(&self, deadline: Duration, holds: impl Fn(&State) -> bool) -> bool {
         let until = now() + deadline;
         let mut state = self.hold();
@@ -55,7 +55,7 @@ impl Gate {
         true
     }
 
-    /// Waits until the gate has been opened after the opening `last`; None at the end of everything.
+    /// Waits until the gate is open with a generation after `last`. Returns `None` when the load is shut down.
     pub(super) fn enter(&self, client: usize, last: u64) -> Option<(u64, String)> {
         let mut state = self.hold();
         loop {
@@ -76,13 +76,13 @@ impl Gate {
         }
     }
 
-    /// Lets no client in, or lets them in again; those inside go on.
+    /// Blocks or unblocks entry. Clients already inside continue.
     pub(super) fn bar(&self, barred: bool) {
         self.hold().barred = barred;
         self.changed.notify_all();
     }
 
-    /// A client rests, for the reason `why`.
+    /// Marks a client as idle for the reason `why`.
     pub(super) fn leave(&self, client: usize, done: bool, why: String) {
         let mut state = self.hold();
         state.visits.entry(client).or_default().1 = Some(why);
@@ -93,7 +93,7 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// A line for each client: whether it works, and else why it rests.
+    /// Returns one line per client that says whether it is working, or why it is idle.
     pub(super) fn report(&self) -> Vec<String> {
         let line = |(client, (visits, why)): (&usize, &(u64, Option<String>))| match why {
             Some(why) => format!("client {client} rests after connection {visits}: {why}"),
@@ -102,24 +102,24 @@ impl Gate {
         self.hold().visits.iter().map(line).collect()
     }
 
-    /// How many records were acked so far.
+    /// Returns the number of records acknowledged so far.
     pub(super) fn acked_so_far(&self) -> u64 {
         self.hold().acked
     }
 
-    /// Whether clients may go on.
+    /// Returns whether clients may continue.
     pub(super) fn is_open(&self) -> bool {
         let state = self.hold();
         state.address.is_some() && !state.over
     }
 
-    /// Counts records acked with acks=all.
+    /// Counts records acknowledged with acks=all.
     pub(super) fn acked(&self, records: u64) {
         self.hold().acked += records;
         self.changed.notify_all();
     }
 
-    /// Waits until so many more records were acked, or a little while: for a client that keeps step with the others.
+    /// Throttles a client to the pace of the others: waits briefly, or until `records` more records are acknowledged.
     pub(super) fn pace(&self, records: u64) {
         let target = self.hold().acked + records;
         self.wait(PACE, |state| state.acked >= target || state.address.is_none() || state.over);
@@ -143,7 +143,7 @@ impl Gate {
         self.wait(deadline, |state| state.acked >= target)
     }
 
-    /// Waits until every client rests with nothing left to confirm.
+    /// Waits until every client is idle with no unacknowledged requests.
     pub(super) fn await_idle(&self, deadline: Duration) -> bool {
         let clients = self.clients;
         self.wait(deadline, |state| state.working == 0 && state.done.len() >= clients)

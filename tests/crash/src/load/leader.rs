@@ -1,4 +1,4 @@
-//! How a client of a cluster finds the leader of the topic's only partition.
+//! Leader discovery for the topic's only partition in a cluster.
 
 use super::{TOPIC, World};
 use crate::wire::connection::Connection;
@@ -6,14 +6,15 @@ use crate::wire::messages;
 use conformance::fault::{Fault, fail};
 use std::time::Duration;
 
-/// A client gives up a silent node after this time. Its requests may still arrive there.
+/// The timeout for an unresponsive node. Requests already sent may still arrive there.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Asks the nodes in turn until one names a leader that takes a connection. Fails when the gate closes.
+/// Queries the nodes in turn until one names a leader that accepts a connection. Fails when the gate closes.
 pub(super) fn connect(world: &World, addresses: &str) -> Result<Connection, Fault> {
     let nodes: Vec<&str> = addresses.split(',').collect();
     while world.gate.is_open() {
-        // A node may be down, or name a leader that is. The rig notices if that lasts: nothing is acked then.
+        // A node may be down, or name a leader that is. If that persists, the harness notices because nothing is
+        // acknowledged.
         if let Ok(connection) = connect_as_told(&nodes, nodes[world.tick() as usize % nodes.len()]) {
             return Ok(connection);
         }

@@ -1,4 +1,4 @@
-//! Reads everything that a node at rest has: every log from its first offset to its end, and the topics.
+//! Reads the full state of an idle node: every log from start to end, and the topic list.
 
 use super::{Load, STORAGE_ERROR, TOPIC, TRANSIENT, World, topics};
 use crate::wire::batch;
@@ -10,22 +10,22 @@ use history_checker::{Event, Outcome, Run, Span};
 use std::time::Duration;
 
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
-/// How long a node may take until it tells the end of a log after its start (OFFSET_NOT_AVAILABLE until then).
+/// How long a node may take after startup to report a log's end offset. Until then it returns OFFSET_NOT_AVAILABLE.
 const END_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Which node is looked at.
+/// The state of the node that is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
-    /// One that was just started: it has what it has.
+    /// The node was just started, so its log end offsets are final.
     Start,
-    /// One that was written to: what was acked with acks=1 is to be seen only once it is on disk, which may take a
-    /// moment.
+    /// The node was just written to. Records acknowledged with acks=1 only become visible once they are on disk, which
+    /// may take a moment.
     Rest,
-    /// One with an offline log dir, whose logs are left out.
+    /// The node has an offline log directory, whose logs are skipped.
     Half,
 }
 
-/// Notes every log in `load`'s history.
+/// Reads every log and adds it to `load`'s history.
 pub fn read_log(load: &mut Load, address: &str, at: At) -> Result<(), Fault> {
     let world = std::sync::Arc::clone(&load.world);
     let mut connection = Connection::open(address)?;
@@ -41,7 +41,7 @@ pub fn read_log(load: &mut Load, address: &str, at: At) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Up to where a partition was acked since the last power cut.
+/// Returns the end offset of a partition's records acknowledged since the last power loss.
 fn promised_end(history: &[Event], partition: i32) -> i64 {
     let cut = history
         .iter()
@@ -91,8 +91,8 @@ fn read_partition(
     }
 }
 
-/// The end that the node tells; None when the log dir is offline. Records acked with acks=1 may be seen only once they
-/// are on disk, which a node may take a moment for: an end below `due` is believed at the deadline.
+/// Returns the latest offset, or `None` if the log directory is offline. Records acknowledged with acks=1 may only
+/// become visible once they are on disk, so an offset below `due` is only accepted at the deadline.
 fn latest(connection: &mut Connection, partition: i32, due: i64) -> Result<Option<i64>, Fault> {
     let until = now() + END_DEADLINE;
     loop {

@@ -1,4 +1,4 @@
-//! A producer with acks=1 or acks=0 and no idempotence: what is not answered is given up, never repeated.
+//! A non-idempotent producer with acks=1 or acks=0. It never retries unacknowledged batches.
 
 use super::{Cast, Client, TOPIC, TRANSIENT, World};
 use crate::rng::Rng;
@@ -9,10 +9,10 @@ use conformance::fault::Fault;
 use history_checker::{Acks, Event, Outcome, Span, Tick, Value};
 use std::collections::VecDeque;
 
-/// Requests in flight; with acks=0, requests between two that are answered.
+/// The maximum number of in-flight requests. With acks=0, the number of requests between two that get a response.
 const DEPTH: usize = 16;
 
-/// Records that it may be ahead of the records that all others got acked with acks=all.
+/// The maximum number of records that this producer may be ahead of the total acknowledged with acks=all.
 const AHEAD_MAX: u64 = 1_000;
 
 struct Flight {
@@ -27,7 +27,7 @@ pub(super) struct Plain {
     acks: Acks,
     next: Vec<u64>,
     turn: usize,
-    /// Records sent in all.
+    /// The total number of records sent.
     sent: u64,
     flights: VecDeque<Flight>,
     batch_records_max: u64,
@@ -96,7 +96,7 @@ impl Plain {
         Ok(())
     }
 
-    /// acks=0: asks for the ends, whose answer comes after everything that was sent before.
+    /// Synchronizes an acks=0 producer by sending ListOffsets, whose response follows all earlier requests.
     fn meet(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault> {
         let all: Vec<i32> = (0..i32::try_from(self.next.len()).unwrap_or(0)).collect();
         let (span, body) = world.timed(connection, &messages::latest(TOPIC, &all))?;
@@ -117,7 +117,7 @@ impl Client for Plain {
         loop {
             let goes_on = world.gate.is_open() && !world.is_draining();
             if goes_on && self.sent > world.gate.acked_so_far() + AHEAD_MAX {
-                // This client does not wait for a disk: unchecked, it would be most of the load.
+                // This client does not wait for the disk, so without throttling it would dominate the load.
                 world.gate.pace(AHEAD_MAX / 8);
             }
             if goes_on && self.flights.len() < DEPTH {

@@ -1,4 +1,4 @@
-//! A consumer that reads every partition as it grows, over and over, and keeps its place through crashes.
+//! A consumer that continuously tails every partition and keeps its position through crashes.
 
 use super::{Cast, Client, STORAGE_ERROR, TOPIC, TRANSIENT, World};
 use crate::wire::batch;
@@ -7,12 +7,12 @@ use crate::wire::messages;
 use conformance::fault::{Fault, ensure};
 use history_checker::{Event, Span};
 
-/// How long the broker may hold a fetch back; the gate is looked at between fetches.
+/// The fetch wait time in milliseconds. The gate is checked between fetches.
 const WAIT_MS: i32 = 100;
 const PARTITION_BYTES_MAX: i32 = 1 << 18;
 /// OFFSET_OUT_OF_RANGE.
 const OUT_OF_RANGE: i16 = 1;
-/// Partitions in one fetch.
+/// The maximum number of partitions per fetch.
 const PARTITIONS_MAX: usize = 64;
 
 pub(super) struct Reader {
@@ -36,7 +36,7 @@ impl Reader {
         self.turn = (self.turn + asked.len()) % self.places.len();
         let (span, body) = world.timed(connection, &messages::fetch(TOPIC, &asked, WAIT_MS, PARTITION_BYTES_MAX))?;
         for (partition, fetched) in messages::fetched(&body)? {
-            // A deposed leader may not know it yet, and lack what was read from its successor.
+            // A stale leader may not know that it was replaced, and may lack records that were read from its successor.
             let is_elsewhere = fetched.error == OUT_OF_RANGE || TRANSIENT.contains(&fetched.error);
             ensure(!(world.is_cluster() && is_elsewhere), || format!("Fetch: {}", fetched.error))?;
             self.take(span, partition, &fetched, events);

@@ -1,5 +1,5 @@
-//! An idempotent producer with acks=all and many requests in flight, which repeats in order whatever was not answered:
-//! Kafka's client at its default settings, with a pipeline that a crash meets full.
+//! An idempotent acks=all producer that retries unacknowledged batches in order, like Kafka's client with default
+//! settings. It keeps many requests in flight, so that a crash finds its pipeline full.
 
 use super::{Cast, Client, STORAGE_ERROR, TOPIC, TRANSIENT, World};
 use crate::rng::Rng;
@@ -10,14 +10,15 @@ use conformance::fault::{Fault, ensure, fail};
 use history_checker::{Acks, Event, Outcome, Span, Tick, Value};
 use std::collections::VecDeque;
 
-/// Batches in flight per partition: what the broker remembers of a producer, and Kafka's own limit.
+/// The maximum number of in-flight batches per partition: Kafka's limit, and the number that the broker remembers per
+/// producer.
 const WINDOW: usize = 5;
-/// Requests in flight.
+/// The maximum number of in-flight requests.
 const DEPTH: usize = 24;
-/// Sequence numbers wrap there in Kafka; no storm gets so far.
+/// The value at which Kafka's sequence numbers wrap. No test gets that far.
 const SEQUENCE_MAX: u64 = 1 << 31;
 
-/// A batch that is not acked.
+/// An unacknowledged batch.
 struct Pending {
     first: u64,
     count: u64,
@@ -26,12 +27,13 @@ struct Pending {
     in_flight: bool,
 }
 
-/// The batches that go to one partition.
+/// The batches for one partition.
 struct Lane {
     partition: i32,
     next: u64,
     pending: VecDeque<Pending>,
-    /// Refused in this life of the node: its log dir is offline, or the topic is not there yet.
+    /// Whether a batch was rejected since the node started, because the log directory is offline or the topic does not
+    /// exist yet.
     suspended: bool,
 }
 
@@ -39,9 +41,9 @@ pub(super) struct Retrying {
     number: u32,
     id: Option<(i64, i16)>,
     lanes: Vec<Lane>,
-    /// The lane that is served next.
+    /// The index of the partition to send to next.
     turn: usize,
-    /// Partitions of each request in flight.
+    /// The partitions of each in-flight request.
     flights: VecDeque<Vec<usize>>,
     batch_records_max: u64,
     extra_max: u64,
@@ -75,7 +77,7 @@ impl Retrying {
         Ok((id, epoch))
     }
 
-    /// The next request, if there is anything to send.
+    /// Builds the next request, if there is anything to send.
     fn next_request(&mut self, (id, epoch): (i64, i16), world: &World) -> Option<Request> {
         let may_begin = !world.is_draining() && world.gate.is_open();
         let (mut batches, mut flight) = (Vec::new(), Vec::new());
@@ -138,11 +140,11 @@ impl Retrying {
                 events.push(Event::Sent { span, partition, first, count: done.count, acks: Acks::All, outcome });
                 world.gate.acked(done.count);
             } else if lane.suspended {
-                // Batches that follow a refused one are refused too, and are sent again with it.
+                // Batches after a rejected one are also rejected, and are retried with it.
             } else if error == STORAGE_ERROR && !world.is_cluster() {
                 lane.suspended = true;
             } else if error == STORAGE_ERROR || TRANSIENT.contains(&error) {
-                // The next connection goes to the partition's next leader.
+                // The next connection goes to the partition's new leader.
                 failed = Some(error);
                 lane.suspended = true;
             } else {

@@ -1,4 +1,5 @@
-//! Makes topics and deletes older ones, so that a crash meets the metadata log, new folders and renamed ones.
+//! Creates topics and deletes older ones, so that crashes also hit metadata log writes, directory creation and
+//! directory renames.
 
 use super::{Client, EXTRA, World};
 use crate::wire::connection::{Connection, Request};
@@ -6,10 +7,10 @@ use crate::wire::messages;
 use conformance::fault::Fault;
 use history_checker::{Event, Span, Tick};
 
-/// Topics that are there at a time.
+/// The number of topics that exist at a time.
 const KEPT: u64 = 6;
 
-/// Records that are acked from one topic to the next: the load is what the node is to be busy with.
+/// The number of records acknowledged between topic creations, so that the produce load dominates.
 const RECORDS_BETWEEN: u64 = 2_000;
 
 #[derive(Default)]
@@ -37,7 +38,7 @@ impl Topics {
     }
 }
 
-/// The names of the topics that this client made, as the node tells them.
+/// Lists the node's topics that this client created.
 pub(super) fn list(connection: &mut Connection, world: &World) -> Result<Event, Fault> {
     let (span, body) = world.timed(connection, &messages::metadata())?;
     let names =

@@ -1,6 +1,6 @@
-//! Disks that die, lie or fail in one of two log dirs while the node goes on. The dir is offline from its first error
-//! on, and nothing of it is tried again. The other dir's partitions go on, and the next start recovers (R21, R25).
-//! A node whose metadata dir fails ends, as Kafka's does.
+//! Disk failures in one of two log directories while the node keeps running. The directory goes offline at its first
+//! error, and no I/O on it is retried. Partitions in the other directory keep working, and the next start recovers. As
+//! in Kafka, a node exits if its metadata directory fails.
 
 use crate::Options;
 use crate::load::{At, Cast, Load, STORAGE_ERROR, TOPIC, read_log};
@@ -16,13 +16,13 @@ use conformance::rig::Scene;
 use history_checker::{Event, Outcome, Span, Value, check};
 use std::path::{Path, PathBuf};
 
-/// Records that are acked before and after the fault.
+/// The number of records acknowledged before and after the fault.
 const SOME: u64 = 1_500;
-/// MiB of memory that the image of the lying disk is kept on, and of the image.
+/// The sizes in MiB of the tmpfs that backs the overcommitted disk image, and of the image.
 const LYING_MIB: (u64, u64) = (48, 512);
-/// The log dir that no scenario means to fail.
+/// The log directory that no scenario deliberately fails.
 const HEALTHY: &str = "healthy";
-/// The thread that syncs the other one.
+/// The thread that syncs the failing log directory.
 const SECOND_COMMITTER: &str = "committer-1";
 
 /// A node with two log dirs, of which one will fail.
@@ -34,7 +34,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// `metadata` is the dir of the metadata log: one of the two, or a third.
+    /// Starts the node. `metadata` is the metadata log directory: one of the two log directories, or a third.
     fn start(scene: &Scene<'_>, failing: &Path, metadata: &Path, cast: Cast) -> Result<Pair, Fault> {
         let healthy = scene.path(HEALTHY);
         for dir in [&healthy, &failing.to_owned()] {
@@ -42,9 +42,9 @@ impl Pair {
         }
         let plan = Plan::new(&[healthy, failing.to_owned()], &scene.path("node.log"))
             .with("metadata.log.dir", metadata.display())
-            // The metadata log is only written to when there is something to write.
+            // Do not write no-op records to an idle metadata log.
             .with("metadata.max.idle.interval.ms", 0)
-            // The volumes are smaller than what is kept by default.
+            // The volumes are smaller than the default reserve.
             .with("thalweg.disk.reserve.bytes", 0);
         let node = plan.start()?;
         let load = Load::start(cast, 1)?;
@@ -56,7 +56,7 @@ impl Pair {
         self.node.as_ref().map_or_else(|| fail("the node is down"), Ok)
     }
 
-    /// Partitions in a log dir.
+    /// Returns the partitions in a log directory.
     fn partitions_in(dir: &Path) -> Result<Vec<i32>, Fault> {
         let mut found = Vec::new();
         for entry in std::fs::read_dir(dir).during(dir.display())? {
@@ -66,7 +66,8 @@ impl Pair {
         Ok(found)
     }
 
-    /// The other dir's partitions go on, and those in the failed one refuse both ways.
+    /// Checks that partitions in the healthy directory keep working, and that the failed ones reject both Fetch and
+    /// Produce.
     fn only_one_dir_failed(&self, failed: &[i32]) -> Result<(), Fault> {
         let node = self.node()?;
         self.load.await_acks(SOME, CLIENT_DEADLINE).map_err(|fault| {
@@ -80,7 +81,7 @@ impl Pair {
             let due = if is_failed { STORAGE_ERROR } else { 0 };
             ensure(error == due, || format!("a fetch of partition {partition} has error {error}, not {due}"))?;
             if is_failed {
-                // No client of the load wrote this value: were it taken, the checker would find it.
+                // No load client writes this value, so the checker would find it if it were accepted.
                 let batch = build(Value { producer: 1_000, counter: 0 }, 1, partition, 0, PLAIN);
                 let body = connection.call(&messages::produce(TOPIC, -1, &[(partition, batch)]))?;
                 let produced = messages::produced(&body)?;
@@ -91,7 +92,7 @@ impl Pair {
         Ok(())
     }
 
-    /// Begins the load, and lets one of the next calls of a thread fail. Returns the tracer, which writes to `trace`.
+    /// Starts the load and makes one of a thread's next system calls fail. Returns the tracer, which writes to `trace`.
     fn inject_under_load(&self, thread: &str, call: &str, error: &str, trace: &Path) -> Result<Running, Fault> {
         self.load.open(&self.node()?.address);
         self.load.await_acks(SOME, CLIENT_DEADLINE)?;
@@ -100,7 +101,7 @@ impl Pair {
         strace::inject(*victim, call, error, 10, trace)
     }
 
-    /// Waits until the failed dir's partitions refuse.
+    /// Waits until the failed directory's partitions return a storage error.
     fn await_failure(&self, failed: &[i32]) -> Result<(), Fault> {
         let until = now() + CLIENT_DEADLINE;
         let mut connection = Connection::open(&self.node()?.address)?;
@@ -122,8 +123,8 @@ impl Pair {
         self.load.close()
     }
 
-    /// Starts again; everything must be there, also after the rest was acked. A power cut was one of the `failed`
-    /// partitions only.
+    /// Restarts the node and checks that nothing is lost, also after the pending batches are acknowledged. A power loss
+    /// applies only to the `failed` partitions.
     fn recovers(mut self, failed: &[i32]) -> Result<(), Fault> {
         let node = self.plan.start()?;
         read_log(&mut self.load, &node.address, At::Start)?;
@@ -153,11 +154,11 @@ fn sound(history: &[Event], when: &str) -> Result<(), Fault> {
 }
 
 fn cast() -> Cast {
-    // No groups and no further topics: where their partitions are is not ours to choose.
+    // No groups or extra topics, because the test cannot control which directory their partitions are in.
     Cast { idempotent: 2, plain: 1, readers: 1, groups: 0, topics: false, ..Cast::default() }
 }
 
-/// The power of one log dir's disk is cut under a living node: every further access is an error.
+/// One log directory's disk loses power while the node is running, so every further access fails.
 pub(super) fn dead(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
     let volume = Volume::ext4(&scene.folder, "volume", 256, "")?;
     let mut pair = Pair::start(scene, &volume.mounted.join("data"), &scene.path(HEALTHY), cast())?;
@@ -172,19 +173,19 @@ pub(super) fn dead(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
     pair.load.hear();
     pair.only_one_dir_failed(&failed)?;
     pair.kill()?;
-    // Until here a client may have read an answer that the node gave before it knew.
+    // Until this point, a client may have read a response sent before the node noticed the failure.
     let span = Span { invoked, completed: pair.load.world.tick() };
     pair.load.note(Event::PowerCut(span));
     volume.remount()?;
     pair.recovers(&failed)
 }
 
-/// An image larger than the memory that it is kept on: syncs fail for real, and the next one would succeed and lie.
-/// There is room again before anyone asks, so a second try would be believed.
+/// Uses a disk image larger than its backing memory, so that fsync really fails and a retry would falsely succeed.
+/// Space is freed before any further sync, so a retry would be trusted.
 ///
-/// The content of the failed dir after a restart is not judged. On such a device ext4 was seen to lose blocks that an
-/// fdatasync had returned 0 for, with no error of that file (traced: the extents of synced blocks were unwritten again
-/// after the next mount).
+/// The failed directory's content is not checked after the restart. On such a device, ext4 was observed to lose blocks
+/// for which fdatasync had returned 0, without any error on that file. Tracing showed that the extents of synced blocks
+/// were unwritten again after the next mount.
 pub(super) fn lying(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
     let memory = Memory::new(&scene.folder, "memory", LYING_MIB.0)?;
     let image = memory.mounted.join("volume.img");
@@ -214,7 +215,7 @@ pub(super) fn lying(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> 
     node.kill()
 }
 
-/// Whether an event is about one of these partitions, as a power cut is here.
+/// Returns whether an event concerns one of these partitions. Power losses always do.
 fn is_of(event: &Event, partitions: &[i32]) -> bool {
     match event {
         Event::Sent { partition, .. }
@@ -227,9 +228,9 @@ fn is_of(event: &Event, partitions: &[i32]) -> bool {
     }
 }
 
-/// One system call of one thread fails, once: had the node tried again, it would have succeeded.
+/// One system call of one thread fails once, so a retry by the node would have succeeded.
 pub(super) fn injected(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
-    // Two dirty segments are synced themselves; six go through the write-ahead file.
+    // Two dirty segments are synced individually; six go through the write-ahead file.
     let faults = [
         (SECOND_COMMITTER, "fdatasync", "EIO", 4),
         (SECOND_COMMITTER, "fdatasync", "ENOSPC", 12),
@@ -246,7 +247,8 @@ pub(super) fn injected(scene: &Scene<'_>, _options: &Options) -> Result<(), Faul
 
 fn inject(scene: &Scene<'_>, thread: &str, call: &str, error: &str, partitions: i32) -> Result<(), Fault> {
     let failing = scene.path(&format!("failing-{thread}-{call}-{error}"));
-    // A loop writes to both log dirs, so either may fail. The node would end with the one that has its metadata.
+    // An event loop writes to both log directories, so either may fail. Keep the metadata elsewhere, or the node would
+    // exit.
     let metadata = scene.path("metadata");
     let mut pair = Pair::start(scene, &failing, &metadata, Cast { partitions, ..cast() })?;
     let trace = scene.path(&format!("{thread}-{call}-{error}.strace"));
@@ -258,9 +260,9 @@ fn inject(scene: &Scene<'_>, thread: &str, call: &str, error: &str, partitions: 
     let failed = Pair::partitions_in(hit)?;
     pair.await_failure(&failed)?;
     pair.only_one_dir_failed(&failed)?;
-    // R25: nothing of the failed dir is synced again, and a file whose write failed is not written again. Writes to
-    // other files of the dir may go on until its committer has heard of it; what they wrote is never synced, so never
-    // confirmed.
+    // Nothing in the failed directory may be synced again, and a file whose write failed may not be written again.
+    // Writes to other files there may continue until the committer learns of the failure, but they are never synced and
+    // so never acknowledged.
     let after = strace::after_injected(&trace)?;
     let file = at.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |(file, _)| file);
     let place = if thread == SECOND_COMMITTER { hit.display().to_string() } else { file.to_owned() };
@@ -275,7 +277,7 @@ fn inject(scene: &Scene<'_>, thread: &str, call: &str, error: &str, partitions: 
     Ok(())
 }
 
-/// A partition's sync fails in the log dir that has the metadata log too: the node ends and says why.
+/// If a partition's sync fails in the directory that also holds the metadata log, the node exits and reports why.
 pub(super) fn beside_metadata(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
     let failing = scene.path("failing");
     let mut pair = Pair::start(scene, &failing, &failing, cast())?;

@@ -1,5 +1,5 @@
-//! A disk that fills up: producers are refused while the rest goes on, and when it is really full the node ends;
-//! nothing acked is lost.
+//! A disk that fills up. Produce requests are rejected while everything else keeps working, and the node exits if the
+//! disk becomes completely full. No acknowledged record is lost.
 
 use crate::Options;
 use crate::load::{At, Cast, Load, STORAGE_ERROR, TOPIC, read_log};
@@ -16,12 +16,13 @@ use std::path::PathBuf;
 use std::process::Command;
 
 const MIB: u64 = 1 << 20;
-/// The volume, and what is kept of it from producers: more than the write-ahead file may still grow.
+/// The volume size. The next constant is the space reserved from producers, which exceeds the write-ahead file's
+/// remaining growth.
 const VOLUME_MIB: u64 = 512;
 const RESERVE_MIB: u64 = 160;
-/// Room that producers get before they are refused.
+/// The space that producers can use before they are rejected.
 const ROOM_MIB: u64 = 8;
-/// Records that are acked when all is well.
+/// The number of records to acknowledge while the disk has space.
 const SOME: u64 = 1_000;
 
 /// A node on a volume of its own, under load.
@@ -38,7 +39,7 @@ impl Filling {
         let plan = Plan::new(&[volume.mounted.join("data")], &scene.path("node.log"))
             .with("thalweg.disk.reserve.bytes", reserve_mib * MIB);
         let node = plan.start()?;
-        // A plain producer does not repeat a refused batch, so it would be refused without an end.
+        // A non-idempotent producer does not retry a rejected batch, so it would send rejected batches without end.
         let cast = Cast { plain: 0, extra_max: 4_000, ..Cast::default() };
         let load = Load::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
@@ -47,7 +48,7 @@ impl Filling {
         Ok(Filling { load, node, plan, volume })
     }
 
-    /// Takes all of the volume but this, and says where that can be given back.
+    /// Fills the volume until only `left_mib` is free. Returns the file to delete to free the space.
     fn squeeze(&self, left_mib: u64) -> Result<PathBuf, Fault> {
         let ballast = self.volume.mounted.join("ballast");
         let taken = self.volume.free()?.saturating_sub(left_mib * MIB).to_string();
@@ -61,14 +62,14 @@ impl Filling {
     }
 }
 
-/// Refused before the disk is full; what reads, deletes and commits goes on; served again when there is room, without a
-/// restart.
+/// Producers are rejected before the disk is full, while reads, deletions and commits keep working. They are accepted
+/// again once there is space, without a restart.
 pub(super) fn nearly(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
     let mut filling = Filling::start(scene, RESERVE_MIB)?;
     let ballast = filling.squeeze(RESERVE_MIB + ROOM_MIB)?;
     filling.node.running.await_line(CLIENT_DEADLINE, |line| line.contains("producers are refused").then_some(()))?;
     let mut connection = Connection::open(&filling.node.address)?;
-    // No client of the load wrote this value: were it taken, the checker would find it.
+    // No load client writes this value, so the checker would find it if it were accepted.
     let batch = build(Value { producer: 1_000, counter: 0 }, 1, 0, 0, PLAIN);
     let produced = messages::produced(&connection.call(&messages::produce(TOPIC, -1, &[(0, batch)]))?)?;
     ensure(produced.iter().all(|(_, (error, _))| *error == STORAGE_ERROR), || format!("Produce: {produced:?}"))?;
@@ -87,7 +88,7 @@ pub(super) fn nearly(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault>
     filling.plan.verify()
 }
 
-/// A commit, a new topic and its deletion, and records that are deleted.
+/// Checks that OffsetCommit, CreateTopics, DeleteTopics and DeleteRecords still work.
 fn goes_on(connection: &mut Connection) -> Result<(), Fault> {
     let committed = messages::committed(&connection.call(&messages::commit("full", TOPIC, &[(0, 5)]))?)?;
     ensure(committed.iter().all(|(_, error)| *error == 0), || format!("OffsetCommit: {committed:?}"))?;
@@ -101,8 +102,8 @@ fn goes_on(connection: &mut Connection) -> Result<(), Fault> {
     ensure(deleted.iter().all(|(_, done)| *done == (0, 10)), || format!("DeleteRecords: {deleted:?}"))
 }
 
-/// Without a reserve a write meets the end of the disk. The only log dir is offline then, so the node ends; with room
-/// it starts again.
+/// Without a reserve, a write hits a full disk. The only log directory goes offline, so the node exits. It restarts
+/// once there is space.
 pub(super) fn really(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
     let mut filling = Filling::start(scene, 0)?;
     let ballast = filling.squeeze(ROOM_MIB)?;

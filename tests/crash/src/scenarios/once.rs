@@ -1,10 +1,10 @@
-//! Exactly once with real processes: an application reads, works and writes in transactions on three nodes. Any of the
-//! four is killed, again and again, or nodes are cut off, stopped, or lose their power.
+//! Exactly-once processing with real processes: a transactional consume-transform-produce application on three nodes.
+//! Any of the four processes is killed repeatedly, or nodes are partitioned, suspended or lose power.
 //!
-//! The application is a program of its own with an unmodified client (`tests/conformance/peers/go/mover/main.go`). It
-//! writes each number that it reads to the same partition of another topic, and moves money between accounts for it. At
-//! the end the output is the input, each record once and in order. Meanwhile no reader of committed records may ever
-//! miss any money, and the history checker finds no aborted read and no torn transaction.
+//! The application is a separate program with an unmodified client (`tests/conformance/peers/go/mover/main.go`). It
+//! writes each number that it reads to the same partition of another topic, and transfers money between accounts for
+//! it. At the end, the output must equal the input, each record once and in order. Throughout, a `read_committed`
+//! consumer must never see money missing, and the history checker must find no aborted read or torn transaction.
 
 use crate::Options;
 use crate::cluster::{Blow, Cluster, Own, POWER_CUTS, Reader};
@@ -21,18 +21,18 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-/// Kills of a run of the whole suite.
+/// The default number of kills.
 const KILLS: u32 = 3;
-/// Records that are sent for each kill: some dozens of transactions.
+/// The number of records sent per kill: a few dozen transactions.
 const ROUND: u64 = 300;
 const PARTITIONS: i32 = 3;
-/// Its group and its transactional id.
+/// The application's group ID and transactional ID.
 const APPLICATION: &str = "mover";
-/// Times that the application may give up one after the other without having written anything. It does so when its
-/// client tells of an error that may be final, and is started again, as services are.
+/// The number of consecutive times that the application may exit without writing anything. It exits when its client
+/// reports a possibly fatal error, and is restarted like a service.
 const GIVEN_UP_MAX: u32 = 10;
 
-/// The processes that are killed, in turn.
+/// The processes that are killed in turn.
 #[derive(Clone, Copy, Debug)]
 enum Victim {
     TransactionCoordinator,
@@ -44,14 +44,14 @@ enum Victim {
 const VICTIMS: [Victim; 4] =
     [Victim::TransactionCoordinator, Victim::Application, Victim::Leader, Victim::GroupCoordinator];
 
-/// Blows to nodes on machines of their own, in turn: each kind meets each victim after a while.
+/// The faults for nodes with their own network namespace, in turn. Eventually each kind hits each victim.
 const BLOWS: [Blow; 5] = [Blow::Cut(Cut::Whole), Blow::Cut(Cut::Deaf), Blow::Pause, Blow::Cut(Cut::Mute), Blow::Kill];
-/// The nodes that they fall on.
+/// The nodes that those faults target.
 const AWAY: [Victim; 3] = [Victim::Leader, Victim::TransactionCoordinator, Victim::GroupCoordinator];
-/// Those of a run of the whole suite. A client may take a minute to give up a node that is silent.
+/// The default number of such faults. A client may take a minute to time out on an unresponsive node.
 const CUTS: u32 = 1;
 
-/// R37, I13.
+/// Checks exactly-once processing (I13) while processes are killed.
 pub(super) fn whatever_is_killed(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     let kills = options.kills.unwrap_or(KILLS);
     let blows: Vec<(Victim, Blow)> =
@@ -59,7 +59,7 @@ pub(super) fn whatever_is_killed(scene: &Scene<'_>, options: &Options) -> Result
     play_once(scene, &blows, Own::Process, options.seed)
 }
 
-/// R37, I13.
+/// Checks exactly-once processing (I13) under network partitions and pauses.
 pub(super) fn whoever_is_cut_off(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     let count = options.kills.unwrap_or(CUTS);
     let blows: Vec<(Victim, Blow)> =
@@ -67,7 +67,7 @@ pub(super) fn whoever_is_cut_off(scene: &Scene<'_>, options: &Options) -> Result
     play_once(scene, &blows, Own::Machine, options.seed)
 }
 
-/// R12, I2.
+/// Checks that committed records are durable on enough replicas to survive power losses (I2).
 pub(super) fn whoever_loses_power(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     let blows: Vec<(Victim, Blow)> = AWAY
         .into_iter()
@@ -91,8 +91,8 @@ fn expect(history: &TransactionHistory, kind: Kind) -> Result<(), Fault> {
     ensure(verdict.has(kind), || format!("the checker reports {:?} instead of {kind:?}", verdict.anomalies))
 }
 
-/// An application that does not commit its offsets in its transactions writes again what it has written. The same
-/// history without one record of a committed transaction has a torn transaction.
+/// Negative control: an application that commits offsets outside its transactions writes duplicates. Removing one
+/// record of a committed transaction from that history must show a torn transaction.
 pub(super) fn offsets_apart(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     let (_, mut history) =
         play(scene, "apart", &[(Victim::Application, Blow::Kill)], Own::Process, options.seed, false)?;
@@ -107,7 +107,7 @@ pub(super) fn aborts_ignored(scene: &Scene<'_>, options: &Options) -> Result<(),
     expect(&history, Kind::AbortedRead)
 }
 
-/// Plays a whole run, and returns its statistics and its history.
+/// Executes a complete run, and returns its statistics and history.
 fn play(
     scene: &Scene<'_>,
     offsets: &str,
@@ -157,17 +157,18 @@ struct Play<'a> {
     scene: &'a Scene<'a>,
     cluster: Cluster<'a>,
     program: PathBuf,
-    /// How the application commits what it has read.
+    /// How the application commits its consumed offsets.
     offsets: &'a str,
     application: Option<Running>,
-    /// How often it has given up, and how often of that since it wrote something.
+    /// The number of times that the application has exited on its own. The next field counts those since its last
+    /// write.
     given_up: u32,
     in_vain: u32,
     written: Vec<Reader>,
     accounts: Reader,
-    /// The money that is on no account, and how often that was looked at.
+    /// The amount of money missing from the accounts.
     missing: i64,
-    /// How many changes of the accounts are included in `missing`.
+    /// The number of account changes included in `missing`.
     counted: usize,
     counts: u64,
 }
@@ -199,12 +200,12 @@ impl<'a> Play<'a> {
         command
     }
 
-    /// Runs another task of the application's program to its end.
+    /// Runs another subcommand of the application's program to completion.
     fn mover(&self, words: &[&str]) -> Result<(), Fault> {
         run(&mut self.command(words), CLIENT_DEADLINE).map(drop)
     }
 
-    /// Watches until so many records have been written.
+    /// Polls until `count` records have been written.
     fn await_written(&mut self, count: u64) -> Result<(), Fault> {
         let until_then = until(CLIENT_DEADLINE, String::new, || {
             self.look()?;
@@ -217,7 +218,7 @@ impl<'a> Play<'a> {
         self.written.iter().map(|reader| reader.values.len() as u64).sum()
     }
 
-    /// Reads what is new, counts the money, and starts the application when it does not run.
+    /// Reads new records, checks the account total, and restarts the application if it is not running.
     fn look(&mut self) -> Result<(), Fault> {
         if self.application.as_ref().is_some_and(Running::has_ended) {
             self.given_up += 1;
@@ -246,8 +247,8 @@ impl<'a> Play<'a> {
         Ok(())
     }
 
-    /// The node that is to be struck; none for the application. One that is down stays so until another one is to be
-    /// struck: so the application dies without it, too.
+    /// Returns the node to inject a fault into, or `None` for the application. A failed node stays down until the next
+    /// node is targeted, so the application is also killed while a node is down.
     fn find(&mut self, victim: Victim) -> Result<Option<i32>, Fault> {
         let coordinator = match victim {
             Victim::Application => return Ok(None),
@@ -262,14 +263,14 @@ impl<'a> Play<'a> {
         }
     }
 
-    /// Strikes a node, or kills the application.
+    /// Injects a fault into a node, or kills the application.
     fn strike(&mut self, node: Option<i32>, blow: Blow) -> Result<(), Fault> {
         let Some(node) = node else { return self.application.take().map_or(Ok(()), Running::kill) };
         self.written.iter_mut().chain([&mut self.accounts]).for_each(Reader::hang_up);
         self.cluster.strike(node, blow)
     }
 
-    /// Ends the application, reads everything once more, and returns the history.
+    /// Stops the application, rereads everything, and returns the history.
     fn end(&mut self, sent: u64, ignores_aborts: bool) -> Result<TransactionHistory, Fault> {
         if let Some(application) = self.application.take() {
             let status = application.terminate(CLIENT_DEADLINE)?;
@@ -287,7 +288,7 @@ impl<'a> Play<'a> {
         for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts)]) {
             let mut reader = Reader::new(topic, partition);
             reader.ignores_aborts = ignores_aborts;
-            // Each record of the input moves money twice.
+            // Each input record causes two account changes.
             reader.read_all(&self.cluster, if topic == "out" { seen.keys.len() } else { 2 * count })?;
             let is_stable =
                 ignores_aborts || reader.keys.starts_with(&seen.keys) && reader.values.starts_with(&seen.values);
@@ -318,7 +319,7 @@ fn readers(topic: &'static str) -> Vec<Reader> {
     (0..PARTITIONS).map(|partition| Reader::new(topic, partition)).collect()
 }
 
-/// The money that these changes, `ACCOUNT AMOUNT` each, leave on no account.
+/// Returns the amount of money missing after these changes, each of the form `ACCOUNT AMOUNT`.
 fn missing(changes: &[String]) -> Result<i64, Fault> {
     let amount = |change: &String| change.split_once(' ').and_then(|(_, amount)| amount.parse::<i64>().ok());
     let amounts: Option<Vec<i64>> = changes.iter().map(amount).collect();
@@ -335,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_transfer_is_missed() {
+    fn partial_transfer_is_detected() {
         assert_eq!(missing(&texts(&["1 -20", "2 20", "3 -5"])).expect("changes"), 5);
         assert_eq!(missing(&texts(&["1 -20", "2 20"])).expect("changes"), 0);
         assert!(missing(&texts(&["twenty"])).is_err());

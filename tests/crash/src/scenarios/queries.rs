@@ -1,4 +1,5 @@
-//! Queries that the node runs itself: it is killed while they work, and each goes on and counts every record once.
+//! SQL queries that run in the node. The node is killed while they work, and each must resume and count every record
+//! exactly once.
 
 use crate::Options;
 use crate::cluster::{Blow, Cluster, Own, Reader};
@@ -14,12 +15,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-/// Kills, unless the command says how many.
+/// The default number of kills.
 const KILLS: u32 = 2;
-/// Records before each kill, each in one of so many shops.
+/// The number of records before each kill. The next constant is the number of shops that they are spread over.
 const SALES: u64 = 20_000;
 const SHOPS: u64 = 7;
-/// Records for each leader change.
+/// The number of records per leader change.
 const ROUND: u64 = 2_000 * SHOPS;
 
 pub(super) fn go_on(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
@@ -46,7 +47,7 @@ pub(super) fn go_on(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     let kills = options.kills.unwrap_or(KILLS);
     for kill in 0..u64::from(kills) {
         sell(&node)?;
-        // In the middle of the work, wherever that is.
+        // Kill at a random point of the processing.
         let (wanted, late) = (SALES * kill + rng.below(SALES), || "the first query does not go on".to_owned());
         until(CLIENT_DEADLINE, late, || Ok(Some(sold(port, 0)?).filter(|sold| *sold >= wanted)))?;
         node.kill()?;
@@ -131,7 +132,7 @@ fn write_sales(scene: &Scene<'_>, count: u64) -> Result<(), Fault> {
     std::fs::write(scene.path("sales"), sales).during("writing sales")
 }
 
-/// All that a query has counted.
+/// Returns the total that a query has counted.
 fn sold(port: u16, query: u32) -> Result<u64, Fault> {
     let said = ask(port, "/query", &format!("SELECT n FROM sold_{query};"))?;
     let counts = said.split("\"columns\":[").skip(1);

@@ -1,6 +1,7 @@
-//! Blow after blow on three nodes whose producers have their pipelines full, judged by the history checker.
+//! Injects a series of faults into a three-node cluster while producers keep their pipelines full, and validates the
+//! result with the history checker.
 //!
-//! The load goes on while a node is away and while it comes back. After each blow the replicas have to be alike, and
+//! The load continues while a node is down and while it recovers. After each fault, the replicas must be identical, and
 //! the whole log is read.
 
 use crate::Options;
@@ -15,38 +16,40 @@ use conformance::rig::Scene;
 use history_checker::{Verdict, check_cluster};
 use std::cell::RefCell;
 
-/// Blows to one cluster. After more of them its log would only take longer to read.
+/// The number of faults per cluster. With more, its log would only take longer to read.
 const BLOWS_OF_A_LIFE: usize = 6;
-/// Records that are acked before the rig goes on: at least the first number, and up to the second more.
+/// The number of records to acknowledge before the next step: a minimum, and a maximum random addition.
 const RECORDS: (u64, u64) = (200, 2_000);
 const LINKS: [Blow; 4] = [Blow::Cut(Cut::Whole), Blow::Cut(Cut::Deaf), Blow::Cut(Cut::Mute), Blow::Pause];
 
-/// I1, I5, I6, I12.
+/// Kills nodes. Checks I1, I5, I6 and I12.
 pub(super) fn kills(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Process, &[Blow::Kill], 2)
 }
 
-/// I1, I5, I6, I12. With `--older` also R48: three restarts upgrade the nodes, and three more take them back.
+/// Restarts nodes cleanly. Checks I1, I5, I6 and I12. With `--older`, three restarts upgrade the nodes and three more
+/// downgrade them.
 pub(super) fn restarts(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Process, &[Blow::Stop], if options.older.is_some() { 6 } else { 3 })
 }
 
-/// I1, I6, R05.
+/// Partitions and pauses nodes, which creates stale leaders. Checks I1 and I6.
 pub(super) fn cuts(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Machine, &LINKS, 1)
 }
 
-/// I1, I10, R12.
+/// Cuts the power, which loses records that are not on disk. Checks I1 and I10.
 pub(super) fn power_cuts(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Volume, &POWER_CUTS, 2)
 }
 
-/// I1, I10. The first disk to fail is the leader's.
+/// Fails disks, starting with the leader's. Checks I1 and I10.
 pub(super) fn disk_failures(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Volume, &[Blow::DiskFailure], 2)
 }
 
-/// Under Kafka's rule acks=all is answered from memory. The checker must miss records after an outage then.
+/// Negative control: with Kafka's durability, acks=all is acknowledged from the page cache, so the checker must find
+/// lost records after a full outage.
 pub(super) fn in_memory(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     let mut life = Life::begin(Cluster::start(scene, Own::Volume)?, "pagecache", options.seed)?;
     let verdict = life.strike(1, Blow::Outage(JournalLost))?;
@@ -54,7 +57,7 @@ pub(super) fn in_memory(scene: &Scene<'_>, options: &Options) -> Result<(), Faul
     ensure(verdict.lost > 0, || "an outage took nothing that was in memory only".to_owned())
 }
 
-/// Deals `blows` in turn: as many as the options say, or else `usual`.
+/// Injects `blows` in turn, as many times as the options specify, or else `usual` times.
 fn storm(scene: &Scene<'_>, options: &Options, own: Own, blows: &[Blow], usual: u32) -> Result<(), Fault> {
     let blows: Vec<Blow> = blows.iter().copied().cycle().take(options.kills.unwrap_or(usual) as usize).collect();
     let (started, mut rng, mut acked) = (now(), Rng::new(options.seed), 0);
@@ -68,7 +71,7 @@ fn storm(scene: &Scene<'_>, options: &Options, own: Own, blows: &[Blow], usual: 
     Ok(())
 }
 
-/// A cluster from its making to its stop.
+/// One cluster, from its creation to its shutdown.
 struct Life<'a> {
     cluster: Cluster<'a>,
     load: Load,
@@ -85,11 +88,11 @@ impl<'a> Life<'a> {
         Ok(life)
     }
 
-    /// Returns how many records were acked. The blows whose turns have `parity` are aimed at the leader, so that each
-    /// kind of blow meets it in one life or another.
+    /// Injects the faults and returns the number of acknowledged records. Faults whose index has the given `parity`
+    /// target the leader, so that each kind hits it in some cluster.
     fn run(mut self, blows: &[Blow], parity: i32) -> Result<u64, Fault> {
         for (turn, blow) in (0..).zip(blows) {
-            // Restarts go round.
+            // Restarts rotate through the nodes.
             let is_aimed = turn % 2 == parity && *blow != Blow::Stop;
             let node = if is_aimed { self.cluster.leader(TOPIC, 0)? } else { 1 + turn % 3 };
             let struck = self.strike(node, *blow).and_then(|verdict| is_sound(&verdict));
@@ -121,11 +124,11 @@ impl<'a> Life<'a> {
         self.load.await_acks(RECORDS.0 + self.rng.below(RECORDS.1), CLIENT_DEADLINE)
     }
 
-    /// Reads the whole log while the load rests, and judges the history so far.
+    /// Reads the whole log while the load is idle, and checks the history so far.
     fn look(&mut self) -> Result<Verdict, Fault> {
-        // Until then a node that was away may take itself for the leader.
+        // Until the logs match, a recovered node may still act as leader.
         self.cluster.await_equal_logs(TOPIC, 0)?;
-        // The leader may change while it is read.
+        // The leader may change during the read.
         let last_fault = RefCell::new(None);
         let read = || {
             let leader = self.cluster.address(self.cluster.leader(TOPIC, 0)?);

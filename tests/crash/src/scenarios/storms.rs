@@ -1,4 +1,4 @@
-//! Power cuts and kills under load, and the control that shows that a node without syncs would be caught.
+//! Power losses and kills under load, and a negative control that shows that a node without syncs would be detected.
 
 use crate::Options;
 use crate::load::Cast;
@@ -7,11 +7,11 @@ use crate::storm::{Figures, Kind, Storm};
 use conformance::fault::{Fault, ensure, fail};
 use conformance::rig::Scene;
 
-/// Kills of a run of the whole suite.
+/// The default number of kills.
 const KILLS: u32 = 12;
-/// Cuts until a node whose syncs do nothing must have lost something. One is enough as a rule.
+/// The number of power losses within which a node with no-op syncs must lose data. One is usually enough.
 const LIAR_CUTS: u32 = 6;
-/// Storms until then: metadata that is lost too may keep a node from starting.
+/// The number of attempts for that control, because lost metadata may prevent the node from starting.
 const LIAR_STORMS: u64 = 5;
 
 fn storm(scene: &Scene<'_>, options: &Options, kind: Kind, blows: u32) -> Result<Figures, Fault> {
@@ -26,19 +26,20 @@ fn sound(figures: &Figures) -> Result<(), Fault> {
     ensure(figures.anomalies.is_empty(), || figures.anomalies.join("\n    "))
 }
 
-/// Power cuts on ext4 (EXT4_IOC_SHUTDOWN), with the node running or stopped, the journal kept or lost, files torn by
-/// write-back or not.
+/// Power losses on ext4 (`EXT4_IOC_SHUTDOWN`), with the node running or suspended, the journal kept or lost, and with
+/// or without partial write-back.
 pub(super) fn power_cuts(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     native::powercut()?;
     sound(&storm(scene, options, Kind::Cuts, options.cuts)?)
 }
 
-/// R20, R31: kill -9 with the pipelines full; the page cache is kept, so acks=1 must hold too.
+/// SIGKILL with full pipelines. The page cache survives, so acks=1 records must survive too.
 pub(super) fn kills(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     sound(&storm(scene, options, Kind::Kills, options.kills.unwrap_or(KILLS))?)
 }
 
-/// The same cuts with every sync a lie: the checker must miss acked records, or the cuts cut nothing.
+/// Negative control: the same power losses with no-op syncs. The checker must find lost records, or else the simulated
+/// power losses have no effect.
 pub(super) fn without_syncs(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     native::powercut()?;
     let through = vec![native::liar()?];
@@ -53,7 +54,7 @@ pub(super) fn without_syncs(scene: &Scene<'_>, options: &Options) -> Result<(), 
                 return Ok(());
             }
             Ok(figures) => said.push(figures.line()),
-            // A node that does not start on what is left has been caught too, but not by the checker.
+            // A node that fails to start has also been caught, but not by the checker.
             Err(Fault::Failed(why)) => said.push(why),
             Err(skipped) => return Err(skipped),
         }

@@ -1,6 +1,5 @@
-//! The rig itself makes the files of a killed node as a broken one would leave them, and the checker must say what is
-//! wrong. These are the negative controls of a node that accepts a torn tail, forgets its producers, or puts batches
-//! where they do not belong.
+//! Negative controls that edit a killed node's files as a faulty node would leave them. The checker must report the
+//! right anomaly for a node that accepts a torn tail, forgets its producers, or misplaces batches.
 
 use crate::Options;
 use crate::load::TOPIC;
@@ -13,16 +12,16 @@ use conformance::rig::Scene;
 use history_checker::{Kind, check};
 use std::path::Path;
 
-/// Batches of the log that is tampered with.
+/// The number of batches in the edited log.
 const BATCHES: u64 = 6;
-/// Where a batch's producer id stands.
+/// The position of the producer ID in a batch.
 const PRODUCER_ID_AT: usize = 43;
 
-/// A change of a log's batches, and the anomalies that the checker must find then.
+/// An edit of a log's batches, and the anomalies that the checker must then find.
 struct Tampering {
     name: &'static str,
     change: fn(&mut Vec<Vec<u8>>),
-    /// Whether the last batch is sent again, as by a client that has had no answer.
+    /// Whether to resend the last batch, like a client that got no response.
     resend: bool,
     found: &'static [Kind],
 }
@@ -52,7 +51,7 @@ const ALL: &[Tampering] = &[
     },
 ];
 
-/// Each tampering on a log of its own, killed, changed and started again.
+/// Applies each edit to its own log, between a kill and a restart.
 pub(super) fn is_noticed(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
     for (number, tampering) in ALL.iter().enumerate() {
         one(&scene.path(&number.to_string()), tampering).during(tampering.name)?;
@@ -98,7 +97,7 @@ fn cut_middle(batches: &mut Vec<Vec<u8>>) {
     batches.remove(2);
 }
 
-/// A batch's base offset is outside of its checksum.
+/// Sets a batch's base offset, which the CRC does not cover.
 fn put_at(batch: &mut [u8], offset: i64) {
     batch[..8].copy_from_slice(&offset.to_be_bytes());
 }

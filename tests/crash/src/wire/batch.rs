@@ -1,34 +1,35 @@
-//! Record batches of format 2, uncompressed, whose values can be told apart and checked byte by byte.
+//! Uncompressed v2 record batches whose values are unique and verifiable byte by byte.
 //!
-//! A value is its producer's number, its partition and its place among the values that this producer sent to that
-//! partition, then bytes that follow from these. So a value tells its producer, and whether it is as it was written.
+//! A value consists of its producer's index, its partition and its position among that producer's values for the
+//! partition, followed by bytes derived from these. A value therefore identifies its producer and shows whether it was
+//! corrupted.
 
 use conformance::fault::{Fault, ensure, fail};
 use history_checker::{FOREIGN, Run, Value};
 
-/// Bytes of a batch before its records.
+/// The size of the batch header in bytes.
 pub const OVERHEAD: usize = 61;
-/// Where the checksum stands, and where what it covers begins.
+/// The position of the CRC. The next constant is the first byte that it covers.
 const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
-/// Producer, partition, counter.
+/// The size of a value's identifier: producer, partition and counter.
 const VALUE_HEAD: usize = 16;
 
-/// The producer of a batch, as the broker is told.
+/// The producer fields of a batch header.
 #[derive(Clone, Copy, Debug)]
 pub struct Producer {
-    /// Kafka's producer id, -1 for none.
+    /// The producer ID, or -1 for none.
     pub id: i64,
-    /// Its epoch, -1 for none.
+    /// The producer epoch, or -1 for none.
     pub epoch: i16,
-    /// Sequence number of the first record, -1 for none.
+    /// The sequence number of the first record, or -1 for none.
     pub sequence: i32,
 }
 
 /// A producer without idempotence.
 pub const PLAIN: Producer = Producer { id: -1, epoch: -1, sequence: -1 };
 
-/// The value's bytes: `Value` with its partition, then 0 to `extra_max` more.
+/// Encodes a value: its identifier and partition, followed by 0 to `extra_max` derived bytes.
 pub fn value_bytes(value: Value, partition: i32, extra_max: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(VALUE_HEAD + 8);
     bytes.extend_from_slice(&value.producer.to_be_bytes());
@@ -49,7 +50,7 @@ fn mix(mut x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// Reads a value back; `FOREIGN` when it is none of ours, or not as it was written.
+/// Decodes a value. The producer is `FOREIGN` if the bytes are corrupt or not from this harness.
 fn name(bytes: &[u8], partition: i32, extra_max: u64) -> Value {
     let foreign = Value { producer: FOREIGN, counter: 0 };
     let Some(head) = bytes.get(..VALUE_HEAD) else { return foreign };
@@ -58,7 +59,7 @@ fn name(bytes: &[u8], partition: i32, extra_max: u64) -> Value {
     if value_bytes(value, partition, extra_max) == bytes { value } else { foreign }
 }
 
-/// A batch of `count` records from `first` on.
+/// Builds a batch of `count` records, starting with the value `first`.
 pub fn build(first: Value, count: u64, partition: i32, extra_max: u64, producer: Producer) -> Vec<u8> {
     let mut records = Vec::new();
     for n in 0..count {
@@ -82,7 +83,7 @@ pub fn build(first: Value, count: u64, partition: i32, extra_max: u64, producer:
     bytes.extend_from_slice(&[0; 4]);
     bytes.extend_from_slice(&[0; 2]);
     bytes.extend_from_slice(&int(usize::try_from(count - 1).unwrap_or(0)));
-    // One fixed time: no test may depend on the clock, and the topic keeps records for ever.
+    // Use a fixed timestamp: no test may depend on the clock, and the topic retains records forever.
     let time = 1_700_000_000_000_i64.to_be_bytes();
     bytes.extend_from_slice(&time);
     bytes.extend_from_slice(&time);
@@ -95,13 +96,13 @@ pub fn build(first: Value, count: u64, partition: i32, extra_max: u64, producer:
     bytes
 }
 
-/// Writes the checksum of a batch.
+/// Computes and writes a batch's CRC.
 pub fn seal(batch: &mut [u8]) {
     let crc = crc32c::crc32c(&batch[CRC_FROM..]);
     batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// The bytes of each whole batch in `bytes`, in order; a part of a batch at the end is left out.
+/// Splits `bytes` into complete batches, ignoring a partial batch at the end.
 pub fn split(bytes: &[u8]) -> Vec<&[u8]> {
     let mut batches = Vec::new();
     let mut rest = bytes;
@@ -114,15 +115,14 @@ pub fn split(bytes: &[u8]) -> Vec<&[u8]> {
     batches
 }
 
-/// Offset of a batch's first record.
+/// Returns the offset of a batch's first record.
 pub fn base_offset(batch: &[u8]) -> i64 {
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&batch[..8]);
     i64::from_be_bytes(bytes)
 }
 
-/// The records of all whole batches in `bytes`, from offset `from` on, joined to runs. A batch whose checksum is wrong
-/// is a failure.
+/// Reads the records of all complete batches from offset `from` on, merged into runs. Fails on an invalid CRC.
 pub fn read(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<Vec<Run>, Fault> {
     let mut runs: Vec<Run> = Vec::new();
     for batch in split(bytes) {
@@ -133,18 +133,18 @@ pub fn read(bytes: &[u8], from: i64, partition: i32, extra_max: u64) -> Result<V
     Ok(runs)
 }
 
-/// A record as it stands in its batch.
+/// A record within a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Its key; null is empty.
+    /// The key, empty if null.
     pub key: &'a [u8],
-    /// Its value; null is empty.
+    /// The value, empty if null.
     pub value: &'a [u8],
 }
 
-/// The records of one whole batch. A wrong checksum is a failure.
+/// Parses the records of one complete batch. Fails on an invalid CRC.
 pub fn records(batch: &[u8]) -> Result<Vec<Record<'_>>, Fault> {
     let base = base_offset(batch);
     let crc = u32::from_be_bytes([batch[CRC_AT], batch[CRC_AT + 1], batch[CRC_AT + 2], batch[CRC_AT + 3]]);
@@ -155,7 +155,7 @@ pub fn records(batch: &[u8]) -> Result<Vec<Record<'_>>, Fault> {
     (0..i64::from(count)).map(|n| record(&mut rest, base + n)).collect()
 }
 
-/// Puts one more record at the end of `runs`.
+/// Appends a record to `runs`, extending the last run if possible.
 pub fn join(runs: &mut Vec<Run>, offset: i64, value: Value) {
     if let Some(last) = runs.last_mut()
         && last.first.producer == value.producer
@@ -187,7 +187,7 @@ fn record<'a>(rest: &mut &'a [u8], offset: i64) -> Result<Record<'a>, Fault> {
     Ok(Record { offset, key: bytes("key")?, value: bytes("value")? })
 }
 
-/// A zigzag varint; a negative one is 0, as only lengths that are null are negative here.
+/// Reads a zigzag varint. Returns 0 for a negative value, because only null lengths are negative here.
 fn varint(bytes: &mut &[u8]) -> Result<usize, Fault> {
     let (mut value, mut shift) = (0_u64, 0);
     loop {
@@ -220,7 +220,7 @@ mod tests {
     const FIRST: Value = Value { producer: 3, counter: 250 };
 
     #[test]
-    fn what_is_built_is_read_and_runs_join() {
+    fn built_batches_round_trip_and_runs_merge() {
         let mut bytes = build(FIRST, 4, 7, 100, PLAIN);
         let mut next = build(Value { counter: 254, ..FIRST }, 2, 7, 100, PLAIN);
         next[7] = 4;
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_value_is_foreign_and_a_wrong_checksum_a_failure() {
+    fn changed_value_is_foreign_and_invalid_crc_fails() {
         let mut bytes = build(FIRST, 1, 7, 100, PLAIN);
         let last = bytes.len() - 3;
         bytes[last] ^= 1;

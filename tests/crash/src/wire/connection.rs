@@ -1,4 +1,4 @@
-//! One connection: requests out, responses in, in order. Several may be in flight; who sends counts them.
+//! A connection with in-order requests and responses. Several requests may be in flight; the caller tracks them.
 
 use conformance::fault::{During, Fault, ensure};
 use conformance::wire::connect;
@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// No response asked for here is larger.
+/// The maximum response size in bytes. No request here gets a larger one.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// A request: key, version and body.
@@ -14,9 +14,9 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 pub struct Request {
     /// Kafka's API key.
     pub key: i16,
-    /// The version that `body` is written in.
+    /// The API version that `body` is encoded in.
     pub version: i16,
-    /// The body.
+    /// The encoded request body.
     pub body: Vec<u8>,
 }
 
@@ -28,14 +28,15 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects, with deadlines on both directions.
+    /// Connects with read and write timeouts.
     pub fn open(address: &str) -> Result<Connection, Fault> {
         let stream = connect(address)?;
         stream.set_nodelay(true).during("nodelay")?;
         Ok(Connection { stream, sent: 0, read: 0 })
     }
 
-    /// As [`Connection::open`], to a node that may be silent: connecting and each read or write fail after `patience`.
+    /// Like [`Connection::open`], for a node that may be unresponsive: connecting, reads and writes time out after
+    /// `patience`.
     pub fn open_within(address: &str, patience: Duration) -> Result<Connection, Fault> {
         let to: SocketAddr = address.parse().map_err(std::io::Error::other).during(address)?;
         let stream = TcpStream::connect_timeout(&to, patience).during(address)?;
@@ -44,20 +45,20 @@ impl Connection {
         Ok(Connection { stream, sent: 0, read: 0 })
     }
 
-    /// Sends a request and does not wait; its response is the next that [`Connection::receive`] has not returned.
+    /// Sends a request without waiting. [`Connection::receive`] returns responses in request order.
     pub fn send(&mut self, request: &Request) -> Result<(), Fault> {
         self.sent += 1;
         let bytes = conformance::wire::frame(request.key, request.version, self.sent, &request.body);
         self.stream.write_all(&bytes).during("sending")
     }
 
-    /// Sends a request that nobody answers: Produce with acks=0.
+    /// Sends a request that has no response: Produce with acks=0.
     pub fn send_only(&mut self, request: &Request) -> Result<(), Fault> {
         let bytes = conformance::wire::frame(request.key, request.version, 0, &request.body);
         self.stream.write_all(&bytes).during("sending")
     }
 
-    /// The next response's body.
+    /// Reads the next response and returns its body.
     pub fn receive(&mut self) -> Result<Vec<u8>, Fault> {
         let mut head = [0; 8];
         self.stream.read_exact(&mut head).during("reading a response")?;
@@ -71,7 +72,7 @@ impl Connection {
         Ok(body)
     }
 
-    /// Sends and waits for the response.
+    /// Sends a request and waits for its response.
     pub fn call(&mut self, request: &Request) -> Result<Vec<u8>, Fault> {
         self.send(request)?;
         self.receive()

@@ -1,20 +1,20 @@
-//! The requests that the load needs, each in one version, and what is of interest in their responses.
+//! The requests that the load needs, each in a single version, and parsers for the relevant fields of their responses.
 
 use super::codec::{Decoder, Encoder};
 use super::connection::Request;
 use conformance::fault::Fault;
 
-/// How long a broker may hold a request back, in ms. No request here is meant to reach it.
+/// The request timeout in milliseconds. No request here is expected to reach it.
 const TIMEOUT_MS: i32 = 60_000;
 
-/// A partition of the one topic that a request is about, and what is said of it.
+/// A partition index of the request's only topic, with a value for that partition.
 type Of<T> = (i32, T);
 
 fn request(key: i16, version: i16, body: Encoder) -> Request {
     Request { key, version, body: body.bytes }
 }
 
-/// Every partition of every topic of a response: (partition, what `read` read).
+/// Parses the partitions of all topics in a response, as pairs of the index and the result of `read`.
 fn partitions<T>(
     from: &mut Decoder<'_>,
     mut read: impl FnMut(&mut Decoder<'_>) -> Result<T, Fault>,
@@ -26,7 +26,7 @@ fn partitions<T>(
     Ok(topics.into_iter().flatten().collect())
 }
 
-/// Produce 8: one batch for each of some partitions of `topic`.
+/// Builds a Produce v8 with one batch for each given partition of `topic`.
 pub fn produce(topic: &str, acks: i16, batches: &[Of<Vec<u8>>]) -> Request {
     let mut to = Encoder::default();
     to.null().i16(acks).i32(TIMEOUT_MS).len(1).string(topic).len(batches.len());
@@ -36,7 +36,7 @@ pub fn produce(topic: &str, acks: i16, batches: &[Of<Vec<u8>>]) -> Request {
     request(0, 8, to)
 }
 
-/// Error code and base offset by partition.
+/// Parses a Produce response into each partition's error code and base offset.
 pub fn produced(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
     partitions(&mut Decoder::new(body), |from| {
         let (error, base) = (from.i16()?, from.i64()?);
@@ -51,12 +51,13 @@ pub fn produced(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
     })
 }
 
-/// Fetch 11 without a session: (partition, offset) each.
+/// Builds a sessionless Fetch v11 for the given partitions and offsets.
 pub fn fetch(topic: &str, from: &[Of<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
     fetch_as(0, topic, from, wait_ms, partition_bytes_max)
 }
 
-/// As [`fetch`], up to the last stable offset, and with what was aborted.
+/// Like [`fetch`], with `read_committed` isolation: it reads up to the last stable offset and lists aborted
+/// transactions.
 pub fn fetch_committed(topic: &str, from: &[Of<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
     fetch_as(1, topic, from, wait_ms, partition_bytes_max)
 }
@@ -71,7 +72,7 @@ fn fetch_as(isolation: i8, topic: &str, from: &[Of<i64>], wait_ms: i32, partitio
     request(1, 11, to)
 }
 
-/// The answer of a fetch about one partition.
+/// The Fetch response for one partition.
 #[derive(Debug)]
 pub struct Fetched {
     /// Error code.
@@ -80,13 +81,13 @@ pub struct Fetched {
     pub high_watermark: i64,
     /// The last stable offset.
     pub stable: i64,
-    /// Producer id and first offset of the aborted transactions among the records.
+    /// The producer ID and first offset of each aborted transaction in the records.
     pub aborted: Vec<(i64, i64)>,
-    /// Batches, the last one perhaps cut off.
+    /// The record batches. The last may be incomplete.
     pub records: Vec<u8>,
 }
 
-/// The partitions of a fetch.
+/// Parses the partitions of a Fetch response.
 pub fn fetched(body: &[u8]) -> Result<Vec<Of<Fetched>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
@@ -100,12 +101,12 @@ pub fn fetched(body: &[u8]) -> Result<Vec<Of<Fetched>>, Fault> {
     })
 }
 
-/// ListOffsets 2, the latest offset of some partitions.
+/// Builds a ListOffsets v2 for the latest offset of the given partitions.
 pub fn latest(topic: &str, of: &[i32]) -> Request {
     list_offsets(topic, of, -1)
 }
 
-/// ListOffsets 2, the first offset of some partitions.
+/// Builds a ListOffsets v2 for the earliest offset of the given partitions.
 pub fn earliest(topic: &str, of: &[i32]) -> Request {
     list_offsets(topic, of, -2)
 }
@@ -119,7 +120,7 @@ fn list_offsets(topic: &str, of: &[i32], time: i64) -> Request {
     request(2, 2, to)
 }
 
-/// Error code and offset by partition.
+/// Parses a ListOffsets response into each partition's error code and offset.
 pub fn listed(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
@@ -130,7 +131,7 @@ pub fn listed(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
     })
 }
 
-/// OffsetCommit 5 of a group without members.
+/// Builds an OffsetCommit v5 for a group without members.
 pub fn commit(group: &str, topic: &str, offsets: &[Of<i64>]) -> Request {
     let mut to = Encoder::default();
     to.string(group).i32(-1).string("").len(1).string(topic).len(offsets.len());
@@ -140,14 +141,14 @@ pub fn commit(group: &str, topic: &str, offsets: &[Of<i64>]) -> Request {
     request(8, 5, to)
 }
 
-/// Error code by partition.
+/// Parses an OffsetCommit response into each partition's error code.
 pub fn committed(body: &[u8]) -> Result<Vec<Of<i16>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
     partitions(&mut from, |from| from.i16())
 }
 
-/// OffsetFetch 3.
+/// Builds an OffsetFetch v3.
 pub fn offsets(group: &str, topic: &str, of: &[i32]) -> Request {
     let mut to = Encoder::default();
     to.string(group).len(1).string(topic).len(of.len());
@@ -157,7 +158,8 @@ pub fn offsets(group: &str, topic: &str, of: &[i32]) -> Request {
     request(9, 3, to)
 }
 
-/// Error code and committed offset by partition; -1 for none. The error of the whole response stands in each.
+/// Parses an OffsetFetch response into each partition's error code and committed offset, which is -1 if there is none.
+/// A top-level error is applied to every partition.
 pub fn offsets_read(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
@@ -173,12 +175,12 @@ pub fn offsets_read(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
     Ok(read)
 }
 
-/// FindCoordinator 1 of a group; the node makes `__consumer_offsets` when it is asked first.
+/// Builds a FindCoordinator v1 for a group. The first such request creates `__consumer_offsets`.
 pub fn find_coordinator(group: &str) -> Request {
     find_coordinator_of(0, group)
 }
 
-/// FindCoordinator 1 of a transactional id.
+/// Builds a FindCoordinator v1 for a transactional ID.
 pub fn find_transaction_coordinator(id: &str) -> Request {
     find_coordinator_of(1, id)
 }
@@ -189,7 +191,7 @@ fn find_coordinator_of(kind: i8, key: &str) -> Request {
     request(10, 1, to)
 }
 
-/// The error code of a FindCoordinator, and the id of the node.
+/// Parses a FindCoordinator response into its error code and node ID.
 pub fn coordinator_found(body: &[u8]) -> Result<(i16, i32), Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
@@ -198,21 +200,21 @@ pub fn coordinator_found(body: &[u8]) -> Result<(i16, i32), Fault> {
     Ok((error, from.i32()?))
 }
 
-/// InitProducerId 1 without transactions.
+/// Builds a non-transactional InitProducerId v1.
 pub fn init_producer_id() -> Request {
     let mut to = Encoder::default();
     to.null().i32(TIMEOUT_MS);
     request(22, 1, to)
 }
 
-/// Error code, producer id, epoch.
+/// Parses an InitProducerId response into its error code, producer ID and epoch.
 pub fn producer_id(body: &[u8]) -> Result<(i16, i64, i16), Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
     Ok((from.i16()?, from.i64()?, from.i16()?))
 }
 
-/// CreateTopics 4 of one topic.
+/// Builds a CreateTopics v4 for one topic.
 pub fn create_topic(topic: &str, partitions: i32, replicas: i16, configs: &[(&str, &str)]) -> Request {
     let mut to = Encoder::default();
     to.len(1).string(topic).i32(partitions).i16(replicas).len(0).len(configs.len());
@@ -223,7 +225,7 @@ pub fn create_topic(topic: &str, partitions: i32, replicas: i16, configs: &[(&st
     request(19, 4, to)
 }
 
-/// The error codes of a CreateTopics 4 or a DeleteTopics 3.
+/// Parses the error codes of a CreateTopics v4 or DeleteTopics v3 response.
 pub fn topics_done(body: &[u8], with_message: bool) -> Result<Vec<(String, i16)>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
@@ -236,14 +238,14 @@ pub fn topics_done(body: &[u8], with_message: bool) -> Result<Vec<(String, i16)>
     })
 }
 
-/// DeleteTopics 3 of one topic.
+/// Builds a DeleteTopics v3 for one topic.
 pub fn delete_topic(topic: &str) -> Request {
     let mut to = Encoder::default();
     to.len(1).string(topic).i32(TIMEOUT_MS);
     request(20, 3, to)
 }
 
-/// DeleteRecords 1 of one topic: everything below an offset of each partition.
+/// Builds a DeleteRecords v1 that deletes everything below the given offset of each partition.
 pub fn delete_records(topic: &str, below: &[Of<i64>]) -> Request {
     let mut to = Encoder::default();
     to.len(1).string(topic).len(below.len());
@@ -254,7 +256,7 @@ pub fn delete_records(topic: &str, below: &[Of<i64>]) -> Request {
     request(21, 1, to)
 }
 
-/// Error code and low watermark by partition.
+/// Parses a DeleteRecords response into each partition's error code and low watermark.
 pub fn records_deleted(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
@@ -264,25 +266,25 @@ pub fn records_deleted(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
     })
 }
 
-/// Metadata 4 of all topics.
+/// Builds a Metadata v4 for all topics.
 pub fn metadata() -> Request {
     let mut to = Encoder::default();
     to.i32(-1).i8(0);
     request(3, 4, to)
 }
 
-/// A partition of a Metadata.
+/// A partition in a Metadata response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placed {
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// The node that leads it, -1 for none.
+    /// The leader's node ID, or -1 for none.
     pub leader: i32,
-    /// How many replicas it has, and how many are in sync.
+    /// The number of replicas and the number of in-sync replicas.
     pub replicas: (usize, usize),
 }
 
-/// The name and partitions of every topic.
+/// Parses a Metadata response into each topic's name and partitions.
 pub fn topics(body: &[u8]) -> Result<Vec<(String, Vec<Placed>)>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;

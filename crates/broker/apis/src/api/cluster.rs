@@ -1,4 +1,4 @@
-//! APIs on the node and its cluster.
+//! Node and cluster APIs.
 
 pub(crate) mod acls;
 pub(crate) mod alter_log_dirs;

@@ -1,4 +1,4 @@
-//! APIs on the configs of topics, brokers and groups.
+//! Config APIs for topics, brokers and groups.
 
 pub(crate) mod alter_configs;
 mod connections;
@@ -9,7 +9,8 @@ pub(crate) mod loggers;
 use authorizer::Resource;
 use describe_configs::resource;
 
-/// The resource whose rights decide about configs. Those of brokers and of clients' metrics are the cluster's.
+/// Returns the resource whose ACLs govern a config resource. Broker and client metrics configs belong to the cluster
+/// resource.
 fn with_rights(kind: i8, name: &str) -> Resource<'_> {
     match kind {
         resource::TOPIC => Resource::topic(name),

@@ -1,7 +1,7 @@
-//! From an API key to its handler: may this listener serve it, does its body decode, who answers it.
+//! Request dispatch: checks that the listener serves the API, decodes the body and calls the handler.
 //!
-//! An API is served when [`handler`] has a line for it, and exactly then it is advertised. Any other closes its
-//! connection, as in Kafka.
+//! An API is served and advertised if and only if [`handler`] has an entry for it. Any other API closes the connection,
+//! as in Kafka.
 
 use crate::api::refusals;
 use crate::authentication::login;
@@ -23,30 +23,30 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use types::{Monotonic, Refusal};
 
-/// Decodes the body of one API's request, and answers it. There is no connection when another broker has sent the
-/// request on. A request that is not even looked at has its reply as the error.
+/// Decodes and handles the body of one API's request. There is no connection if another broker forwarded the request. A
+/// request that is rejected before it is handled returns its reply as the error.
 type Handler = fn(&Arc<Broker>, &Caller, Connected<'_>, &mut Reader<'_>) -> Result<Reply, Reply>;
 type Connected<'a> = Option<&'a mut ConnContext<Session>>;
 
-/// The APIs that a node serves on its clients' listeners, with their versions, in order of key.
+/// Returns the APIs served on client listeners, with their versions, ordered by key.
 #[must_use]
 pub fn served_apis() -> Vec<(ApiKey, RangeInclusive<i16>)> {
     let served = ApiKey::ALL.iter().filter(|key| is_served_on(**key, false));
     served.filter_map(|key| Some((*key, served_versions(*key)?))).collect()
 }
 
-/// Whether `key` is served on a listener of this kind.
+/// Returns whether `key` is served on a listener of this kind.
 pub(crate) fn is_served_on(key: ApiKey, controller_listener: bool) -> bool {
     let belongs = if controller_listener { key.on_controller() } else { key.on_broker() };
     belongs && handler(key).is_some()
 }
 
-/// The versions of `key` that are served: all of Kafka's stable ones.
+/// Returns the served versions of `key`: all of Kafka's stable ones.
 pub(crate) fn served_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
     key.stable_versions()
 }
 
-/// Answers one request frame (without its length prefix) that came at `now`.
+/// Handles one request frame, without its length prefix, that arrived at `now`.
 pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &[u8], now: Monotonic) -> Reply {
     if cx.session.login().is_some_and(|login| login.takes_bare_messages()) {
         return login::bare_message(broker, cx, bytes);
@@ -85,7 +85,7 @@ pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &
     handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)
 }
 
-/// Answers the request in another broker's envelope; `body` follows its header.
+/// Handles a request from another broker's envelope. `body` starts after the request header.
 pub(crate) fn serve(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
     match handler(caller.key()).filter(|_| is_served_on(caller.key(), true)) {
         Some(handler) => handler(broker, caller, None, body).unwrap_or_else(|reply| reply),
@@ -93,7 +93,7 @@ pub(crate) fn serve(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>
     }
 }
 
-/// Decodes a request whose caller may have it carried out, as far as that is a right on the cluster.
+/// Decodes a request and checks the cluster-level ACL that its API requires, if any.
 fn decode<'a, T>(caller: &Caller, body: &mut Reader<'a>) -> Result<T, Reply>
 where
     T: Request + Decode<'a>,
@@ -102,7 +102,7 @@ where
     decode_or(caller, body, |request: &T, refusal| request.refused(caller.version(), refusal))
 }
 
-/// As [`decode`], with another answer for who may not.
+/// Decodes like [`decode`], with a custom response for an unauthorized caller.
 fn decode_or<'a, T>(
     caller: &Caller,
     body: &mut Reader<'a>,
@@ -121,8 +121,8 @@ where
     }
 }
 
-/// The right on the cluster that an API asks for as a whole. Rights on topics, groups and the like are asked for where
-/// the request names them.
+/// Returns the cluster operation that an API as a whole requires. ACLs on topics, groups and other resources are
+/// checked by the handlers.
 fn cluster_right(key: ApiKey) -> Option<Operation> {
     use ApiKey as Key;
     let operation = match key {
@@ -165,12 +165,12 @@ fn cluster_right(key: ApiKey) -> Option<Operation> {
     Some(operation)
 }
 
-/// The connection that a request concerns.
+/// Returns the request's connection. Fails for a forwarded request, which has none.
 fn own<'a>(cx: Connected<'a>) -> Result<&'a mut ConnContext<Session>, Reply> {
     cx.ok_or_else(|| Reply::Close("a connection-specific request cannot be forwarded by another broker".to_owned()))
 }
 
-/// The one list of what is served.
+/// Returns the handler for an API. This is the only list of served APIs.
 #[rustfmt::skip] // a table reads better with one line an API
 fn handler(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
@@ -236,7 +236,7 @@ fn handler(key: ApiKey) -> Option<Handler> {
     Some(handler)
 }
 
-/// The part of the list that nodes ask each other, and that changes who they are.
+/// Returns the handler for an inter-node or quorum membership API.
 #[rustfmt::skip] // as above
 fn node_handler(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
@@ -259,7 +259,7 @@ fn node_handler(key: ApiKey) -> Option<Handler> {
     Some(handler)
 }
 
-/// The part of the list that is about groups.
+/// Returns the handler for a group API.
 #[rustfmt::skip]
 fn group_handler(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {

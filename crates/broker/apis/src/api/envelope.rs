@@ -1,5 +1,5 @@
-//! Envelope (KIP-590): a broker sends its client's request to the active controller, which carries it out with that
-//! client's rights. The broker itself needs CLUSTER_ACTION for it, or anybody could speak for a super user (S43).
+//! Envelope (KIP-590): a broker forwards its client's request to the active controller, which executes it with that
+//! client's permissions. The broker itself needs CLUSTER_ACTION; otherwise anyone could impersonate a super user (S43).
 
 use crate::Broker;
 use crate::api::dispatch;
@@ -16,15 +16,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// The size of a frame, which stands before its header. An envelope holds frames without it.
+/// The length of a frame's size prefix. An envelope contains frames without it.
 const SIZE: usize = 4;
-/// The version of a principal, which stands before it.
+/// The version that prefixes a serialized principal.
 const PRINCIPAL_VERSION: i16 = 0;
 
-/// Puts a caller's request into an envelope.
+/// Wraps a caller's request in an envelope.
 ///
 /// # Errors
-/// When it cannot be written in this version.
+/// Fails if the request cannot be encoded in this version.
 pub(crate) fn seal<R: Request + Encode>(
     caller: &Caller,
     version: i16,
@@ -52,10 +52,10 @@ pub(crate) fn seal<R: Request + Encode>(
     })
 }
 
-/// Takes the answer to a request out of its envelope.
+/// Extracts the response from an envelope response.
 ///
 /// # Errors
-/// The controller's, when it has not looked at the request.
+/// Returns the controller's error if it did not process the request.
 pub(crate) fn unseal<R: Request>(version: i16, answer: &EnvelopeResponse<'_>) -> Result<R::Response<'static>, Refusal> {
     let code = ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError);
     let Some(response) = answer.response_data.as_deref().filter(|_| code == ErrorCode::None) else {
@@ -84,7 +84,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRe
     }
 }
 
-/// Carries out the request in an envelope.
+/// Executes the request in an envelope.
 fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Result<Reply, Refusal> {
     if !broker.context.controller.is_here() {
         return Err(Refusal::new(ErrorCode::NotController, "this node is not the active controller"));
@@ -113,7 +113,7 @@ fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) ->
     Ok(dispatch::serve(broker, &caller.instead(identity, to), &mut reader))
 }
 
-/// The other broker has seen who the client is, as far as its listener asks for that.
+/// Decodes the forwarded principal. The other broker has authenticated the client, as far as its listener requires.
 fn principal(bytes: &[u8]) -> Result<(Principal, Proof), DecodeError> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?;

@@ -12,13 +12,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{ErrorCode, Refusal};
 
-/// Between two looks for an active controller, while one is elected.
+/// The retry backoff while a controller is being elected.
 const ELECTION_PAUSE: Duration = Duration::from_millis(20);
-/// A decision of so many records has needed much memory for a moment.
+/// A change with at least this many records uses a lot of temporary memory, which is released afterward.
 const MANY_RECORDS: usize = 256;
 
-/// Asks the controller for a caller, and waits until its decision is committed and published. The log tells of each
-/// change.
+/// Sends a caller's request to the controller and waits until the result is committed and published. Each change is
+/// logged.
 pub(crate) async fn ask_controller<R>(
     context: &NodeContext,
     caller: &Caller,
@@ -69,8 +69,8 @@ where
     }
 }
 
-/// Sends a caller's request to the active controller, and does so again while there is none: a client notices
-/// nothing of an election.
+/// Forwards a caller's request to the active controller, retrying while there is none, so that clients do not notice an
+/// election.
 pub(crate) async fn ask_elsewhere<R>(
     context: &NodeContext,
     caller: &Caller,
@@ -82,7 +82,7 @@ where
     R: Request + Encode,
     R::Response<'static>: Response,
 {
-    // Another node's request is not sent on: that node looks for the controller itcontext.
+    // Requests from other nodes are not forwarded: those nodes find the controller themselves.
     if caller.is_on_controller_listener() {
         return Err(Refusal::new(ErrorCode::NotController, "this node is not the active controller"));
     }
@@ -101,7 +101,7 @@ where
     }
 }
 
-/// Sends a caller's request on with the caller's rights, and the node's own requests as they are.
+/// Forwards a client's request in an envelope with the client's identity, and the node's own requests directly.
 async fn forward<R>(
     context: &NodeContext,
     caller: &Caller,

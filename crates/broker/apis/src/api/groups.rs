@@ -1,4 +1,4 @@
-//! The APIs of the group coordinator. Each turns a request into a decision of its group's shard, and the outcome into a
+//! The group coordinator APIs. Each turns a request into an operation on its group's shard, and the result into a
 //! response.
 
 pub(crate) mod consumer_group_describe;
@@ -35,10 +35,11 @@ use std::pin::Pin;
 use tokio::sync::oneshot::error::TryRecvError;
 use types::{ErrorCode, Refusal};
 
-/// The answer of a shard, or why there is none.
+/// A shard's reply, or the reason there is none.
 pub(super) type Outcome = Result<group_coordinator::Reply, Refusal>;
 
-/// Whether groups of KIP-848 are served: the cluster has finalized them, and the node's file does not leave them out.
+/// Checks that the KIP-848 consumer protocol is enabled: finalized in the cluster and not disabled in the node's
+/// config.
 fn consumer_protocol(coordinators: &Coordinators) -> Result<(), Refusal> {
     if coordinators.group_protocols.consumer && coordinators.context.image().feature(metadata::GROUP_VERSION) >= 1 {
         return Ok(());
@@ -47,7 +48,7 @@ fn consumer_protocol(coordinators: &Coordinators) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::UnsupportedVersion, why))
 }
 
-/// The groups that the caller may do this to, and the others with their error.
+/// Splits groups into those on which the caller may perform `operation` and the rest, with their errors.
 pub(super) fn split<'a>(
     caller: &Caller,
     operation: Operation,
@@ -63,7 +64,8 @@ pub(super) fn split<'a>(
     (allowed, denied)
 }
 
-/// The same for groups of KIP-1071.
+/// Checks that the KIP-1071 streams protocol is enabled: finalized in the cluster and not disabled in the node's
+/// config.
 fn streams_protocol(coordinators: &Coordinators) -> Result<(), Refusal> {
     if coordinators.group_protocols.streams && coordinators.context.image().feature(metadata::STREAMS_VERSION) >= 1 {
         return Ok(());
@@ -76,8 +78,8 @@ fn gone() -> Refusal {
     Refusal::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending")
 }
 
-/// Where each of these stands when those that are equal stand together, where the first of them does. A client may name
-/// a million.
+/// Maps each key to the index of its group of equal keys, numbered in order of first appearance. Avoids quadratic time,
+/// since a client may list a million keys.
 fn places<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
     let mut first: BTreeMap<K, usize> = BTreeMap::new();
     keys.map(|key| {
@@ -87,12 +89,12 @@ fn places<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
     .collect()
 }
 
-/// A shard that says something else than it was asked broke an invariant.
+/// Returns the error for a shard reply that does not match its request, which violates an invariant.
 pub(super) fn mismatch() -> Refusal {
     Refusal::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
 }
 
-/// Asks the shard of `group` and answers with what `respond` makes of the outcome.
+/// Runs an operation on the shard of `group` and replies with the response that `respond` builds from the result.
 pub(super) fn ask_group<R: Response>(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -109,7 +111,8 @@ pub(super) fn ask_group<R: Response>(
     }
 }
 
-/// As [`ask_group`], where the group counts on what `respond` begins: it is called though the client has gone.
+/// Works like [`ask_group`], but calls `respond` even if the client has disconnected, because the group relies on the
+/// work that it starts.
 pub(super) fn ask_group_for_good<R: Response + 'static>(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -127,7 +130,7 @@ pub(super) fn ask_group_for_good<R: Response + 'static>(
     }
 }
 
-/// The outcome of a decision, or the answer that is to come once the decision is written down.
+/// Runs an operation and returns its result, or as `Err` the pending reply that arrives once it is committed.
 fn decided(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -164,13 +167,13 @@ async fn outcome_of(answer: Answer<Groups>) -> Outcome {
     answer.await.unwrap_or_else(|_| Err(gone()))
 }
 
-/// The answer of a shard that was asked, or why it was not.
+/// Waits for a shard's reply, or returns the error from submitting the request.
 pub(super) async fn settled(asked: Result<Answer<Groups>, Refusal>) -> Outcome {
     outcome_of(asked?).await
 }
 
-/// Lets the shard of each group decide for all of its groups at once, and puts together what they say: `parts` takes it
-/// out of a shard's reply, `failed` is said of each group whose shard says nothing.
+/// Runs one operation per shard for all of its groups, and merges the results. `parts` extracts the results from a
+/// shard's reply, and `failed` builds the result for each group whose shard fails.
 pub(super) fn ask_shards<'a, T: 'static>(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -215,7 +218,7 @@ mod tests {
     use super::places;
 
     #[test]
-    fn what_is_equal_stands_together() {
+    fn equal_keys_map_to_the_same_index() {
         assert_eq!(places(["a", "b", "a", "c", "b"].into_iter()), [0, 1, 0, 2, 1]);
     }
 }

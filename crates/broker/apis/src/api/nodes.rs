@@ -1,4 +1,4 @@
-//! APIs that the nodes of a cluster call of each other, on the listener for controllers.
+//! The APIs that cluster nodes call on each other's controller listener.
 
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
@@ -22,12 +22,12 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use types::{ErrorCode, Refusal};
 
-/// The first version of Fetch that names topics by id.
+/// The first Fetch version that identifies topics by ID.
 const IDS_SINCE: i16 = 13;
-/// How long another node's request waits for its decision to be committed. Nodes ask again after less.
+/// How long another node's request waits for its result to be committed. Nodes retry sooner than this.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(30);
 
-/// Lets this node's controller decide on another node's request. It is never sent on: the node looks for the active
+/// Handles another node's request on this node's controller. It is never forwarded: the sender finds the active
 /// controller itself.
 pub(crate) fn decide<R>(context: &Arc<NodeContext>, caller: &Caller, request: R) -> Reply
 where
@@ -39,14 +39,14 @@ where
         let decided = context.controller.ask(caller.version(), &request).await;
         reply_when_committed(context, caller, request, decided)
     });
-    // While the controller is busy, later requests of the connection wait, so that all are decided in order.
+    // While the controller is busy, later requests on the connection wait, so that all are processed in order.
     match deciding.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(reply) => reply,
         Poll::Pending => Reply::Undecided(deciding),
     }
 }
 
-/// BrokerHeartbeat (KIP-631).
+/// Handles BrokerHeartbeat (KIP-631).
 pub(crate) fn heartbeat(context: &Arc<NodeContext>, caller: &Caller, request: BrokerHeartbeatRequest) -> Reply {
     match context.controller.receive_heartbeat(&request) {
         Some(response) => caller.now(&response),
@@ -82,7 +82,7 @@ where
     }))
 }
 
-/// Vote (KIP-595, KIP-996).
+/// Handles Vote (KIP-595, KIP-996).
 pub(crate) fn vote(context: &Arc<NodeContext>, caller: &Caller, request: &VoteRequest<'_>) -> Reply {
     let (answer, context, caller) = (context.quorum.vote(request), Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
@@ -99,7 +99,7 @@ pub(crate) fn vote(context: &Arc<NodeContext>, caller: &Caller, request: &VoteRe
     }))
 }
 
-/// BeginQuorumEpoch.
+/// Handles BeginQuorumEpoch.
 pub(crate) fn begin_quorum_epoch(
     context: &Arc<NodeContext>,
     caller: &Caller,
@@ -120,7 +120,7 @@ pub(crate) fn begin_quorum_epoch(
     }))
 }
 
-/// EndQuorumEpoch.
+/// Handles EndQuorumEpoch.
 pub(crate) fn end_quorum_epoch(
     context: &Arc<NodeContext>,
     caller: &Caller,
@@ -141,7 +141,7 @@ pub(crate) fn end_quorum_epoch(
     }))
 }
 
-/// Fetch of the metadata log.
+/// Handles a Fetch of the metadata log.
 pub(crate) fn fetch(context: &Arc<NodeContext>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
     let answer = context.quorum.fetch(request, caller.version() >= IDS_SINCE);
     let (context, caller) = (Arc::clone(context), caller.clone());
@@ -159,7 +159,7 @@ pub(crate) fn fetch(context: &Arc<NodeContext>, caller: &Caller, request: &Fetch
     }))
 }
 
-/// FetchSnapshot (KIP-630).
+/// Handles FetchSnapshot (KIP-630).
 pub(crate) fn fetch_snapshot(context: &Arc<NodeContext>, caller: &Caller, request: FetchSnapshotRequest<'_>) -> Reply {
     let (answer, context, caller) =
         (context.quorum.fetch_snapshot(request.into_owned()), Arc::clone(context), caller.clone());
@@ -177,7 +177,7 @@ pub(crate) fn fetch_snapshot(context: &Arc<NodeContext>, caller: &Caller, reques
     }))
 }
 
-/// Where the quorum's leader is, in the form of a message.
+/// Returns the quorum leader's endpoint, if known, as the message type that `make` builds.
 fn leader<T>(context: &NodeContext, make: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T) -> Vec<T> {
     let known = context.quorum.leader_endpoint();
     known.map(|(node, host, port)| make(node.0, host, port)).into_iter().collect()

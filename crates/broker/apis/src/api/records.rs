@@ -1,4 +1,4 @@
-//! APIs on the records of partitions.
+//! The APIs for partition records.
 
 pub(crate) mod delete_records;
 pub(crate) mod describe_producers;

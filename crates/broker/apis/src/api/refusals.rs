@@ -1,4 +1,4 @@
-//! Refusals in which Kafka names each thing that was asked about, beside the error of the whole request. Its tools look
+//! Error responses in which Kafka lists each requested item in addition to the top-level error. Kafka's tools look
 //! there for the reason.
 
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
@@ -22,7 +22,7 @@ pub(super) fn elect_leaders(
     version: i16,
     refusal: &Refusal,
 ) -> ElectLeadersResponse<'static> {
-    // The first version has no other place for the error than the partitions.
+    // Version 0 has no top-level error code, only per-partition ones.
     let error_code = if version > 0 { refusal.code.code() } else { 0 };
     ElectLeadersResponse { error_code, ..request.refused(0, refusal) }
 }
@@ -53,7 +53,7 @@ pub(super) fn alter_reassignments(
     }
 }
 
-/// A result for each user, and none of their names.
+/// Returns one error result per requested user, without the user names.
 pub(super) fn describe_scram(
     request: &DescribeUserScramCredentialsRequest<'_>,
     refusal: &Refusal,
@@ -72,7 +72,7 @@ pub(super) fn describe_scram(
     }
 }
 
-/// No list at all, where an empty one would say that nobody has a quota.
+/// Returns null entries, because an empty list would mean that no quotas exist.
 pub(super) fn describe_quotas(
     request: &DescribeClientQuotasRequest<'_>,
     refusal: &Refusal,

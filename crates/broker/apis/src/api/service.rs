@@ -1,4 +1,4 @@
-//! The node as the connections of one event loop see it.
+//! The node's request service for the connections of one event loop.
 
 use crate::Broker;
 use crate::api::dispatch;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use telemetry::Metrics;
 use types::Monotonic;
 
-/// One per loop.
+/// The request service. There is one per event loop.
 pub struct NodeService {
     broker: Arc<Broker>,
     of_loop: Rc<LoopShared>,
@@ -85,7 +85,7 @@ impl Service for NodeService {
     }
 }
 
-/// Counts the request once it is answered: its API, and when it came.
+/// Records the request's API and latency in the metrics once its response is ready.
 fn measured(broker: &Arc<Broker>, key: Option<i16>, started: Monotonic, reply: Reply) -> Reply {
     let count = move |broker: &Broker, failed: bool| {
         broker.context.metrics.request(key, broker.context.clock.monotonic().since(started), failed);
@@ -110,7 +110,7 @@ fn measured(broker: &Arc<Broker>, key: Option<i16>, started: Monotonic, reply: R
     reply
 }
 
-/// Counts what happens on connections.
+/// Records connection events in the metrics.
 pub struct ConnectionMetrics(pub Arc<Metrics>);
 
 impl Observer for ConnectionMetrics {

@@ -1,5 +1,4 @@
-//! The APIs of share groups (KIP-932): their members, the records that these take and acknowledge, and what the share
-//! coordinator knows.
+//! The share group APIs (KIP-932): membership, acquiring and acknowledging records, and share coordinator state.
 
 pub(crate) mod acknowledge;
 mod acknowledged;
@@ -16,10 +15,10 @@ use node_context::NodeContext;
 use share_coordinator::sessions::Place;
 use types::{ErrorCode, Refusal};
 
-/// The longest id that a member may have: a UUID's.
+/// The maximum length of a member ID, which is that of a UUID.
 const MEMBER_LEN_MAX: usize = 36;
 
-/// Whether share groups are served: the cluster has finalized them.
+/// Checks that share groups are enabled by the cluster's finalized `share.version`.
 fn share_protocol(image: &MetadataImage) -> Result<(), Refusal> {
     if image.feature(metadata::SHARE_VERSION) >= 1 {
         return Ok(());
@@ -34,7 +33,7 @@ fn check_member(member: &str) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, "Invalid member id in the request."))
 }
 
-/// The group and the member that take or acknowledge records, if the caller may be one.
+/// Validates and authorizes the group and member of a ShareFetch or ShareAcknowledge, and returns them.
 fn member<'a>(
     context: &NodeContext,
     caller: &Caller,
@@ -48,7 +47,7 @@ fn member<'a>(
     check_member(member).map(|()| (group, member))
 }
 
-/// Whether there is such a partition, and the caller may read it.
+/// Checks that the partition exists and that the caller may read it.
 fn check_place(caller: &Caller, image: &MetadataImage, (topic, index): Place) -> Result<(), Refusal> {
     let Some(found) = image.topics().by_id(topic) else {
         return Err(Refusal::new(ErrorCode::UnknownTopicId, format!("topic id {topic} does not exist")));

@@ -1,4 +1,4 @@
-//! APIs on topics and their partitions.
+//! Topic and partition APIs.
 
 pub(crate) mod create_partitions;
 pub(crate) mod create_topics;
@@ -15,8 +15,8 @@ use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;
 
-/// The time for a request that allows none. Kafka carries such requests out all the same, where they move leaders or
-/// replicas.
+/// The timeout used when a request's own is zero or negative. Kafka still executes such requests if they move leaders
+/// or replicas.
 const MOVE_TIMEOUT_MS: i32 = 30_000;
 
 /// Asks the controller to move leaders or replicas.

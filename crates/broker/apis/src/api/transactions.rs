@@ -1,4 +1,4 @@
-//! The APIs of the transaction coordinator, and what partitions and groups ask of it.
+//! The transaction coordinator APIs, and the requests that partitions and groups send to it.
 
 pub(crate) mod add_partitions;
 pub(crate) mod describe;
@@ -13,11 +13,11 @@ use coordinator_runtime::coordinators::TransactionCoordinator;
 use txn_coordinator::Transactions;
 use types::{ErrorCode, ProducerId, Refusal};
 
-/// The oldest version of each of these requests whose clients know PRODUCER_FENCED; older ones know another error for
-/// it (KIP-588).
+/// The first version of these requests whose clients understand PRODUCER_FENCED. Older ones get INVALID_PRODUCER_EPOCH
+/// instead (KIP-588).
 const FENCED_SINCE: i16 = 2;
 
-/// The error that a client of this version understands.
+/// Maps an error to one that a client of this version understands.
 fn understood(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced if version < fenced_since => ErrorCode::InvalidProducerEpoch,
@@ -25,10 +25,10 @@ fn understood(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorCode {
     }
 }
 
-/// Lets the shard of a transactional id decide.
+/// Runs an operation on the shard of a transactional ID.
 ///
 /// # Errors
-/// What it says, or why it says nothing: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS.
+/// Returns the shard's error, or NOT_COORDINATOR or COORDINATOR_LOAD_IN_PROGRESS if the shard is unavailable.
 async fn ask(
     coordinators: &Coordinators,
     id: &str,
@@ -39,7 +39,7 @@ async fn ask(
     coordinators.transactions.ask(index, decide)?.await.map_err(gone)?
 }
 
-/// As [`ask`], where the shard may need a producer id that was never given out.
+/// Works like [`ask`], and retries with a new producer ID if the shard needs one.
 async fn ask_with_spare(
     coordinators: &Coordinators,
     id: &str,
@@ -56,7 +56,7 @@ async fn ask_with_spare(
     ask(coordinators, id, |all, now, ticket, effects| decide(all, Some(spare), now, ticket, effects)).await
 }
 
-/// A shard that says something else than it was asked broke an invariant.
+/// Returns the error for a shard reply that does not match its request, which violates an invariant.
 fn mismatch() -> Refusal {
     Refusal::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
 }

@@ -1,7 +1,7 @@
-//! A connection on its way to be somebody: SaslHandshake, SaslAuthenticate, and what else it may ask until then.
+//! SASL authentication of a connection: SaslHandshake and SaslAuthenticate.
 //!
-//! Whatever fails ends the connection. On one that is logged in the same two requests log in again (KIP-368), as the
-//! same user.
+//! Any failure closes the connection. On an authenticated connection, the same two requests re-authenticate it
+//! (KIP-368) as the same user.
 
 use crate::Broker;
 use crate::request::answer::ReplyTo;
@@ -18,7 +18,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::ErrorCode;
 
-/// SaslHandshake: the client chooses a mechanism.
+/// Handles SaslHandshake, in which the client chooses a mechanism.
 pub(crate) fn handshake(
     broker: &Broker,
     caller: &Caller,
@@ -30,7 +30,7 @@ pub(crate) fn handshake(
         error_code: code.code(),
         mechanisms: mechanisms.iter().map(|mechanism| Cow::Borrowed(mechanism.name())).collect(),
     };
-    // A login without an end is the only one of its connection, as in Kafka.
+    // As in Kafka, a session that never expires cannot be re-authenticated.
     let login = cx.session.login().filter(|login| !login.is_done() || login.ends.is_some());
     let Some(login) = login else { return caller.now(&response(ErrorCode::IllegalSaslState)) };
     let Some(mechanism) = mechanisms.iter().find(|mechanism| mechanism.name() == request.mechanism) else {
@@ -44,7 +44,7 @@ pub(crate) fn handshake(
     caller.now(&response(ErrorCode::None))
 }
 
-/// SaslAuthenticate: the next message of the mechanism.
+/// Handles SaslAuthenticate, which carries the mechanism's next token.
 pub(crate) fn authenticate(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -77,11 +77,11 @@ pub(crate) fn authenticate(
     }
 }
 
-/// A message of the mechanism without a request around it; the answer is as bare.
+/// Handles a raw SASL token without Kafka request framing. The response is raw too.
 pub(crate) fn bare_message(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, message: &[u8]) -> Reply {
     match step(broker, cx, message) {
         Ok((answer, _)) => {
-            // An answer is as long as a hash or two.
+            // A response is only as long as one or two hashes.
             let size = u32::try_from(answer.len()).unwrap_or(0).to_be_bytes();
             Reply::Now(Outgoing::from_bytes([&size[..], &answer].concat()))
         }
@@ -93,7 +93,7 @@ pub(crate) fn bare_message(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, 
     }
 }
 
-/// Takes a message; returns the answer, and for how many ms the login is good, 0 for as long as it likes.
+/// Processes one SASL token. Returns the response and the session lifetime in ms, which is 0 if unlimited.
 fn step(broker: &Broker, cx: &mut ConnContext<Session>, message: &[u8]) -> Result<(Vec<u8>, i64), Refused> {
     let listener = Arc::clone(&cx.peer.listener);
     let failed = |why: &str| Refused { message: why.to_owned(), why: None };
@@ -127,7 +127,7 @@ fn finish(
     lifetime_ms: Option<i64>,
 ) -> Result<(), Refused> {
     if let Some(login) = cx.session.login() {
-        // S32: whatever waits on the connection was asked by the user that it was before.
+        // S32: any request still pending on the connection was sent by the previous user.
         if login.user.as_ref().is_some_and(|before| *before != user) {
             let before = login.user.as_deref().unwrap_or_default();
             let message = format!("Cannot change principals during re-authentication from User.{before}: User.{user}");
@@ -140,7 +140,8 @@ fn finish(
     Ok(())
 }
 
-/// Ends the connection with `refusal`, but not at once: guesses are slow (KIP-306). Nothing else is read meanwhile.
+/// Closes the connection with `refusal` after a delay that slows down password guessing (KIP-306). Nothing else is read
+/// in the meantime.
 fn after_a_while(broker: &Broker, caller: &Caller, refusal: Option<Outgoing>, reason: String) -> Reply {
     let (caller, delay) = (caller.clone(), broker.authentication.failure_delay);
     Reply::Undecided(Box::pin(async move {

@@ -1,4 +1,5 @@
-//! The identity provider of a listener: its rules for tokens, and its keys, which are read again when they change.
+//! A listener's OAuth identity provider: its token validation rules and its signing keys, which are reloaded when they
+//! change.
 
 use auth::{BearerRules, BearerToken, KeySet, Mechanism, login_module};
 use config::NodeConfig;
@@ -11,27 +12,27 @@ use std::time::SystemTime;
 use tokio::time::{Duration, Instant};
 use types::ConfigError;
 
-/// A token by a key that is not known makes the node ask for new ones, but no more often than this: strangers send such
-/// tokens, too.
+/// The minimum interval between key refreshes triggered by a token with an unknown key. Unauthenticated clients can
+/// send such tokens too.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// The rules and keys that tokens are checked with.
+/// The rules and keys used to validate tokens.
 #[derive(Debug)]
 pub(super) struct Provider {
     rules: BearerRules,
     source: Source,
-    /// None until a provider that is asked over the network has answered.
+    /// The signing keys; `None` until an HTTPS provider has responded.
     keys: Mutex<Option<Arc<KeySet>>>,
-    /// A token came that none of the keys fits.
+    /// Set when a token failed validation, which may mean that a key is missing.
     lacks_one: AtomicBool,
 }
 
-/// Where the keys are.
+/// The source of the signing keys.
 #[derive(Debug)]
 enum Source {
-    /// In a file that somebody else renews; when it was changed that they are from.
+    /// A file that another process updates, and its modification time when the keys were loaded.
     File(PathBuf, Mutex<Option<SystemTime>>),
-    /// At the provider, which is asked again after this time; when it was asked last.
+    /// The provider's URL, with the refresh interval and the time of the last request.
     Https { url: String, tls: Arc<TlsClient>, every: Duration, asked: Mutex<Option<Instant>> },
 }
 
@@ -118,7 +119,8 @@ fn rules<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerRules, Con
     let audiences: Vec<String> = config::words(list).map(str::to_owned).collect();
     let issuer = value("sasl.oauthbearer.expected.issuer").map(str::to_owned);
     let allows = |name: &str| value(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
-    // A provider signs tokens for many: one that is for another program would open this one, too.
+    // A provider signs tokens for many applications. Without an audience check, a token for another one would be
+    // accepted here too.
     if audiences.is_empty() && !allows("sasl.oauthbearer.allow.unverified.audience") {
         return Err("OAUTHBEARER would take tokens that are meant for others: set sasl.oauthbearer.expected.audience, or sasl.oauthbearer.allow.unverified.audience=true".into());
     }
@@ -142,7 +144,7 @@ fn source<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Source, ConfigE
     if !url.starts_with("https://") {
         return Err("OAUTHBEARER needs its provider's keys: set sasl.oauthbearer.jwks.endpoint.url to https://HOST/PATH or file:///PATH".into());
     }
-    // As in Kafka, options of the JAAS line say whom to trust; without any it is who everybody trusts.
+    // As in Kafka, the JAAS options configure the trust store. Without any, the default trusted roots are used.
     let module = value("sasl.jaas.config").map(login_module).transpose();
     let module = module.map_err(|why| format!("sasl.jaas.config: {why}"))?;
     let settings = TlsSettings::read(&|name| Some(module.as_ref()?.option(name)?.to_owned()))?;

@@ -1,11 +1,11 @@
-//! Where an answer goes: which request it answers, and in which version and encoding.
+//! Response addressing: which request a response belongs to, and its version and encoding.
 
 use crate::request::caller::Caller;
 use network::{FilePiece, FileRange, Outgoing, ProtocolError, Reply};
 use protocol::wire::{Response, Writer};
 use protocol::{ApiKey, frame};
 
-/// The request that an answer belongs to.
+/// The request that a response belongs to.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyTo {
     /// The API of the request.
@@ -15,7 +15,7 @@ pub struct ReplyTo {
 }
 
 impl ReplyTo {
-    /// The answer, ready to be sent.
+    /// Encodes `response` as an immediate reply.
     pub fn now(self, response: &impl Response) -> Reply {
         match self.encode(response, Vec::new()) {
             Ok(outgoing) => Reply::Now(outgoing),
@@ -23,7 +23,7 @@ impl ReplyTo {
         }
     }
 
-    /// The encoded answer with `files` standing where the response's spliced records are, in their order.
+    /// Encodes `response`, with `files` taking the place of its spliced records, in order.
     pub(crate) fn encode(self, response: &impl Response, files: Vec<FileRange>) -> Result<Outgoing, ProtocolError> {
         let mut writer = Writer::default();
         frame::encode_response(self.correlation_id, self.key, self.version, response, &mut writer)
@@ -43,7 +43,7 @@ impl ReplyTo {
     }
 }
 
-/// The answer of a reply, whenever it is there. `None` closes the connection, which the log then tells of.
+/// Waits for a reply's response. `None` means that the connection closes; the reason is logged.
 pub(crate) async fn awaited(caller: &Caller, mut reply: Reply) -> Option<Outgoing> {
     while let Reply::Undecided(undecided) = reply {
         reply = undecided.await;

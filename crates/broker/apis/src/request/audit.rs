@@ -1,11 +1,11 @@
-//! The audit log: who did what, from where, and whether that was allowed, as lines of JSON.
+//! The audit log: JSON lines that record who did what, from where, and whether it was allowed.
 //!
-//! Denials are always told, and of what is allowed as much as `thalweg.audit.log.allowed` says. The first of equal
-//! lines is written at once; the others of its minute are one line more, with their number. So a client that asks a
-//! million times writes two lines, and nothing is missing. Lines that cannot be written for long are counted, and the
-//! count is told with the next that can.
+//! Denials are always logged; `thalweg.audit.log.allowed` controls which allowed operations are. The first of a series
+//! of identical entries is written immediately, and its repeats within the same minute become one more line with their
+//! count. So a client that repeats a request a million times produces two lines, and nothing is lost. Lines that cannot
+//! be written for a long time are dropped and counted, and the count is logged once writing works again.
 //!
-//! The file is opened anew for each write: to rotate it, one only has to rename it.
+//! The file is reopened for each write, so it can be rotated simply by renaming it.
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource, Verdict};
@@ -22,11 +22,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Clock, ConfigError, Timestamp};
 
-/// Equal lines within this time are one, ms.
+/// The window within which identical entries are merged, in ms.
 const REPEATS_MS: i64 = 60_000;
-/// Kinds of lines that are remembered for that. Further ones are written each time.
+/// The maximum number of distinct entries tracked for merging. Further entries are written every time.
 const REMEMBERED_MAX: usize = 20_000;
-/// Bytes of lines that wait to be written.
+/// The maximum bytes of lines buffered for writing.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// The audit log of a node.
@@ -49,7 +49,7 @@ struct State {
     remembered: HashMap<u64, Remembered>,
 }
 
-/// A line that was written, and how often it would have been since.
+/// A line that was written, and the number of repeats since.
 struct Remembered {
     at: Timestamp,
     line: Value,
@@ -57,8 +57,10 @@ struct Remembered {
 }
 
 impl Audit {
+    /// Creates the audit log from the node's config.
+    ///
     /// # Errors
-    /// The log cannot be written, or there is no authorizer whose decisions it could tell.
+    /// Fails if the file cannot be written, or if no authorizer is configured.
     pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let Some(path) = config.value("thalweg.audit.log").filter(|path| !path.is_empty()) else {
             return Ok(Self(None));
@@ -79,7 +81,7 @@ impl Audit {
         Ok(Self(Some(audit)))
     }
 
-    /// Tells of a decision.
+    /// Records an authorization decision.
     pub(crate) fn tell(&self, caller: &Caller, operation: Operation, resource: Resource<'_>, verdict: &Verdict<'_>) {
         let Some(on) = self.0.as_ref().filter(|on| on.wants(operation, verdict.is_allowed)) else { return };
         on.tell(&Decision {
@@ -95,14 +97,15 @@ impl Audit {
         });
     }
 
-    /// Tells of what another service of this process has decided.
+    /// Records a decision made outside of a Kafka request, such as by another service in this process.
     pub fn tell_of(&self, decision: &Decision<'_>) {
         if let Some(on) = self.0.as_ref().filter(|on| on.wants(decision.operation, decision.is_allowed)) {
             on.tell(decision);
         }
     }
 
-    /// Writes what is waiting, and the repeats of a minute that is over; of every minute when the node `stops`.
+    /// Writes the buffered lines and the repeat counts of windows that have ended, or of all windows if the node
+    /// `stops`.
     pub fn flush(&self, stops: bool) {
         if let Some(on) = &self.0 {
             on.flush(stops);
@@ -110,25 +113,25 @@ impl Audit {
     }
 }
 
-/// A decision on somebody's rights, as the log tells it.
+/// An authorization decision as recorded in the audit log.
 pub struct Decision<'a> {
     /// The user.
     pub principal: authorizer::Principal<'a>,
-    /// Where he is.
+    /// The client's IP address.
     pub host: IpAddr,
-    /// His program's name for itself.
+    /// The client ID.
     pub client_id: &'a str,
-    /// Where he came in.
+    /// The listener that accepted the connection.
     pub listener: &'a str,
-    /// The API that he called.
+    /// The API that was called.
     pub api: &'a str,
-    /// The operation that he wanted.
+    /// The requested operation.
     pub operation: Operation,
-    /// To what.
+    /// The resource that the operation targets.
     pub resource: Resource<'a>,
-    /// Whether he might.
+    /// Whether the operation was allowed.
     pub is_allowed: bool,
-    /// Why.
+    /// The reason for the decision.
     pub because: &'a dyn fmt::Display,
 }
 
@@ -137,7 +140,7 @@ impl On {
         match operation {
             _ if !is_allowed => true,
             Operation::Read | Operation::Write | Operation::Describe | Operation::DescribeConfigs => self.with_reads,
-            // Heartbeats of brokers are no news.
+            // Treat these like reads, because broker heartbeats are routine.
             Operation::ClusterAction => self.with_reads,
             _ => self.with_changes,
         }

@@ -1,7 +1,7 @@
-//! The authorizer as requests ask it: may this caller do that? Without `authorizer.class.name` everybody may do
-//! everything, and asking costs a look at one field.
+//! Request authorization. Without `authorizer.class.name`, every operation is allowed and a check costs one field read.
 //!
-//! The cluster's ACLs come with the metadata. A change of them is answered once this node follows it.
+//! The cluster's ACLs arrive with the metadata. A request that changes them gets its response once this node has
+//! applied the change.
 
 use crate::request::audit::{Audit, Decision};
 use crate::request::caller::{Caller, Identity};
@@ -16,10 +16,10 @@ use types::{Clock, ConfigError, Refusal, Uuid};
 /// The topic that stores SQL statements.
 const SQL_TOPIC: &str = "_thalweg_sql";
 
-/// The rights of all callers.
+/// The authorizer and audit log for all callers.
 #[derive(Default)]
 pub struct Authorization {
-    /// `None` when everybody may do everything.
+    /// The authorizer; `None` if every operation is allowed.
     authorizer: Option<Kept>,
     /// The audit log.
     pub audit: Audit,
@@ -32,10 +32,10 @@ struct Kept {
 }
 
 impl Authorization {
-    /// As the node's file says; there are no ACLs yet.
+    /// Creates the authorizer from the node's config, with no ACLs yet.
     ///
     /// # Errors
-    /// `super.users` names something that is no user, or the audit log cannot be written.
+    /// Fails if `super.users` has an invalid principal, or if the audit log cannot be written.
     pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let authorizer = if config.has_authorizer {
             let super_users = Arc::new(SuperUsers::parse(config.value("super.users").unwrap_or_default())?);
@@ -48,7 +48,7 @@ impl Authorization {
         Ok(Self { authorizer, audit: Audit::new(config, clock)? })
     }
 
-    /// Follows the ACLs of the cluster.
+    /// Applies the cluster's current ACLs.
     pub fn publish(&self, image: &MetadataImage) {
         let Some(kept) = &self.authorizer else { return };
         let acls = image.acls().filter_map(|r| {
@@ -60,7 +60,7 @@ impl Authorization {
         kept.current.store(Arc::new(next));
     }
 
-    /// Whether this may be done.
+    /// Returns whether `action` is allowed.
     pub fn allow(&self, action: &Action<'_>) -> bool {
         self.authorizer.as_ref().is_none_or(|kept| verdict(&kept.current.load(), action).is_allowed)
     }
@@ -93,15 +93,15 @@ impl Authorization {
 }
 
 impl Caller {
-    /// Whether there is an authorizer, so that somebody may be refused something.
+    /// Returns whether an authorizer is configured, so that operations can be denied.
     pub(crate) fn is_judged(&self) -> bool {
         self.rights().authorizer.is_some()
     }
 
-    /// Whether the caller may do what it asks for.
+    /// Checks that the caller may perform `operation` on `resource`, and records the decision in the audit log.
     ///
     /// # Errors
-    /// The error of the resource's type. It is the same whether there is such a resource or not (S39).
+    /// Returns the authorization error for the resource type. It is the same whether or not the resource exists (S39).
     pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Refusal> {
         let Some(kept) = &self.rights().authorizer else { return Ok(()) };
         let current = kept.current.load();
@@ -110,8 +110,8 @@ impl Caller {
         if verdict.is_allowed { Ok(()) } else { Err(denied(self, operation, resource)) }
     }
 
-    /// As [`Caller::check`], of a topic that the caller knows by its id. One that does not exist is for the handler to
-    /// tell.
+    /// Checks like [`Caller::check`] for a topic identified by ID. An unknown ID passes, and is left for the handler to
+    /// report.
     pub(crate) fn check_topic_id(&self, operation: Operation, image: &MetadataImage, id: Uuid) -> Result<(), Refusal> {
         match image.topics().by_id(id) {
             Some(topic) if self.is_judged() => self.check(operation, Resource::topic(topic.name())),
@@ -119,8 +119,8 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may see something that it did not ask for by name: a listing leaves out the rest. A denial is
-    /// none of the audit log's business.
+    /// Returns whether the caller may see a resource that it did not request by name. Listings omit the rest. Denials
+    /// are not recorded in the audit log.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(kept) = &self.rights().authorizer else { return true };
         decide(&kept.current.load(), self, operation, resource).is_allowed
@@ -131,13 +131,14 @@ impl Caller {
         self.may(Operation::Describe, Resource::topic(topic))
     }
 
-    /// Whether the caller may do this to at least one resource of a type (KIP-679).
+    /// Returns whether the caller may perform `operation` on at least one resource of a type (KIP-679).
     pub(crate) fn may_any(&self, operation: Operation, kind: ResourceType) -> bool {
         let Some(kept) = &self.rights().authorizer else { return true };
         kept.current.load().allows_any(self.principal(), self.address(), operation, kind)
     }
 
-    /// The topics that the caller may know of, for those who look later. `None` for all.
+    /// Returns a filter for the topics that the caller may describe, for use after the request. `None` means all
+    /// topics.
     pub(crate) fn sight(&self) -> Option<Sight> {
         self.is_judged().then(|| {
             let (rights, identity) = (Arc::clone(self.rights()), Arc::clone(self.identity()));
@@ -145,7 +146,7 @@ impl Caller {
         })
     }
 
-    /// The caller's authorized operations on a resource, as a bit set of codes (KIP-430).
+    /// Returns the caller's authorized operations on a resource, as a bit set of operation codes (KIP-430).
     pub(crate) fn operations(&self, resource: Resource<'_>) -> i32 {
         match &self.rights().authorizer {
             Some(kept) => kept.current.load().operations(self.principal(), self.address(), resource),
@@ -153,7 +154,8 @@ impl Caller {
         }
     }
 
-    /// The same for the cluster: nothing for a caller that may not describe it, as in Kafka.
+    /// Returns the caller's authorized operations on the cluster. As in Kafka, there are none if it may not describe
+    /// the cluster.
     pub(crate) fn cluster_operations(&self) -> i32 {
         if self.may(Operation::Describe, Resource::CLUSTER) { self.operations(Resource::CLUSTER) } else { 0 }
     }

@@ -1,7 +1,7 @@
-//! The caller of a request: every handler gets one, and ACLs, quotas, audit lines and forwarding stand on it.
+//! The caller of a request. Every handler receives one; ACLs, quotas, audit logging and forwarding are based on it.
 //!
-//! It is made from the connection. A request that another broker forwards in an Envelope (KIP-590) will have the
-//! identity that stands in there.
+//! The identity comes from the connection. A request that another broker forwards in an Envelope (KIP-590) has the
+//! identity given in the envelope.
 
 use crate::request::answer::ReplyTo;
 use crate::request::authorization::Authorization;
@@ -20,7 +20,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A user as ACLs and quotas name it, `User:alice`.
+/// A principal as used in ACLs and quotas, such as `User:alice`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     kind: Cow<'static, str>,
@@ -37,12 +37,12 @@ impl Principal {
 }
 
 impl Principal {
-    /// As the authorizer and quotas take it.
+    /// Returns the borrowed form used by the authorizer and by quotas.
     pub(crate) fn borrowed(&self) -> authorizer::Principal<'_> {
         authorizer::Principal { kind: &self.kind, name: &self.name }
     }
 
-    /// A user who has shown that it is this one.
+    /// Creates the principal of an authenticated user.
     pub fn user(name: String) -> Principal {
         Principal { kind: Cow::Borrowed("User"), name: Cow::Owned(name) }
     }
@@ -54,15 +54,15 @@ impl fmt::Display for Principal {
     }
 }
 
-/// How a client has shown who it is.
+/// How a client authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Proof {
-    /// Not at all: its listener does not ask, or lets in who has no certificate.
+    /// Not authenticated: the listener does not require it, or accepts clients without a certificate.
     #[default]
     None,
-    /// By a delegation token, which somebody else may have made for it.
+    /// A delegation token, which another user may have created on the client's behalf.
     Token,
-    /// By something that is the user's own: a password, a certificate, an identity provider.
+    /// The user's own credentials: a password, a certificate or an identity provider.
     Own,
 }
 
@@ -71,15 +71,15 @@ pub(crate) enum Proof {
 pub struct Identity {
     pub principal: Principal,
     pub(crate) proof: Proof,
-    /// The client's name for itself; empty when it gives none.
+    /// The `client.id`; empty if the client sends none.
     pub client_id: String,
-    /// The client's address as Kafka writes it into groups, `/127.0.0.1`.
+    /// The client's address in the format Kafka uses for group members, such as `/127.0.0.1`.
     pub host: String,
-    /// The same as an address, in canonical form.
+    /// The client's IP address, in canonical form.
     pub address: IpAddr,
-    /// The name of the listener that it came in on.
+    /// The name of the listener that accepted the connection.
     pub listener: Arc<str>,
-    /// Whether that is a controller's.
+    /// Whether the listener is a controller listener.
     pub(crate) is_controller_listener: bool,
 }
 
@@ -98,7 +98,7 @@ impl Caller {
         Self { identity, to, of_loop, is_node: false, is_followed: false }
     }
 
-    /// Notes whether the connection's next request has begun to arrive.
+    /// Records whether the connection's next request has started to arrive.
     pub(crate) fn followed(self, is_followed: bool) -> Caller {
         Caller { is_followed, ..self }
     }
@@ -108,22 +108,23 @@ impl Caller {
         self.is_followed
     }
 
-    /// Notes that a batch goes to `partition`, and guesses whether the next request brings one for it too.
+    /// Records a produce to `partition` and predicts whether the next request produces to it too.
     pub(crate) fn expects_more_for(&self, partition: &Arc<Partition>) -> bool {
         self.of_loop.produces_again(partition) && self.is_followed
     }
 
-    /// The node itself, for what it does because of this caller's request but not on its behalf.
+    /// Returns a caller that represents the node itself, for work that this request triggers but that is not done on
+    /// the client's behalf.
     pub(crate) fn of_node(&self) -> Caller {
         Caller { is_node: true, ..self.clone() }
     }
 
-    /// The caller of a request that came in another one.
+    /// Returns the caller for a request embedded in this one.
     pub(crate) fn instead(&self, identity: Identity, to: ReplyTo) -> Caller {
         Caller::new(Arc::new(identity), to, Rc::clone(&self.of_loop))
     }
 
-    /// Whether the node acts, and not its client.
+    /// Returns whether the caller is the node itself rather than a client.
     pub(crate) fn is_node(&self) -> bool {
         self.is_node
     }
@@ -132,17 +133,17 @@ impl Caller {
         &self.identity.client_id
     }
 
-    /// The user, whose rights and quotas count.
+    /// Returns the principal that ACLs and quotas apply to.
     pub fn principal(&self) -> authorizer::Principal<'_> {
         self.identity.principal.borrowed()
     }
 
-    /// Where it is.
+    /// Returns the client's IP address.
     pub fn address(&self) -> IpAddr {
         self.identity.address
     }
 
-    /// Its address, such as `127.0.0.1`.
+    /// Returns the client's IP address as text, such as `127.0.0.1`.
     pub fn host(&self) -> &str {
         self.identity.host.trim_start_matches('/')
     }
@@ -155,39 +156,39 @@ impl Caller {
         self.identity.is_controller_listener
     }
 
-    /// The API that is called.
+    /// Returns the request's API key.
     pub fn key(&self) -> ApiKey {
         self.to.key
     }
 
-    /// The version of request and response.
+    /// Returns the API version of the request and its response.
     pub(crate) fn version(&self) -> i16 {
         self.to.version
     }
 
-    /// The caller as a group's shard sees it.
+    /// Returns the request context for a group coordinator shard.
     pub(crate) fn in_group(&self, now: Now, ticket: Ticket) -> RequestContext<'_> {
         let Identity { client_id, host, .. } = &*self.identity;
         RequestContext { now, ticket, version: self.version(), client_id, client_host: host }
     }
 
-    /// The answer, ready to be sent.
+    /// Encodes `response` as an immediate reply.
     pub fn now(&self, response: &impl Response) -> Reply {
         self.to.now(response)
     }
 
-    /// The answer of a request that waited; `None` closes the connection.
+    /// Encodes the response to a delayed request. `None` closes the connection.
     pub(crate) fn later(&self, response: &impl Response) -> Option<Outgoing> {
         let encoded = self.encode(response, Vec::new());
         encoded.inspect_err(|reason| tracing::error!(%reason, caller = %self, "failed to encode a response")).ok()
     }
 
-    /// The encoded answer with `files` standing where the response's spliced records are, in their order.
+    /// Encodes `response`, with `files` taking the place of its spliced records, in order.
     pub(crate) fn encode(&self, response: &impl Response, files: Vec<FileRange>) -> Result<Outgoing, ProtocolError> {
         self.to.encode(response, files)
     }
 
-    /// The answer that refuses all of `request`.
+    /// Returns an error response for the entire `request`.
     pub(crate) fn refuse<R: Request>(&self, request: &R, refusal: &types::Refusal) -> Reply
     where
         R::Response<'static>: Response,
@@ -195,22 +196,22 @@ impl Caller {
         self.now(&request.refused(self.version(), refusal))
     }
 
-    /// The loop's buffers for validation.
+    /// Returns the event loop's scratch buffers for record validation.
     pub(crate) fn scratch(&self) -> RefMut<'_, Scratch> {
         self.of_loop.scratch()
     }
 
-    /// For [`Caller::check`] and the like.
+    /// Returns the authorizer used by [`Caller::check`] and related methods.
     pub fn rights(&self) -> &Arc<Authorization> {
         self.of_loop.rights()
     }
 
-    /// The part of it that outlives the request.
+    /// Returns the caller's identity, which outlives the request.
     pub(crate) fn identity(&self) -> &Arc<Identity> {
         &self.identity
     }
 
-    /// For requests that wait.
+    /// Returns the event loop's timers for delayed requests.
     pub(crate) fn timers(&self) -> &Timers {
         self.of_loop.timers()
     }
@@ -224,7 +225,7 @@ impl Caller {
 }
 
 impl fmt::Display for Caller {
-    /// As the log names it: `User:ANONYMOUS (client-7 at 127.0.0.1)`.
+    /// Formats the caller for logs: `User:ANONYMOUS (client-7 at 127.0.0.1)`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Identity { principal, client_id, host, .. } = &*self.identity;
         let client = if client_id.is_empty() { "a client" } else { client_id };

@@ -1,4 +1,4 @@
-//! The changes that a request made, as the node's log tells them, with the client that asked.
+//! Logs the metadata changes that a request made, with the client that requested them.
 
 use crate::request::caller::Caller;
 use controller::VersionedRecord;
@@ -9,15 +9,17 @@ use std::collections::BTreeMap;
 use telemetry::shown;
 use types::Uuid;
 
-/// A request that changes more than this is summed up, so that it cannot flood the log.
+/// The maximum number of changes logged per request. Further changes are only counted, so one request cannot flood the
+/// log.
 const LINES_MAX: usize = 20;
 
-/// Writes each change into the log, with the client that asked for it.
+/// Logs each change with the client that requested it.
 pub(crate) fn log(by: &Caller, changes: &[String]) {
     changes.iter().for_each(|change| tracing::info!(%by, "{change}"));
 }
 
-/// Sentences about the records that a controller decided on. `before` is the metadata without them.
+/// Returns log messages that describe the controller's `records`. `before` is the metadata image before they are
+/// applied.
 pub(crate) fn sentences(before: &MetadataImage, records: &[VersionedRecord]) -> Vec<String> {
     let mut partitions: BTreeMap<Uuid, usize> = BTreeMap::new();
     for (record, _) in records {
@@ -33,7 +35,7 @@ pub(crate) fn sentences(before: &MetadataImage, records: &[VersionedRecord]) -> 
     capped(others.chain(grown))
 }
 
-/// The first sentences, and how many more there would be.
+/// Returns the first messages, followed by a count of those omitted.
 pub(crate) fn capped(mut all: impl Iterator<Item = String>) -> Vec<String> {
     let mut told: Vec<String> = all.by_ref().take(LINES_MAX).collect();
     let left = all.count();
@@ -60,7 +62,7 @@ fn sentence(before: &MetadataImage, partitions: &BTreeMap<Uuid, usize>, record: 
         MetadataRecord::RemoveUserScramCredential(removed) => {
             Some(format!("deleted a SCRAM credential of user {}", shown(&removed.name)))
         }
-        // A token's id is no secret; what it is made into is.
+        // The token ID is not secret; the HMAC derived from it is.
         MetadataRecord::DelegationToken(token) => {
             let (owner, id) = (shown(&token.owner), shown(&token.token_id));
             Some(match before.delegation_token(&token.token_id) {

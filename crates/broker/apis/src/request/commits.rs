@@ -1,9 +1,9 @@
-//! Reading one's own writes. Acks=1 confirms a record before it is on disk, and consumers see it once it is
-//! (`log.durability=fsync`). A request that asks for the end of a log, or names a record near it, waits for that one
-//! sync: in Kafka the record would be there.
+//! Read-your-writes consistency. With `log.durability=fsync`, acks=1 acknowledges a record before it is on disk, but
+//! consumers see it only once it is. A request for the log end offset, or for a record near it, waits for that one
+//! fsync, because in Kafka the record would already be visible.
 //!
-//! ListOffsets (the end, and by time), DeleteRecords, DescribeShareGroupOffsets and a Fetch of such a record wait.
-//! OffsetForLeaderEpoch and DescribeProducers do not: they tell of the log as it is written.
+//! ListOffsets (latest and by timestamp), DeleteRecords, DescribeShareGroupOffsets and a Fetch of such a record wait.
+//! OffsetForLeaderEpoch and DescribeProducers do not: they report on the log as written.
 
 use network::Timers;
 use partition::ReplicaManager;
@@ -12,29 +12,31 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{Awaited, ErrorCode, Refusal, TopicPartition};
 
-/// How long a request waits for a sync that nothing but it waits for, ms. Clients give a request 10 s or more.
+/// The maximum time (ms) a request waits for an fsync that nothing else is waiting for. Client request timeouts are 10
+/// s or more.
 pub(crate) const COMMIT_WAIT_MS_MAX: i64 = 5_000;
 
-/// The commits that a request waits for: each partition with the end of its log when the request came.
+/// The commits that a request waits for: each partition with its log end offset when the request arrived.
 #[derive(Default)]
 pub(crate) struct Commits {
     open: BTreeMap<TopicPartition, (Arc<Partition>, Awaited)>,
 }
 
 impl Commits {
-    /// Waits for all that is written to `partition` by now.
+    /// Adds everything written to `partition` so far to the commits to wait for.
     pub fn add(&mut self, partition: Arc<Partition>) {
         if let Some(end) = partition.unsynced_end() {
             self.open.insert(partition.tp.clone(), (partition, end));
         }
     }
 
-    /// Whether there is nothing to wait for.
+    /// Returns whether there is nothing to wait for.
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 
-    /// Asks for the commits, for all of them at once, and waits until each is done or can never be.
+    /// Requests all commits together and waits until each has completed or can no longer complete, or until the
+    /// timeout.
     pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &Timers) {
         let deadline = manager.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
         let signal = Arc::new(Signal::default());
@@ -62,10 +64,10 @@ impl Commits {
         }
     }
 
-    /// After the wait: whether the partition can be answered for.
+    /// Checks, after the wait, whether the request can be served for `partition`.
     ///
     /// # Errors
-    /// REQUEST_TIMED_OUT when its commit did not come in time.
+    /// Returns REQUEST_TIMED_OUT if the partition's commit did not complete in time.
     pub fn check(&self, partition: &Partition) -> Result<(), Refusal> {
         if !self.open.contains_key(&partition.tp) {
             return Ok(());

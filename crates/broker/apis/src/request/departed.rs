@@ -1,9 +1,9 @@
-//! Brokers that have just died, which librdkafka is still told of.
+//! Recently fenced brokers that are still listed in Metadata responses to librdkafka.
 //!
-//! librdkafka ends the thread of a broker that a Metadata answer no longer lists. If the same answer moves that
-//! broker's partitions, the ending thread may undo the move. They then stand still until the client's next look at its
-//! topics, up to a second later. So it first hears of the new leaders, and one session later that the broker has gone.
-//! Apache Kafka lists a dead broker for a session too.
+//! librdkafka terminates the thread of a broker that a Metadata response no longer lists. If the same response moves
+//! that broker's partitions, the terminating thread may undo the move. The partitions then stall until the client's
+//! next topic scan, up to a second later. So the client learns the new leaders first, and that the broker is gone one
+//! session timeout later. Apache Kafka also lists a dead broker for one session timeout.
 
 use metadata::{BrokerRegistration, MetadataImage};
 use network::ClientSoftware;
@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{Clock, Monotonic, NodeId};
 
-/// The brokers that serve, and those that have stopped doing so without a handover.
+/// The active brokers, and those that were fenced without a controlled shutdown.
 pub struct Departed {
     clock: Arc<dyn Clock>,
     listed_for_ms: i64,
-    /// Until when each is listed; `None` while it serves.
+    /// The time until which each broker stays listed; `None` while it is active.
     brokers: Mutex<BTreeMap<NodeId, Option<Monotonic>>>,
 }
 
@@ -26,7 +26,7 @@ impl Departed {
         Self { clock, listed_for_ms, brokers: Mutex::default() }
     }
 
-    /// Follows the metadata, and logs each broker that has gone. Must see an image before requests do.
+    /// Applies a metadata image and logs each newly fenced broker. Must be called before requests see the image.
     pub fn publish(&self, image: &MetadataImage) {
         let until = self.clock.monotonic().plus_millis(self.listed_for_ms);
         let mut brokers = self.brokers.lock();
@@ -37,7 +37,7 @@ impl Departed {
         };
         let now: BTreeMap<_, _> = image.brokers().filter_map(state).collect();
         for (node, listed) in &now {
-            // A node that is alone fences itself at each stop and start.
+            // A single node fences itself on every stop and start.
             if listed.is_some() && brokers.get(node) == Some(&None) && image.brokers().count() > 1 {
                 tracing::info!(broker = %node, "the broker is fenced: its process has ended, or its session");
             }
@@ -45,14 +45,14 @@ impl Departed {
         *brokers = now;
     }
 
-    /// Whether a broker that is fenced is still listed.
+    /// Returns whether a fenced broker is still listed.
     pub(crate) fn is_listed(&self, node: NodeId) -> bool {
         let now = self.clock.monotonic();
         self.brokers.lock().get(&node).is_some_and(|until| until.is_none_or(|until| now < until))
     }
 }
 
-/// Whether a client is librdkafka, by the names that it and the libraries around it give themselves.
+/// Returns whether the client software name is that of librdkafka or a library that wraps it.
 pub(crate) fn is_librdkafka(software: &ClientSoftware) -> bool {
     software.name.contains("rdkafka") || software.name.starts_with("confluent-kafka")
 }
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_listed_for_one_session_after_it_has_served() {
+    fn fenced_broker_stays_listed_for_one_session_timeout() {
         let clock = Arc::new(ManualClock::default());
         let departed = Departed::new(Arc::<ManualClock>::clone(&clock), 3_000);
         departed.publish(&image(true));

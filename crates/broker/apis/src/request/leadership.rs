@@ -1,7 +1,7 @@
-//! Makes sure that this node still leads a partition, for a read that must not be stale.
+//! Confirms that this node still leads a partition, for reads that must not be stale.
 //!
-//! A leader that is cut off from the controller does not hear of its successor. It can commit nothing, but it could
-//! answer reads from what it had:
+//! A leader that is partitioned from the controller does not learn of its successor. It cannot commit anything, but it
+//! could serve stale reads:
 //!
 //! ```text
 //! node 3 coordinates a group whose offset is 5, and is cut off
@@ -9,9 +9,9 @@
 //! a consumer asks node 3 where to begin, and processes records 5 to 8 a second time
 //! ```
 //!
-//! Short of an unclean election, the successor is one of the replicas that this leader knows in the ISR or the ELR. So
-//! each of them is asked whether it knows a newer epoch, as in Raft's ReadIndex. OffsetForLeaderEpoch serves for that,
-//! because a broker compares the epoch before it looks whether it leads (KIP-320).
+//! Except in an unclean election, the successor is one of the replicas in this leader's view of the ISR or ELR. So the
+//! leader asks each of them whether it knows a newer epoch, as in Raft's ReadIndex. OffsetForLeaderEpoch works for this
+//! because a broker compares the epoch before it checks whether it is the leader (KIP-320).
 
 use metadata::MetadataImage;
 use network::Timers;
@@ -24,15 +24,15 @@ use std::time::Duration;
 use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 const VERSION: i16 = 4;
-/// Longer than the default session of a broker, so that a silent replica leaves the ISR meanwhile.
+/// The overall timeout. Longer than the default broker session timeout, so that an unresponsive replica leaves the ISR
+/// within it.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long one replica may take for its answer.
+/// The request timeout for each replica.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Before replicas that have not confirmed are asked again.
+/// The backoff before querying unconfirmed replicas again.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Those of `claimed` for which no successor had begun to lead before this call, as far as that is known within
-/// [`PATIENCE`].
+/// Returns the entries of `claimed` confirmed within [`PATIENCE`] to have had no successor before this call.
 pub(crate) async fn confirm(
     manager: &ReplicaManager,
     timers: &Timers,
@@ -60,7 +60,7 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    /// `None` when no other node has a replica, so that there can be no successor.
+    /// Returns the current leadership, or `None` if no other node has a replica and so there can be no successor.
     pub fn of(image: &MetadataImage, topic: &'static str, index: i32) -> Option<Leadership> {
         let known = image.topics().by_name(topic)?;
         let partition = known.partition(index).filter(|partition| partition.replicas.len() > 1)?;
@@ -74,7 +74,7 @@ impl Leadership {
                 match self.ask(manager, node).await[..] {
                     [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownLeaderEpoch] => drop(confirmed.insert(node)),
                     [ErrorCode::FencedLeaderEpoch, _] => return false,
-                    // It is dead and about to leave the ISR, or has yet to hear of this epoch.
+                    // The replica is dead and about to leave the ISR, or has not learned of this epoch yet.
                     _ => {}
                 }
             }
@@ -86,7 +86,7 @@ impl Leadership {
         false
     }
 
-    /// The nodes that may be elected; `None` when this node knows that the epoch is over.
+    /// Returns the nodes eligible for election, or `None` if this node knows that the epoch has ended.
     fn candidates(&self, manager: &ReplicaManager) -> Option<BTreeSet<NodeId>> {
         let replica = manager.partitions.get(self.topic_id, self.index)?.view(self.topic_id);
         let image = manager.context.quorum.borrowed_image();
@@ -95,8 +95,8 @@ impl Leadership {
         (replica.leads && replica.leader_epoch == self.epoch).then(|| all.copied().collect())
     }
 
-    /// The error codes with which a node answers for this epoch and for the next; none when it does not answer. The
-    /// first alone would not tell a follower from a node that has no replica any more.
+    /// Returns the error codes from `node` for this epoch and the next; empty if it does not respond. The first code
+    /// alone cannot distinguish a follower from a node that no longer hosts a replica.
     async fn ask(&self, manager: &ReplicaManager, node: NodeId) -> Vec<ErrorCode> {
         let asked = |current_leader_epoch| OffsetForLeaderPartition {
             partition: self.index,

@@ -1,9 +1,9 @@
-//! Answers that name brokers wait until those have shown that they live.
+//! Delays responses that name brokers until those brokers are known to be alive.
 //!
-//! A client whose broker has died asks another one for the new leader, and does so at once, before anybody can have
-//! decided on one. An answer that still names the dead broker would hold the client up: librdkafka asks again only a
-//! second or two later. So the answer waits for a sign of life from each of the other brokers, and for the controller's
-//! decision about one that gives none. Requests that come meanwhile share the next round of signs.
+//! A client whose broker has died immediately asks another broker for the new leader, before one can have been elected.
+//! A response that still names the dead broker would stall the client: librdkafka retries only a second or two later.
+//! So the response waits for a liveness probe of each other broker, and for the controller's decision on any broker
+//! that fails the probe. Requests that arrive in the meantime share the next round of probes.
 
 use crate::Broker;
 use crate::request::answer::awaited;
@@ -15,14 +15,14 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant};
 
-/// How long a broker may take for its sign. One that is silent for longer is believed to live: its session tells.
+/// The liveness probe timeout. A broker that takes longer is assumed to be alive and is left to its session timeout.
 const SIGN_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long the controller may take to decide about a broker that has gone. The controller may have gone with it.
+/// How long to wait for the controller's decision on a dead broker. The controller may have died with it.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two rounds of signs while the controller has not decided.
+/// The delay between probe rounds while the controller has not decided.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// The requests that wait for signs of life.
+/// The requests that are waiting for liveness probes.
 #[derive(Default)]
 pub struct LivenessProbes(Mutex<Rounds>);
 
@@ -33,7 +33,7 @@ struct Rounds {
 }
 
 impl LivenessProbes {
-    /// Waits for a round that begins after this call. True when the caller has to run it.
+    /// Registers for a probe round that starts after this call. The flag is true if the caller must run the round.
     fn join(&self) -> (oneshot::Receiver<()>, bool) {
         let (told, is_over) = oneshot::channel();
         let mut rounds = self.0.lock();
@@ -41,7 +41,7 @@ impl LivenessProbes {
         (is_over, !std::mem::replace(&mut rounds.is_running, true))
     }
 
-    /// Those who wait for the next round; `None` when nobody does.
+    /// Takes the waiters for the next round, or returns `None` if there are none.
     fn next(&self) -> Option<Vec<oneshot::Sender<()>>> {
         let mut rounds = self.0.lock();
         rounds.is_running = !rounds.waiting.is_empty();
@@ -49,13 +49,13 @@ impl LivenessProbes {
     }
 }
 
-/// Whether clients may be sent to other brokers, too.
+/// Returns whether there are other unfenced brokers that clients may be directed to.
 pub fn has_others(broker: &Broker) -> bool {
     let image = broker.context.quorum.borrowed_image();
     image.brokers().any(|other| other.node() != broker.context.node_id && !other.is_fenced())
 }
 
-/// Gives the answer once every broker that it may name has shown that it lives.
+/// Calls `answer` once every broker that the response may name is known to be alive.
 pub(crate) fn once_settled(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -67,14 +67,14 @@ pub(crate) fn once_settled(
         if is_first {
             tokio::task::spawn_local(run(Arc::clone(&broker)));
         }
-        // A round that takes longer than that has nothing new to say.
+        // A round that takes longer than this yields no new information.
         let _in_time = caller.timers().within(2 * DECISION_TIMEOUT, is_over).await;
         let reply = answer(&broker, &caller);
         awaited(&caller, reply).await
     }))
 }
 
-/// One round after the other, while somebody waits.
+/// Runs probe rounds for as long as requests are waiting.
 async fn run(broker: Arc<Broker>) {
     while let Some(waiting) = broker.living.next() {
         let deadline = Instant::now() + DECISION_TIMEOUT;
@@ -87,7 +87,7 @@ async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Asks every broker that serves, by the newest metadata, for something small.
+/// Probes every other unfenced broker in the latest metadata and returns whether all appear alive.
 async fn all_live(broker: &Broker) -> bool {
     let image = broker.context.image();
     let others = image.brokers().filter(|other| other.node() != broker.context.node_id && !other.is_fenced());

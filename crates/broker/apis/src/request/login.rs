@@ -5,16 +5,16 @@ use network::ProtocolError;
 use protocol::ApiKey;
 use types::Monotonic;
 
-/// The login of a connection whose listener asks for one.
+/// The SASL authentication state of a connection whose listener requires it.
 #[derive(Debug, Default)]
 pub(crate) struct Login {
-    /// The exchange under way.
+    /// The SASL exchange in progress.
     pub(crate) exchange: Option<ServerLogin>,
-    /// Its messages come without a request around them, as after SaslHandshake 0.
+    /// Whether SASL tokens are sent raw, without Kafka request framing, as after SaslHandshake v0.
     pub(crate) is_bare: bool,
-    /// The user that it has logged in as.
+    /// The authenticated user.
     pub(crate) user: Option<String>,
-    /// When it has to have logged in again.
+    /// The re-authentication deadline.
     pub(crate) ends: Option<Monotonic>,
 }
 
@@ -23,10 +23,10 @@ impl Login {
         self.user.is_some()
     }
 
-    /// Whether a request may be answered now.
+    /// Checks whether a request may be served now.
     ///
     /// # Errors
-    /// Why the connection ends instead.
+    /// Returns the reason to close the connection if the client has not authenticated or its session has expired.
     pub(crate) fn admit(&self, key: ApiKey, now: Monotonic) -> Result<(), ProtocolError> {
         if matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
             return Ok(());
@@ -40,7 +40,7 @@ impl Login {
         }
     }
 
-    /// Whether the next frame is a message of the mechanism, and no request.
+    /// Returns whether the next frame is a raw SASL token rather than a request.
     pub(crate) fn takes_bare_messages(&self) -> bool {
         self.is_bare && self.exchange.is_some()
     }

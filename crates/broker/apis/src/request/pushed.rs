@@ -1,36 +1,36 @@
-//! The newest metrics that clients have pushed (KIP-714).
+//! The latest metrics pushed by clients (KIP-714).
 //!
-//! Clients choose names, labels and how many there are of them, so all are counted: a client that has been silent for
-//! three of its intervals is forgotten, and what does not fit is left out and told of.
+//! Clients choose the names, the labels and the number of series, so all of these are bounded. A client is evicted
+//! after three push intervals without contact, and series over the limit are dropped.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use telemetry::{PushedLabels, PushedMetric, read_points};
 use types::{Monotonic, Uuid};
 
-/// Clients that are known at a time. For a new one the most silent one goes.
+/// The maximum number of tracked clients. A new client evicts the least recently seen one.
 const CLIENTS_MAX: usize = 10_000;
-/// Characters of a name or a label's value.
+/// The maximum length of a name or label value.
 const TEXT_MAX: usize = 200;
 
-/// The metrics that a client is asked for.
+/// The metrics that a client is asked to push.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
-    /// How their names begin; none for no metrics.
+    /// Metric name prefixes; empty for no metrics.
     pub metrics: Vec<String>,
     /// How often the client must push.
     pub interval_ms: i32,
 }
 
 impl Subscription {
-    /// The same for the same subscription on every node, since a client may push to another one.
+    /// Returns the subscription ID. It is identical on every node, because a client may push to a different one.
     pub fn id(&self) -> i32 {
         let text = format!("{} {}", self.interval_ms, self.metrics.join(","));
         record::crc32c(text.as_bytes()).cast_signed()
     }
 }
 
-/// Why a push is not taken.
+/// The reason a push is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PushRefused {
     /// The client pushed before its interval was over.
@@ -50,7 +50,7 @@ struct Client {
     series: BTreeMap<Series, f64>,
 }
 
-/// All clients that push.
+/// The latest pushed metrics of all clients.
 pub struct Pushed {
     series_max: usize,
     clients: Mutex<BTreeMap<Uuid, Client>>,
@@ -62,19 +62,19 @@ impl Pushed {
         Self { series_max, clients: Mutex::default() }
     }
 
-    /// A client has asked what it is to push.
+    /// Records that a client requested its subscription.
     pub(crate) fn ask(&self, id: Uuid, name: &str, subscription: Subscription, now: Monotonic) {
         let mut clients = self.clients.lock();
         let client = entry(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
-        // It may push at once when it was told something new.
+        // A client may push immediately after it receives a subscription.
         client.pushed = None;
         if subscription.metrics.is_empty() {
             client.series.clear();
         }
     }
 
-    /// Takes a client's metrics in place of those that it has pushed before.
+    /// Replaces the metrics that the client pushed previously.
     pub fn push(
         &self,
         id: Uuid,
@@ -89,7 +89,7 @@ impl Pushed {
             clients.iter().filter(|(other, _)| **other != id).map(|(_, client)| client.series.len()).sum();
         let client = entry(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
-        // Clocks and networks are not that exact.
+        // Allow for clock and network jitter.
         let half = i64::from(subscription.interval_ms) / 2;
         if !is_last && client.pushed.is_some_and(|last| now < last.plus_millis(half)) {
             return Err(PushRefused::TooEarly);
@@ -113,7 +113,8 @@ impl Pushed {
         read.map_err(|_| PushRefused::Malformed)
     }
 
-    /// Every series with its client's name and instance, by metric, after forgetting clients that are silent.
+    /// Evicts inactive clients and returns every series, grouped by metric and labeled with its client ID and instance
+    /// ID.
     pub fn all(&self, now: Monotonic) -> BTreeMap<PushedMetric, BTreeMap<PushedLabels, f64>> {
         let mut clients = self.clients.lock();
         clients.retain(|_, client| now < client.heard.plus_millis(3 * i64::from(client.interval_ms)));
@@ -145,7 +146,7 @@ fn entry<'c>(clients: &'c mut BTreeMap<Uuid, Client>, id: Uuid, name: &str, now:
 mod tests {
     use super::*;
 
-    /// OpenTelemetry's message with one gauge, `lag`, and so many points of it with a label `n` each.
+    /// Builds an OTLP message with one gauge, `lag`, that has `points` data points, each with a label `n`.
     fn gauge(points: u8) -> Vec<u8> {
         let field = |number: u8, inner: &[u8]| [&[number << 3 | 2, inner.len() as u8][..], inner].concat();
         let point = |n: u8| {
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_push_has_a_bound_and_an_end() {
+    fn pushed_metrics_are_bounded_and_expire() {
         let pushed = Pushed::new(3);
         let asked = Subscription { metrics: vec!["*".to_owned()], interval_ms: 1_000 };
         let push = |id: u8, at_ms: i64, metrics: &[u8]| {
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn subscriptions_are_known_by_what_they_ask_for() {
+    fn subscription_id_depends_on_metrics_and_interval() {
         let of = |metrics: &[&str], interval_ms| {
             Subscription { metrics: metrics.iter().map(|name| (*name).to_owned()).collect(), interval_ms }.id()
         };

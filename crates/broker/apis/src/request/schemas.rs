@@ -1,17 +1,19 @@
-//! The schemas of records. A node itself knows none, and asks the part of its process that reads the registry.
+//! Record schema validation. The broker has no schemas itself; it queries the component of its process that reads the
+//! schema registry.
 
 use record::RecordView;
 use std::fmt::Debug;
 use std::pin::Pin;
 
-/// Says of a record why it is refused; `None` for one that names a schema of its topic.
+/// A record validator. Returns the reason to reject a record, or `None` if it references a schema of its topic.
 pub type Judge = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
 
-/// The schemas that a cluster's registry has, as far as they are known here.
+/// This node's view of the schemas in the cluster's schema registry.
 pub trait RecordSchemas: Debug + Send + Sync {
-    /// For the records of one batch. `parts` says whether keys, and whether values, have to name a schema.
+    /// Returns a validator for the records of one batch. `parts` specifies whether keys and values, respectively, must
+    /// reference a schema.
     fn judge(&self, topic: &str, parts: (bool, bool)) -> Judge;
 
-    /// Learns all that was registered until now. Fails with a sentence when that cannot be had.
+    /// Loads all schemas registered so far. Fails with an error message if they cannot be read.
     fn catch_up(&self) -> Pin<Box<dyn Future<Output = Result<(), String>>>>;
 }

@@ -1,4 +1,4 @@
-//! One connection as the node remembers it, and the things that all connections of an event loop share.
+//! Per-connection state, and the state shared by all connections of an event loop.
 
 use crate::request::answer::ReplyTo;
 use crate::request::authorization::Authorization;
@@ -17,13 +17,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use types::Monotonic;
 
-/// The things that the connections of one event loop share.
+/// State shared by the connections of one event loop.
 pub struct LoopShared {
     scratch: RefCell<Scratch>,
     timers: Timers,
     rights: Arc<Authorization>,
     pub(super) throttle: Arc<Throttle>,
-    /// The address of the partition that was last produced to. It is only compared.
+    /// The memory address of the partition last produced to. Used only for comparison.
     last_produced: Cell<usize>,
 }
 
@@ -38,37 +38,37 @@ impl LoopShared {
         Self { scratch: RefCell::default(), timers: Timers::default(), rights, throttle, last_produced: Cell::new(0) }
     }
 
-    /// The rights of all callers.
+    /// Returns the authorizer for all callers.
     pub fn rights(&self) -> &Arc<Authorization> {
         &self.rights
     }
 
-    /// The loop's buffers for validation.
+    /// Returns the event loop's scratch buffers for record validation.
     pub(crate) fn scratch(&self) -> RefMut<'_, Scratch> {
         self.scratch.borrow_mut()
     }
 
-    /// Notes that a batch goes to `partition`, and says whether the loop's last one did too.
+    /// Records a produce to `partition` and returns whether the event loop's previous produce went to it too.
     pub(crate) fn produces_again(&self, partition: &Arc<Partition>) -> bool {
         let address = Arc::as_ptr(partition).addr();
         self.last_produced.replace(address) == address
     }
 
-    /// For requests that wait.
+    /// Returns the event loop's timers for delayed requests.
     pub(crate) fn timers(&self) -> &Timers {
         &self.timers
     }
 }
 
-/// One connection.
+/// The state of one connection.
 #[derive(Debug)]
 pub struct Session {
     identity: Arc<Identity>,
-    /// Where the listener asks for one.
+    /// The SASL state, if the listener requires authentication.
     login: Option<Box<Login>>,
-    /// Why it is not served at all: its certificate names nobody.
+    /// The reason to reject every request: the client certificate maps to no principal.
     refusal: Option<Box<str>>,
-    /// The share groups' members that fetch on it.
+    /// The share group members that fetch on this connection.
     shares: Option<Box<coordinator_runtime::shares::Connection>>,
     of_loop: Rc<LoopShared>,
 }
@@ -92,22 +92,22 @@ impl Session {
         Self { identity: Arc::new(identity), login: None, refusal: None, shares: None, of_loop }
     }
 
-    /// Asks for a login before anything else is served.
+    /// Requires authentication before any other request is served.
     pub(crate) fn require_login(&mut self) {
         self.login = Some(Box::default());
     }
 
-    /// The login of the connection, if its listener asks for one.
+    /// Returns the SASL state, if the listener requires authentication.
     pub(crate) fn login(&mut self) -> Option<&mut Login> {
         self.login.as_deref_mut()
     }
 
-    /// Serves nothing, for this reason.
+    /// Rejects all requests with the given reason.
     pub(crate) fn refuse(&mut self, why: String) {
         self.refusal = Some(why.into_boxed_str());
     }
 
-    /// Takes the connection's requests as this user's from now on.
+    /// Attributes all further requests on the connection to `principal`.
     pub(crate) fn become_user(&mut self, principal: Principal, proof: Proof) {
         let identity = Arc::make_mut(&mut self.identity);
         (identity.principal, identity.proof) = (principal, proof);
@@ -120,15 +120,15 @@ impl Session {
         (identity.address, identity.host) = (address.to_canonical(), format!("/{}", address.to_canonical()));
     }
 
-    /// Whether it may still be anybody.
+    /// Returns whether the connection still has to authenticate.
     pub(crate) fn is_stranger(&self) -> bool {
         self.login.as_ref().is_some_and(|login| !login.is_done())
     }
 
-    /// Whether a request may be answered now.
+    /// Checks whether a request may be served now.
     ///
     /// # Errors
-    /// Why the connection ends instead.
+    /// Returns the reason to close the connection instead.
     pub(crate) fn admit(&self, key: ApiKey, now: Monotonic) -> Result<(), ProtocolError> {
         match (&self.refusal, &self.login) {
             (Some(why), _) => Err(why.to_string().into()),
@@ -137,23 +137,23 @@ impl Session {
         }
     }
 
-    /// The share groups' members that fetch on this connection.
+    /// Returns the share group members that fetch on this connection.
     pub fn shares(&mut self, coordinators: &Arc<Coordinators>) -> &mut coordinator_runtime::shares::Connection {
         self.shares.get_or_insert_with(|| Box::new(coordinator_runtime::shares::Connection::new(coordinators)))
     }
 
-    /// Whether the connection came in on a controller's listener.
+    /// Returns whether the connection was accepted by a controller listener.
     pub(crate) fn is_on_controller_listener(&self) -> bool {
         self.identity.is_controller_listener
     }
 
-    /// The caller of the last request.
+    /// Returns the identity used for the last request.
     pub(crate) fn identity(&self) -> &Arc<Identity> {
         &self.identity
     }
 
-    /// The caller of a request with this client id. Clients send the same id with each, so it is copied only when it
-    /// changes.
+    /// Returns the caller for a request with this client ID. Clients send the same ID with every request, so it is
+    /// copied only when it changes.
     pub(crate) fn caller(&mut self, client_id: Option<&str>, to: ReplyTo) -> Caller {
         let client_id = client_id.unwrap_or_default();
         if self.identity.client_id != client_id {
@@ -174,7 +174,7 @@ mod tests {
     use std::rc::Rc;
 
     #[test]
-    fn a_caller_keeps_the_client_id_of_its_own_request() {
+    fn caller_keeps_client_id_of_its_own_request() {
         let to = ReplyTo { key: ApiKey::Fetch, version: 11, correlation_id: 7 };
         let file = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\nlog.dirs=/d\n";
         let config = config::NodeConfig::from_properties(&config::Properties::parse(file)).expect("valid").config;

@@ -1,8 +1,8 @@
-//! Quotas as requests meet them (KIP-219): each request is answered at once, with the time that its client should wait,
-//! and the client's connection is not read before that is over.
+//! Client quota enforcement (KIP-219). Each response is sent immediately with a throttle time, and the connection is
+//! muted until that time has passed.
 //!
-//! The answer to a Fetch counts once it is there, so the first batch always gets through. Time counts while a request
-//! holds its event loop, not while it waits. A node without quotas pays one look at a flag.
+//! A Fetch response is counted once it is built, so the first batch always gets through. Request time counts while a
+//! request occupies its event loop, not while it waits. Without quotas, the cost is one flag check.
 
 use crate::Broker;
 use crate::request::caller::{Caller, Identity};
@@ -19,23 +19,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use types::{ErrorCode, Monotonic, Refusal};
 
-/// The requests whose partitions count against `controller_mutation_rate`, and the first version of each whose clients
-/// know what to do when they are refused for it (KIP-599). Older ones only wait afterwards.
+/// The APIs whose partitions count against `controller_mutation_rate`, each with the first version whose clients handle
+/// a quota error (KIP-599). Older versions are only throttled afterward.
 const MUTATIONS: [(ApiKey, i16); 3] =
     [(ApiKey::CreateTopics, 6), (ApiKey::DeleteTopics, 5), (ApiKey::CreatePartitions, 3)];
 
-/// The quotas of clients, and their counts on this node.
+/// Client quotas and their usage on this node.
 pub struct Throttle {
     is_on: AtomicBool,
     meters: Mutex<Meters>,
 }
 
-/// The quotas of a cluster.
+/// Builds the quota table from the cluster metadata.
 pub fn table(image: &MetadataImage) -> Table {
     let mut table = Table::default();
     for entity in image.quota_entities() {
         let parts = entity.iter().map(|(kind, name)| Some((EntityKind::named(kind)?, name.clone())));
-        // A kind that only another version knows fits nobody here.
+        // An entity type known only to another version matches no client here.
         let Some(parts) = parts.collect::<Option<Entity>>() else { continue };
         image.quotas_of(entity).for_each(|(name, value)| table.set(&parts, name, value));
     }
@@ -43,25 +43,25 @@ pub fn table(image: &MetadataImage) -> Table {
 }
 
 impl Throttle {
-    /// There are no quotas yet.
+    /// Creates a throttle with no quotas.
     pub fn new(config: &NodeConfig) -> Self {
         let meters = Meters::new(quota_window(config, ""), quota_window(config, "controller."));
         Self { is_on: AtomicBool::new(false), meters: Mutex::new(meters) }
     }
 
-    /// Follows the quotas of the cluster.
+    /// Applies the quotas in `image`.
     pub fn publish(&self, image: &MetadataImage) {
         self.is_on.store(image.quota_entities().next().is_some(), Ordering::Release);
         self.meters.lock().set_table(table(image));
     }
 
-    /// Whether anybody has a quota.
+    /// Returns whether any quota is configured.
     pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Acquire)
     }
 
-    /// The most bytes of records that one answer to a consumer should have: a second's worth of its quota. More would
-    /// keep it waiting for seconds after each answer.
+    /// Returns the maximum record bytes for one response to a consumer: one second of its quota. More would throttle
+    /// the consumer for several seconds after each response.
     pub(crate) fn answer_bytes_max(&self, caller: &Caller) -> usize {
         if !self.is_on() {
             return usize::MAX;
@@ -71,11 +71,11 @@ impl Throttle {
         each_second.map_or(usize::MAX, |bytes| bytes as usize)
     }
 
-    /// Counts partitions that the caller makes or deletes, of one topic of its request. Asked where the active
-    /// controller is: it is one quota for the cluster.
+    /// Charges the partitions that the caller creates or deletes for one topic of its request. Called on the active
+    /// controller, because the quota is cluster-wide.
     ///
     /// # Errors
-    /// THROTTLING_QUOTA_EXCEEDED, when earlier ones have used it up, and nothing is counted.
+    /// Returns THROTTLING_QUOTA_EXCEEDED, and charges nothing, if earlier mutations have exhausted the quota.
     pub(crate) fn spend(&self, caller: &Caller, now: Monotonic, partitions: usize) -> Result<(), Refusal> {
         if !self.is_on() || caller.is_node() {
             return Ok(());
@@ -93,21 +93,21 @@ impl Throttle {
     }
 }
 
-/// One request, as the quotas of its client count it.
+/// The quota usage of one request.
 pub(crate) struct Charge {
     pub broker: Arc<Broker>,
     pub(crate) identity: Arc<Identity>,
     pub mute: Mute,
     pub key: ApiKey,
-    /// The wait for the bytes of a Produce. It began when they arrived.
+    /// The throttle time for the bytes of a Produce request, measured from their arrival.
     pub(crate) for_produced: Duration,
-    /// How long it has held its event loop.
+    /// The time the request has occupied its event loop.
     pub work: Duration,
 }
 
 impl Charge {
-    /// Counts the bytes of a Produce as they arrive. Its answer waits for the disk, and until then the connection's
-    /// next requests would be taken beyond the quota.
+    /// Charges the bytes of a Produce request on arrival. Its response waits for the disk, and until then the
+    /// connection's next requests would be accepted over the quota.
     pub(crate) fn count_produced(&mut self, now: Monotonic, bytes: usize) {
         let (user, client_id) = (self.identity.principal.borrowed().name, self.identity.client_id.as_str());
         let meters = &self.broker.throttle.meters;
@@ -117,7 +117,7 @@ impl Charge {
         }
     }
 
-    /// Counts the request once its answer is there, and lets the client wait for that.
+    /// Charges the request once its response is ready, and throttles the client accordingly.
     pub(crate) fn to(mut self, reply: Reply) -> Reply {
         match reply {
             Reply::Now(mut outgoing) => {
@@ -139,7 +139,7 @@ impl Charge {
                 let reply = self.timed(undecided).await;
                 self.to(reply)
             })),
-            // The connection ends, and nobody is left to wait.
+            // The connection is closing, so there is no client left to throttle.
             last @ (Reply::Last(..) | Reply::Close(_)) => last,
         }
     }

@@ -1,19 +1,20 @@
-//! When the coordinator's thread has to do something.
+//! Wake-up scheduling for the coordinator thread.
 
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use types::{Clock, Monotonic};
 
-/// Looks at least this often, so that a clock that jumps does no harm.
+/// The maximum time between iterations, so that a clock jump does no harm.
 const AT_LEAST: Duration = Duration::from_secs(1);
 
-/// Wakes the coordinator's thread for deadlines and for work.
+/// Wakes the coordinator thread for deadlines and new work.
 #[derive(Default)]
 pub struct Driver {
     state: Mutex<State>,
     woken: Condvar,
-    /// When the thread looks next; the end of time while it is at work, so that no deadline set meanwhile is missed.
+    /// The thread's next wake-up time. `u64::MAX` while it is running, so that no deadline set in the meantime is
+    /// missed.
     looks_at: AtomicU64,
 }
 
@@ -24,29 +25,29 @@ struct State {
 }
 
 impl Driver {
-    /// There is something to do.
+    /// Wakes the thread immediately.
     pub(crate) fn wake_now(&self) {
         self.state.lock().has_work = true;
         self.woken.notify_one();
     }
 
-    /// Something is due at `deadline`.
+    /// Ensures that the thread wakes no later than `deadline`.
     pub(crate) fn wake_by(&self, deadline: Option<Monotonic>) {
         if deadline.is_some_and(|deadline| deadline.0 < self.looks_at.load(Ordering::Acquire)) {
             self.wake_now();
         }
     }
 
-    /// Ends the thread.
+    /// Stops the thread.
     pub fn close(&self) {
         self.state.lock().closing = true;
         self.woken.notify_one();
     }
 
-    /// Runs rounds until closed; `round` says when the next one is due.
+    /// Calls `round` repeatedly until closed. `round` returns when it is next due.
     pub fn run(&self, clock: &dyn Clock, mut round: impl FnMut() -> Option<Monotonic>) {
         loop {
-            // From here to the end of the round every new deadline is cause for another one.
+            // From here to the end of the iteration, every new deadline triggers another iteration.
             self.looks_at.store(u64::MAX, Ordering::Release);
             self.state.lock().has_work = false;
             let next = round();

@@ -24,7 +24,7 @@ impl Hosted for Groups {
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, InternalTopicError> {
         match Record::decode(key, value) {
             Ok(record) => Ok(Some(record)),
-            // Of a later version of Kafka.
+            // A record type from a later Kafka version.
             Err(group_coordinator::record::RecordError::OtherKind(_)) => Ok(None),
             Err(error) => Err(error.to_string().into()),
         }
@@ -54,7 +54,7 @@ impl Hosted for Groups {
 pub type GroupCoordinator = Coordinator<Groups>;
 
 impl GroupCoordinator {
-    /// The coordinator of a node with these settings.
+    /// Creates the group coordinator with the given settings.
     pub fn for_groups(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
@@ -71,7 +71,7 @@ impl GroupCoordinator {
         Coordinator::new(clock, partitions, metrics, Box::new(make), driver)
     }
 
-    /// Brings the metrics of groups up to date. Looks at every group.
+    /// Updates the group metrics. Scans every group.
     pub fn measure(&self) {
         let census = self.census();
         let metrics = &self.metrics.groups;
@@ -82,7 +82,7 @@ impl GroupCoordinator {
         metrics.offsets.set(i64::try_from(census.offsets).unwrap_or(i64::MAX));
     }
 
-    /// How many groups there are in each state. Looks at every group.
+    /// Returns the number of groups in each state. Scans every group.
     pub fn census(&self) -> Census {
         let mut census = Census::default();
         self.look(|groups| groups.count(&mut census));
@@ -90,7 +90,7 @@ impl GroupCoordinator {
     }
 }
 
-/// The coordinator's settings out of a node's.
+/// Extracts the group coordinator settings from the node config.
 pub fn group_settings(config: &NodeConfig) -> Settings {
     let ms = |name: &str| i32::try_from(config.number(name)).unwrap_or(i32::MAX);
     let count = |name: &str| usize::try_from(config.number(name)).unwrap_or(usize::MAX);
@@ -142,7 +142,7 @@ pub fn group_settings(config: &NodeConfig) -> Settings {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn an_assignor_named_by_its_class_is_the_one_that_groups_get() {
+    fn assignor_can_be_configured_by_class_name() {
         let class = "org.apache.kafka.coordinator.group.assignor.RangeAssignor";
         let lines = format!(
             "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\nlog.dirs=/d\n\

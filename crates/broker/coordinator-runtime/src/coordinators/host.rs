@@ -1,4 +1,4 @@
-//! One shard on its partition: the lock, the requests that wait, and the way of a batch into the log.
+//! Hosts one shard on its partition: the lock, the pending requests, and appending batches to the log.
 
 use super::{Answer, Hosted, Outbox, load};
 use coordinator_core::{BatchKind, Effects, Machine, Now, Shard, StagedBatch, Ticket};
@@ -21,7 +21,7 @@ struct Asker<M: Machine> {
 
 type Released<M> = Vec<(Asker<M>, Result<<M as Machine>::Reply, Refusal>)>;
 
-/// Batches whose way to the high watermark is timed at a time; more are not.
+/// The maximum number of batches whose commit latency is measured concurrently. Further batches are not measured.
 const TIMED_BATCHES_MAX: usize = 64;
 
 /// The delay before the second reload after consecutive failed appends, ms. It doubles up to the maximum.
@@ -30,14 +30,14 @@ const RELOAD_BACKOFF_MAX_MS: i64 = 2_000;
 /// How often a shard with an expired timer checks whether its ISR is large enough again, ms.
 const MIN_ISR_CHECK_MS: i64 = 250;
 
-/// Where a shard stands, for the metrics.
+/// The shard states reported in metrics.
 pub(super) const STATES: [&str; 3] = ["loading", "active", "closed"];
 
 enum Phase<M: Hosted> {
-    /// To be loaded by the coordinator's thread, not before this time.
+    /// Waiting to be loaded by the coordinator thread, no earlier than this time.
     Loading(Monotonic),
     Open(Box<Shard<M>>),
-    /// Leadership is lost, or the log dir: nothing more happens.
+    /// Leadership was lost or the log directory failed. This state is final.
     Closed,
 }
 
@@ -45,13 +45,13 @@ struct Inner<M: Hosted> {
     phase: Phase<M>,
     waiting: BTreeMap<Ticket, Asker<M>>,
     next_ticket: u64,
-    /// Where batches end that are appended and not committed, and since when.
+    /// The end offset and append time of each uncommitted batch.
     uncommitted: VecDeque<(Offset, Monotonic)>,
     /// The delay before the next reload, ms. It is 0 unless the last append failed.
     reload_backoff_ms: i64,
 }
 
-/// The newest metadata, and what of it the machine has not been told.
+/// The latest metadata, and the changes not yet applied to the state machine.
 struct Untold {
     image: MetadataImage,
     topics: Vec<Uuid>,
@@ -59,7 +59,7 @@ struct Untold {
 }
 
 impl Untold {
-    /// The image and the topics that changed, which count as told from now on.
+    /// Returns the image and the changed topics, and marks them as applied.
     fn take(&mut self) -> (MetadataImage, Vec<Uuid>) {
         self.is_new = false;
         (self.image.clone(), std::mem::take(&mut self.topics))
@@ -73,28 +73,29 @@ pub(super) struct Host<M: Hosted> {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     inner: Mutex<Inner<M>>,
-    /// Has a lock of its own, taken after `inner`, so that publishing metadata never waits for the machine.
+    /// Pending metadata. It has its own lock, taken after `inner`, so that publishing metadata never waits for the
+    /// state machine.
     untold: Mutex<Untold>,
     outbox: Arc<Outbox<M>>,
-    /// The shard's next deadline, for those who do not hold the lock; the end of time for none.
+    /// The shard's next deadline, readable without the lock; `u64::MAX` if there is none.
     deadline: AtomicU64,
 }
 
 fn answer<M: Hosted>(released: Released<M>) {
     for (asker, reply) in released {
-        // A client that has gone wants no answer.
+        // A client that has disconnected needs no reply.
         drop(asker.sender.send(reply));
         asker.told.iter().for_each(|signal| signal.tell());
     }
 }
 
 impl<M: Hosted> Inner<M> {
-    /// Everybody who waits, with the same refusal.
+    /// Fails all pending requests with the same error.
     fn refuse_all(&mut self, refusal: &Refusal) -> Released<M> {
         std::mem::take(&mut self.waiting).into_values().map(|asker| (asker, Err(refusal.clone()))).collect()
     }
 
-    /// Takes the machine away, with what it has counted told.
+    /// Flushes the state machine's counters to the metrics, drops it and enters `phase`.
     fn end(&mut self, phase: Phase<M>, metrics: &Metrics) {
         if let Phase::Open(shard) = &mut self.phase {
             shard.decide(|machine, _| machine.tell(metrics));
@@ -133,27 +134,29 @@ impl<M: Hosted> Host<M> {
         matches!(self.inner.lock().phase, Phase::Loading(at) if at <= self.clock.monotonic())
     }
 
-    /// Keeps a change of the metadata for [`Host::follow_metadata`]: `topics` were made, changed or removed.
+    /// Queues a metadata change for [`Host::follow_metadata`]. `topics` were created, changed or deleted.
     pub(super) fn note_metadata(&self, image: &MetadataImage, topics: impl Iterator<Item = Uuid>) {
         let mut untold = self.untold.lock();
         (untold.image, untold.is_new) = (image.clone(), true);
         untold.topics.extend(topics);
     }
 
-    /// Tells the machine of the changes that were noted. The coordinator's thread does so, or a request that comes
-    /// first: its client may have had a change confirmed, and must not be answered from the metadata before it.
+    /// Applies the queued metadata changes to the state machine. Called by the coordinator thread, or by a request that
+    /// arrives first: its client may already have had a change acknowledged and must not be served from older metadata.
     pub(super) fn follow_metadata(&self, now: Now) {
         if !self.untold.lock().is_new {
             return;
         }
         self.step(now, |machine, now, effects| {
-            // The changes are taken under the shard's lock, so a request that finds none left is decided after them.
+            // The changes are taken under the shard's lock, so a request that finds none pending is processed after
+            // them.
             let (image, topics) = self.untold.lock().take();
             machine.on_metadata(now, &image, &topics, effects);
         });
     }
 
-    /// Makes a machine of the newest metadata, folds the log in and opens the shard. The lock is not held meanwhile.
+    /// Creates a state machine from the latest metadata, replays the log into it and opens the shard. The lock is not
+    /// held during replay.
     pub(super) fn load(&self, make: impl FnOnce(&MetadataImage) -> M, now: Now) {
         let (image, _) = self.untold.lock().take();
         let mut shard = Box::new(Shard::new(make(&image)));
@@ -164,7 +167,7 @@ impl<M: Hosted> Host<M> {
                 M::coordinator_metrics(&self.metrics).load_seconds.observe(took);
                 let mut inner = self.inner.lock();
                 if matches!(inner.phase, Phase::Loading(_)) {
-                    // Again: while it was loading, nobody was told that it has moved.
+                    // Read the high watermark again: updates were not delivered while the shard was loading.
                     shard.on_high_watermark(self.committed());
                     inner.phase = Phase::Open(shard);
                 }
@@ -179,7 +182,7 @@ impl<M: Hosted> Host<M> {
         }
     }
 
-    /// Lets the machine decide on a request, when `check` finds nothing against it in the partition.
+    /// Runs a request on the state machine, provided that `check` passes on the partition.
     pub(super) fn ask<T>(
         &self,
         now: Now,
@@ -210,7 +213,7 @@ impl<M: Hosted> Host<M> {
         Ok(receiver)
     }
 
-    /// Lets the machine decide on something that nobody waits for.
+    /// Runs an operation that has no reply on the state machine.
     pub(super) fn step(&self, now: Now, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
         let mut inner = self.inner.lock();
         if let Phase::Open(shard) = &mut inner.phase {
@@ -221,8 +224,8 @@ impl<M: Hosted> Host<M> {
         }
     }
 
-    /// Fires the timers that are due. They wait while the ISR is too small, because most of them write, and each failed
-    /// write costs a reload.
+    /// Fires expired timers. They are deferred while the partition is under min ISR, because most of them write and
+    /// each failed write forces a reload.
     pub(super) fn tick(&self, now: Now) {
         if self.next_deadline().is_none_or(|at| at > now.mono) {
             return;
@@ -239,7 +242,7 @@ impl<M: Hosted> Host<M> {
         }
     }
 
-    /// Appends what is staged and collects what may be answered.
+    /// Appends the staged batches and collects the replies that can be sent.
     fn pump(&self, inner: &mut Inner<M>, now: Now) -> Released<M> {
         let Phase::Open(shard) = &mut inner.phase else { return Vec::new() };
         while let Some(batch) = shard.take_batch() {
@@ -271,8 +274,8 @@ impl<M: Hosted> Host<M> {
             .collect()
     }
 
-    /// Up to where this shard's records are committed. A change of leaders reaches the partition first, and from then
-    /// on nothing more is known to be: the requests that wait are refused when the shard closes.
+    /// Returns the offset up to which this shard's records are committed. A leader change reaches the partition first,
+    /// and from then on nothing more is known to be committed. Pending requests fail when the shard closes.
     fn committed(&self) -> Offset {
         self.partition.high_watermark_in(self.epoch).unwrap_or(Offset::ZERO)
     }
@@ -304,15 +307,15 @@ impl<M: Hosted> Host<M> {
         inner.refuse_all(&Refusal::new(code, refusal.message.clone()))
     }
 
-    /// Shows the machine, if it is loaded.
+    /// Calls `see` with the state machine, if it is loaded.
     pub(super) fn see(&self, see: impl FnOnce(&M)) {
         if let Phase::Open(shard) = &self.inner.lock().phase {
             see(shard.machine());
         }
     }
 
-    /// Shows the machine, and tells the metrics what it has counted. Which of [`STATES`] the shard is in, and how many
-    /// requests wait.
+    /// Calls `see` with the state machine and flushes its counters to the metrics. Returns the shard's state (one of
+    /// [`STATES`]) and the number of pending requests.
     pub(super) fn look(&self, see: impl FnOnce(&M)) -> (&'static str, usize) {
         let mut inner = self.inner.lock();
         let state = match &mut inner.phase {
@@ -327,7 +330,7 @@ impl<M: Hosted> Host<M> {
         (state, inner.waiting.len())
     }
 
-    /// The shard takes no more requests; those that wait are refused.
+    /// Closes the shard to new requests and fails the pending ones.
     pub(super) fn close(&self, refusal: &Refusal) {
         let mut inner = self.inner.lock();
         inner.end(Phase::Closed, &self.metrics);

@@ -1,4 +1,4 @@
-//! Folds a partition's log into a shard.
+//! Replays a partition's log into a shard.
 
 use super::Hosted;
 use crate::error::InternalTopicError;
@@ -9,24 +9,24 @@ use record::{BatchView, Batches, Scratch};
 use std::ops::ControlFlow;
 use types::Offset;
 
-/// Bytes of the log that are read at a time.
+/// The number of bytes per log read.
 const READ_BYTES: usize = 1 << 20;
-/// No record of a coordinator is larger.
+/// The maximum size of a coordinator record.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// Folds everything in and returns the end of the log.
+/// Replays the entire log and returns the log end offset.
 pub(super) fn fold<M: Hosted>(partition: &Partition, shard: &mut Shard<M>) -> Result<Offset, InternalTopicError> {
     let end = partition.log_end();
     let mut at = partition.log_start_offset();
     let mut scratch = Scratch::default();
     while at < end {
         let bytes = partition.read_own(at, READ_BYTES).map_err(|refusal| refusal.to_string())?;
-        // Compaction may leave nothing of the last offsets.
+        // Compaction may have removed all records at the last offsets.
         if bytes.is_empty() {
             break;
         }
         let before = at;
-        // The last batch of a slice may be cut off; it is read whole in the next round.
+        // The last batch of a read may be partial; the next iteration reads it in full.
         for batch in Batches::new(&bytes).map_while(Result::ok) {
             batch.verify_crc().map_err(|error| format!("at offset {at}: {error}"))?;
             if batch.header.last_offset() >= at {

@@ -1,8 +1,8 @@
-//! Tells partitions how transactions have ended, here and on other nodes.
+//! Writes transaction markers to partitions on this node and on other nodes.
 //!
-//! A shard of the transaction coordinator wants its partitions told; the coordinators' thread writes the markers into
-//! those that this node leads, all of a round with one commit, and asks the other leaders to do the same. A partition
-//! that could not be told is told again by the shard.
+//! A transaction coordinator shard requests markers for a transaction's partitions. The coordinator thread writes them
+//! to the partitions that this node leads, with one commit per iteration, and sends WriteTxnMarkers to the other
+//! leaders. The shard retries any partition whose marker could not be written.
 
 use super::Errand;
 use crate::Coordinators;
@@ -25,16 +25,16 @@ use tokio::sync::oneshot::error::TryRecvError;
 use txn_coordinator::{Partitions, TransactionalId, Transactions};
 use types::{Awaited, ErrorCode, NodeId, Refusal};
 
-/// The version in which another node is asked: the first that says which transaction.version a marker is of (KIP-1228).
+/// The WriteTxnMarkers version sent to other nodes: the first that carries a marker's `transaction.version` (KIP-1228).
 const WRITE_MARKERS_VERSION: i16 = 2;
-/// How long another node may take. Its partitions wait for their replicas.
+/// The WriteTxnMarkers request timeout. The receiving node waits for the markers to be replicated.
 const WRITE_MARKERS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The end of a transaction in one partition.
+/// A transaction marker for one partition.
 pub struct Marker {
     /// The transaction and its outcome.
     pub end: TransactionEnd,
-    /// Its epoch is higher than that of the transaction (KIP-890).
+    /// Whether the marker's producer epoch is higher than the transaction's (KIP-890).
     pub raised: bool,
     /// The topic name.
     pub topic: Box<str>,
@@ -42,22 +42,22 @@ pub struct Marker {
     pub partition: i32,
 }
 
-/// A marker that is written and not committed.
+/// A marker that is written but not yet committed.
 enum Waits {
     Partition(Arc<Partition>, Awaited),
-    /// The offsets that groups have committed are their coordinator's.
+    /// A marker for `__consumer_offsets`, which is written through the group coordinator.
     Groups(super::Answer<Groups>),
 }
 
-/// Markers on their way into this node's partitions.
+/// Markers being written to this node's partitions.
 pub struct Writing {
     open: Vec<(usize, Waits)>,
-    /// The outcome of each marker, in their order.
+    /// The result for each marker, in order.
     codes: Vec<ErrorCode>,
 }
 
 impl Writing {
-    /// Writes markers. Those that have to be committed are waited for by [`Writing::settle`].
+    /// Writes `markers`. Use [`Writing::settle`] to wait for them to be committed.
     pub fn begin(coordinators: &Coordinators, markers: &[Marker], signal: &Arc<Signal>) -> Writing {
         let mut writing = Writing { open: Vec::new(), codes: vec![ErrorCode::None; markers.len()] };
         for (at, marker) in markers.iter().enumerate() {
@@ -70,7 +70,8 @@ impl Writing {
         writing
     }
 
-    /// Whether all markers are committed, or never will be. If not, `signal` is told when it is worth another look.
+    /// Returns whether every marker is committed or has failed. If not, `signal` is notified when it is worth checking
+    /// again.
     pub fn settle(&mut self, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
         signal.expect(self.open.len());
         let codes = &mut self.codes;
@@ -94,7 +95,7 @@ impl Writing {
         self.open.is_empty()
     }
 
-    /// The outcome of each marker, in their order; REQUEST_TIMED_OUT for those that are still waited for.
+    /// Returns the result for each marker, in order; REQUEST_TIMED_OUT for those still pending.
     pub fn codes(mut self) -> Vec<ErrorCode> {
         self.open.iter().for_each(|(at, _)| self.codes[*at] = ErrorCode::RequestTimedOut);
         self.codes
@@ -120,7 +121,7 @@ fn write(coordinators: &Coordinators, marker: &Marker, signal: &Arc<Signal>) -> 
     Ok(Some(Waits::Groups(answer?)))
 }
 
-/// The transaction that partitions are told of, for the shard that wants to know.
+/// Identifies the transaction whose markers are being written, and the shard to report to.
 #[derive(Clone)]
 struct About {
     index: i32,
@@ -129,14 +130,14 @@ struct About {
 }
 
 impl About {
-    /// Tells the shard which partitions know of the end.
+    /// Reports to the shard which partitions' markers were written and which failed.
     fn report(&self, coordinators: &Coordinators, outcome: impl Iterator<Item = (Box<str>, i32, ErrorCode)>) {
         let (mut told, mut failed) = (Partitions::new(), Partitions::new());
         for (topic, partition, code) in outcome {
             tracing::debug!(id = %telemetry::shown(&self.id), %topic, partition, ?code, "transaction marker write finished");
             let list = match code {
                 ErrorCode::None => &mut told,
-                // Its producer has been fenced there since, so that nothing of the transaction is open.
+                // The producer has since been fenced on that partition, so the transaction is no longer open there.
                 ErrorCode::InvalidProducerEpoch => {
                     tracing::warn!(id = %telemetry::shown(&self.id), %topic, partition, "transaction ended before its marker arrived");
                     &mut told
@@ -151,24 +152,24 @@ impl About {
     }
 }
 
-/// Markers in this node's partitions that are waited for.
+/// One transaction's uncommitted markers in this node's partitions.
 struct Telling {
     about: About,
     partitions: Vec<(Box<str>, i32)>,
     writing: Writing,
     signal: Arc<Signal>,
-    /// It is worth another look.
+    /// Set when the markers should be checked again.
     is_due: Arc<AtomicBool>,
 }
 
-/// The transactions whose partitions are being told.
+/// The transactions whose markers are in flight.
 #[derive(Default)]
 pub struct PendingTxnMarkers(Mutex<Vec<Telling>>);
 
-/// Markers for other nodes, of one round.
+/// The markers of one iteration that go to other nodes, by leader.
 type Elsewhere = BTreeMap<NodeId, Vec<(About, WritableTxnMarker<'static>)>>;
 
-/// One turn: takes up what shards want told, and reports what was.
+/// Runs one iteration: starts the marker writes that shards have requested and reports those that completed.
 pub fn go_on(coordinators: &Arc<Coordinators>) {
     let mut open = coordinators.pending_markers.0.lock();
     let mut elsewhere = Elsewhere::new();
@@ -189,7 +190,7 @@ pub fn go_on(coordinators: &Arc<Coordinators>) {
     elsewhere.into_iter().for_each(|(node, markers)| ask(coordinators, node, markers));
 }
 
-/// Writes the markers of one transaction that are for this node, and sorts out the others.
+/// Writes one transaction's markers to local partitions and adds the rest to `elsewhere`.
 fn tell(coordinators: &Arc<Coordinators>, errand: Errand<Transactions>, elsewhere: &mut Elsewhere) -> Option<Telling> {
     let Errand { index, epoch, what: markers } = errand;
     let about = About { index, id: markers.id, transaction: markers.transaction };
@@ -202,7 +203,7 @@ fn tell(coordinators: &Arc<Coordinators>, errand: Errand<Transactions>, elsewher
         let found = image.topics().by_name(&topic);
         for partition in partitions {
             match found.and_then(|found| found.partition(partition)).map(|partition| partition.leader) {
-                // It was deleted with all that was in it.
+                // The partition was deleted along with its data.
                 None if is_deleted(coordinators, &topic, partition) => {
                     settled.push((topic.clone(), partition, ErrorCode::None))
                 }
@@ -222,8 +223,8 @@ fn tell(coordinators: &Arc<Coordinators>, errand: Errand<Transactions>, elsewher
     (!own.is_empty()).then(|| write_own(coordinators, about, end, markers.version >= 2, own))
 }
 
-/// Whether a partition that the published metadata lack is gone. It may instead have come with the change that has
-/// brought the shard here.
+/// Returns whether a partition missing from the published metadata was deleted. It may instead have been created by the
+/// same change that moved the shard to this node.
 fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool {
     coordinators
         .context
@@ -270,7 +271,7 @@ fn marker(end: TransactionEnd, version: i16, topics: BTreeMap<Box<str>, Vec<i32>
     }
 }
 
-/// Asks another node to tell the partitions that it leads.
+/// Sends WriteTxnMarkers to another node for the partitions that it leads.
 fn ask(coordinators: &Arc<Coordinators>, node: NodeId, markers: Vec<(About, WritableTxnMarker<'static>)>) {
     let (about, markers): (Vec<About>, Vec<_>) = markers.into_iter().unzip();
     let asked: Vec<Vec<(Box<str>, i32)>> = markers.iter().map(partitions_of).collect();
@@ -301,7 +302,7 @@ fn partitions_of(marker: &WritableTxnMarker<'_>) -> Vec<(Box<str>, i32)> {
     topics.flat_map(|topic| topic.partition_indexes.iter().map(|index| (Box::from(&*topic.name), *index))).collect()
 }
 
-/// Reports what another node has said of each partition; what it has not said has failed.
+/// Reports another node's result for each partition. A partition missing from the response counts as failed.
 fn report_all(
     coordinators: &Weak<Coordinators>,
     about: Vec<About>,

@@ -1,20 +1,20 @@
-//! The errands that shards have left with their committed decisions, until the coordinators' thread does them.
+//! Queue of post-commit actions from shards, which the coordinator thread executes.
 
 use super::{Driver, Hosted};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use types::LeaderEpoch;
 
-/// An errand and the shard that it is of.
+/// A post-commit action and the shard that it came from.
 pub struct Errand<M: Hosted> {
     /// The shard's partition.
     pub index: i32,
-    /// The epoch that it was coordinated in.
+    /// The coordinator epoch in which the action was created.
     pub epoch: LeaderEpoch,
     pub(crate) what: M::Errand,
 }
 
-/// The errands of all shards of one kind. Each shard has few: one for each of its transactions that ends.
+/// The post-commit actions of all shards of one type. Each shard has few: one per transaction that is ending.
 pub struct Outbox<M: Hosted> {
     driver: Arc<Driver>,
     errands: Mutex<Vec<Errand<M>>>,
@@ -25,7 +25,7 @@ impl<M: Hosted> Outbox<M> {
         Self { driver, errands: Mutex::default() }
     }
 
-    /// Wakes the coordinators' thread.
+    /// Returns the handle that wakes the coordinator thread.
     pub(super) fn driver(&self) -> &Arc<Driver> {
         &self.driver
     }

@@ -1,24 +1,24 @@
-//! The block of producer ids that this broker may give out, allocated by the controller (KIP-730). Ids of a lost block
-//! are never reused; a restart merely skips them.
+//! The block of producer IDs that this broker may assign, allocated by the controller (KIP-730). IDs are never reused:
+//! a restart skips the rest of the block.
 
 use parking_lot::Mutex;
 use std::ops::Range;
 use types::ProducerId;
 
-/// The unused rest of the current block.
+/// The unused remainder of the current block.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
     rest: Mutex<Range<i64>>,
 }
 
 impl ProducerIds {
-    /// The next id of the block; `None` when the block is used up.
+    /// Returns the next ID of the block, or `None` if the block is exhausted.
     pub fn next_cached(&self) -> Option<ProducerId> {
         self.rest.lock().next().map(ProducerId)
     }
 
-    /// Starts giving out `block`, returning its first id. Should another request have brought a block at the same time,
-    /// that one's rest is dropped: ids are plentiful, handing one out twice is not.
+    /// Switches to `block` and returns its first ID. If a concurrent request also obtained a block, the remainder of
+    /// that one is discarded: IDs are plentiful, and none may be assigned twice.
     pub(crate) fn refill(&self, block: Range<i64>) -> Option<ProducerId> {
         let mut rest = self.rest.lock();
         *rest = block;

@@ -1,5 +1,5 @@
-//! Cuts the logs of the share coordinator, which are not compacted: now and then a shard writes all that it knows anew,
-//! and once that is committed, what stands before it is deleted.
+//! Prunes the share coordinator's logs, which are not compacted. A shard periodically rewrites its entire state, and
+//! once that is committed, the earlier records are deleted.
 
 use super::{Answer, Hosted};
 use crate::Coordinators;
@@ -9,15 +9,15 @@ use share_coordinator::coordinator::Reply;
 use tokio::sync::oneshot::error::TryRecvError;
 use types::{Monotonic, Offset};
 
-/// Between two looks at the length of the logs (`share.coordinator.state.topic.prune.interval.ms` in Kafka).
+/// The interval between checks of the log length (`share.coordinator.state.topic.prune.interval.ms` in Kafka).
 const LOOK_EVERY_MS: i64 = 5 * 60 * 1000;
-/// Between two looks whether a shard's records are committed.
+/// The interval between checks of whether a shard's records are committed.
 const COMMITTED_EVERY_MS: i64 = 1000;
 
-/// A shard that has written all anew.
+/// A pending prune of a shard that has rewritten its state.
 struct Cut {
     index: i32,
-    /// Where it began to.
+    /// The offset at which the rewrite started.
     end: Offset,
     written: Answer<ShareStates>,
 }
@@ -28,12 +28,12 @@ struct State {
     waiting: Vec<Cut>,
 }
 
-/// The cuts of all shards of this node.
+/// The pruning state of all shards on this node.
 #[derive(Default)]
 pub struct StatePruning(Mutex<State>);
 
 impl StatePruning {
-    /// Looks which logs can be cut. The coordinators' thread calls this again at the time that it returns.
+    /// Prunes the logs that are ready. Returns when the coordinator thread should call this again.
     pub fn drive(&self, coordinators: &Coordinators) -> Option<Monotonic> {
         let indexes = coordinators.share_states.indexes();
         if indexes.is_empty() {
@@ -47,7 +47,7 @@ impl StatePruning {
                 delete(coordinators, cut);
                 false
             }
-            // The shard has moved: its next leader cuts.
+            // The shard has moved; its next leader prunes the log.
             Ok(Err(_)) | Err(TryRecvError::Closed) => false,
         });
         let due = state.due.unwrap_or_else(|| now.plus_millis(LOOK_EVERY_MS));
@@ -62,7 +62,7 @@ impl StatePruning {
     }
 }
 
-/// Lets a shard write all anew, if its log is long enough for that.
+/// Makes a shard rewrite its state, if its log is long enough.
 fn begin(coordinators: &Coordinators, index: i32) -> Option<Cut> {
     let mut begun = None;
     let asked = coordinators.share_states.ask_if(
@@ -84,7 +84,7 @@ fn delete(coordinators: &Coordinators, cut: &Cut) {
         Ok(partition.dir())
     });
     match deleted {
-        // There is no need to wait: records that stay are deleted with the next cut.
+        // No need to wait: any remaining records are deleted by the next prune.
         Ok(dir) => drop(coordinators.manager.log_dirs[dir].flusher.want_log_starts()),
         Err(refusal) => tracing::warn!(%refusal, "failed to prune {}-{}", ShareStates::TOPIC, cut.index),
     }

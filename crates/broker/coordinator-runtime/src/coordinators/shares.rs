@@ -31,7 +31,7 @@ impl Hosted for ShareStates {
         &metrics.shares.coordinator
     }
 
-    /// It counts nothing.
+    /// Does nothing: the share coordinator has no counters.
     fn tell(&mut self, _: &Metrics) {}
 }
 
@@ -39,7 +39,7 @@ impl Hosted for ShareStates {
 pub type ShareCoordinator = Coordinator<ShareStates>;
 
 impl ShareCoordinator {
-    /// The coordinator of a node with these settings.
+    /// Creates the share coordinator with the given settings.
     pub fn for_shares(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
@@ -51,13 +51,13 @@ impl ShareCoordinator {
         Coordinator::new(clock, partitions, metrics, Box::new(make), driver)
     }
 
-    /// Brings the metrics of its shards up to date.
+    /// Updates the shard metrics.
     pub fn measure(&self) {
         self.look(|_| {});
     }
 }
 
-/// The coordinator's settings out of a node's.
+/// Extracts the share coordinator settings from the node config.
 pub fn share_settings(config: &NodeConfig) -> Settings {
     let updates = config.number("share.coordinator.snapshot.update.records.per.snapshot");
     Settings { updates_per_snapshot: u32::try_from(updates).unwrap_or(0) }

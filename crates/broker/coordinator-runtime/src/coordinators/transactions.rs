@@ -43,7 +43,7 @@ impl Hosted for Transactions {
 pub type TransactionCoordinator = Coordinator<Transactions>;
 
 impl TransactionCoordinator {
-    /// The coordinator of a node with these settings.
+    /// Creates the transaction coordinator with the given settings.
     pub fn for_transactions(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
@@ -55,7 +55,7 @@ impl TransactionCoordinator {
         Coordinator::new(clock, partitions, metrics, Box::new(make), driver)
     }
 
-    /// How many transactional ids there are in each state. Looks at all of them.
+    /// Returns the number of transactional IDs in each state. Scans all of them.
     pub fn census(&self) -> BTreeMap<&'static str, u64> {
         let mut census: BTreeMap<&'static str, u64> = State::ALL.map(|state| (state.name(), 0)).into();
         self.look(|transactions| {
@@ -66,14 +66,14 @@ impl TransactionCoordinator {
         census
     }
 
-    /// Brings the metrics of transactions up to date.
+    /// Updates the transaction metrics.
     pub fn measure(&self) {
         let metrics = Arc::clone(&self.metrics);
         self.census().into_iter().for_each(|(state, count)| metrics.transactions.ids.set(state, count));
     }
 }
 
-/// The coordinator's settings out of a node's.
+/// Extracts the transaction coordinator settings from the node config.
 pub fn transaction_settings(config: &NodeConfig) -> Settings {
     Settings {
         timeout_ms_max: i32::try_from(config.number("transaction.max.timeout.ms")).unwrap_or(i32::MAX),

@@ -1,4 +1,4 @@
-//! Reports for clients: a tagged field of ours in the answers of ListGroups and of the describe requests.
+//! Lag reports for clients, sent in a Thalweg-specific tagged field of the ListGroups and group describe responses.
 
 use super::{count, log};
 use crate::Coordinators;
@@ -10,7 +10,7 @@ use protocol::wire::UnknownTags;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Whether a request asks for reports.
+/// Returns whether a request asks for lag reports.
 pub fn is_wanted(tags: &UnknownTags) -> bool {
     tags.get(GROUP_LAG).is_some()
 }
@@ -18,12 +18,12 @@ pub fn is_wanted(tags: &UnknownTags) -> bool {
 /// Returns whether the caller may describe a topic.
 pub type MayDescribe<'a> = &'a dyn Fn(&str) -> bool;
 
-/// The part of a group's report that the caller wants.
+/// The options of a lag report request.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Options {
-    /// How far back its history shall go, ms; 0 for none.
+    /// How much history to include, in ms; 0 for none.
     since_ms: i64,
-    /// The topic whose partitions have a history of their own in the report.
+    /// The topic for which the report includes per-partition history.
     topic: Option<String>,
 }
 
@@ -46,14 +46,14 @@ impl Options {
     }
 }
 
-/// The last sample of a group, as much as the caller may know; `None` before there is one.
+/// Returns a group's latest sample, limited to the topics the caller may describe, or `None` if there is no sample yet.
 pub fn listed(coordinators: &Coordinators, may_know: MayDescribe<'_>, group: &str) -> Option<Vec<u8>> {
     let report = coordinators.histories.see(group, |history| report::listed(history, &may_know)).flatten();
     report.map(|report| report.to_string().into_bytes())
 }
 
-/// A group counted now, with its history if `options` want one; `None` when it is not here any more. Topics that the
-/// caller may not know of are left out.
+/// Returns a group's current lag, with its history if `options` requests it, or `None` if this node no longer
+/// coordinates the group. Topics that the caller may not describe are omitted.
 pub async fn described(
     coordinators: &Arc<Coordinators>,
     may_know: MayDescribe<'_>,
@@ -103,13 +103,13 @@ async fn describe(
     let trend = if hidden == 0 { trend } else { Trend::of(std::iter::empty()) };
     let mut report = report::described(now, &places, &trend, &history);
     if hidden > 0 {
-        // Kafka leaves them out in silence, so that a reset of "all" offsets forgets some.
+        // Kafka omits these topics silently, so a reset of "all" offsets misses some.
         report["hidden_topics"] = json!(hidden);
     }
     Some(report)
 }
 
-/// The chunks that the log has of a group.
+/// Reads a group's chunks from the history topic.
 async fn written(coordinators: &Coordinators, group: &str) -> Vec<Chunk> {
     let image = coordinators.context.image();
     let Ok(shard) = GroupCoordinator::shard_of(&image, group) else { return Vec::new() };
@@ -118,7 +118,7 @@ async fn written(coordinators: &Coordinators, group: &str) -> Vec<Chunk> {
     }
     let mut found = std::collections::BTreeMap::new();
     let mut see = |key: &[u8], value: Option<&[u8]>| {
-        // Most records are of other groups.
+        // Most records belong to other groups.
         if key.ends_with(group.as_bytes())
             && let Some((_, chunk)) = Chunk::read(key, value).filter(|(of, _)| *of == group)
         {
@@ -136,7 +136,7 @@ mod tests {
     use super::Options;
 
     #[test]
-    fn options_that_are_none_are_refused_in_words() {
+    fn invalid_options_are_rejected_with_a_message() {
         let parsed = |text: &str| Options::parse(text.as_bytes());
         assert_eq!(parsed(""), Ok(Options::default()));
         let topic = Some("rides".to_owned());

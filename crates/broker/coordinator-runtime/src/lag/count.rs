@@ -1,4 +1,4 @@
-//! Counts what groups have left, wherever the leaders of their partitions are.
+//! Computes consumer group lag by querying the partition leaders, local or remote.
 
 use super::leader;
 use crate::Coordinators;
@@ -23,17 +23,17 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use types::{NodeId, Uuid};
 
-/// Prometheus waits for 10 s by default.
+/// The request timeout. Prometheus' default scrape timeout is 10 s.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Asks for topics by name.
+/// A ListOffsets version that identifies topics by name.
 const VERSION: i16 = 9;
 const CONSUMER: i32 = -1;
 const READ_COMMITTED: i8 = 1;
 const LATEST: i64 = -1;
-/// Stands for no commit: records count from the log's start.
+/// Sentinel for no committed offset: lag is counted from the log start offset.
 const NO_COMMIT: i64 = -1;
 
-/// Where a group stands in a partition.
+/// A group's position and lag in one partition.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// The group ID.
@@ -43,10 +43,10 @@ pub struct Place {
     id: Uuid,
     /// The partition index.
     pub partition: i32,
-    /// The group's offset; where a share group begins, once the share coordinator has told.
+    /// The committed offset. For a share group, the start offset once the share coordinator has reported it.
     pub committed: Option<i64>,
     is_share: bool,
-    /// Records after its offset that a share group is done with.
+    /// The number of records after the start offset that a share group has completed.
     done: u64,
     /// The state of the partition's log, if its leader has reported it.
     pub log: Option<Log>,
@@ -54,7 +54,7 @@ pub struct Place {
     pub count: Count,
 }
 
-/// The groups that this node coordinates, by id, as far as they are `wanted`.
+/// Returns the groups that this node coordinates and that match `wanted`, sorted by ID.
 pub fn groups(coordinators: &Coordinators, wanted: impl Fn(&str) -> bool) -> Vec<(Arc<str>, Reading)> {
     let mut found = Vec::new();
     coordinators.groups.see(|_, groups| {
@@ -65,7 +65,7 @@ pub fn groups(coordinators: &Coordinators, wanted: impl Fn(&str) -> bool) -> Vec
     found
 }
 
-/// A group that this node coordinates, and the member that reads each partition.
+/// Returns a group that this node coordinates, and the member assigned to each partition.
 pub(super) fn group(coordinators: &Coordinators, id: &str) -> Option<(Reading, Owners)> {
     let index = GroupCoordinator::shard_of(&coordinators.context.quorum.borrowed_image(), id).ok()?;
     let mut found = None;
@@ -73,7 +73,7 @@ pub(super) fn group(coordinators: &Coordinators, id: &str) -> Option<(Reading, O
     found
 }
 
-/// The partitions that a group reads, not counted yet.
+/// Returns the partitions that a group consumes, with their lag not yet computed.
 pub fn places<'a>(id: &'a Arc<str>, reading: &'a Reading) -> impl Iterator<Item = Place> + 'a {
     reading.topics.iter().flat_map(move |topic| {
         topic.partitions.iter().map(move |partition| Place {
@@ -90,13 +90,13 @@ pub fn places<'a>(id: &'a Arc<str>, reading: &'a Reading) -> impl Iterator<Item 
     })
 }
 
-/// Counts what is left in all of them. `is_exact` is for somebody who looks at one group: it takes longer.
+/// Computes the lag for all `places`. `is_exact` takes longer and is meant for describing a single group.
 pub async fn count(coordinators: &Arc<Coordinators>, places: &mut [Place], is_exact: bool) {
     for place in places.iter_mut().filter(|place| place.is_share) {
         ask_share_coordinator(coordinators, place).await;
     }
     let mut elsewhere: BTreeMap<NodeId, Vec<&mut Place>> = BTreeMap::new();
-    // Groups at the same offset share one look at the log, as they do when another node leads.
+    // Groups at the same offset share one log scan, as they do with a remote leader.
     let mut here: BTreeMap<(Uuid, i32, i64), Option<Answer>> = BTreeMap::new();
     let mut pace = YieldBudget::new(&coordinators.context.clock);
     for place in places {
@@ -106,7 +106,7 @@ pub async fn count(coordinators: &Arc<Coordinators>, places: &mut [Place], is_ex
                 let offset = place.committed.unwrap_or(NO_COMMIT);
                 let answer = here.entry((place.id, place.partition, offset)).or_insert_with(|| {
                     let partition = coordinators.manager.partitions.get(place.id, place.partition)?;
-                    // It refuses when the leader has just changed. The place then stays unreachable.
+                    // This fails if the leader has just changed. The partition is then reported as unreachable.
                     leader::answer(&partition, &Question { is_exact, offsets: vec![offset] }).ok()
                 });
                 answer.iter().for_each(|answer| place.take(answer, 0));
@@ -125,7 +125,7 @@ impl Place {
     }
 }
 
-/// A share group is where its first record is that nobody has dealt with; of those after it some may be done.
+/// Fetches a share group's position: its first unfinished record, and how many later records are complete.
 async fn ask_share_coordinator(coordinators: &Arc<Coordinators>, place: &mut Place) {
     let key = Key { group: Arc::clone(&place.group), topic: place.id, partition: place.partition };
     match persister::ask_summary(coordinators, &key).await {
@@ -133,17 +133,17 @@ async fn ask_share_coordinator(coordinators: &Arc<Coordinators>, place: &mut Pla
             place.committed = Some(summary.start);
             place.done = u64::try_from(summary.complete_count).unwrap_or(0);
         }
-        // No member has read there yet.
+        // No member has consumed from this partition yet.
         Ok(_) => {}
         Err(refusal) => tracing::debug!(share = %key, %refusal, "failed to read the state summary of a share group"),
     }
 }
 
-/// Places of one partition, by the offsets that are asked about.
+/// The entries to query, by partition and then by offset.
 type Asked<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut Place>>>;
 
-/// Asks each leader once for all of its partitions, all leaders at the same time, and again where a partition has more
-/// offsets than a question.
+/// Sends each leader one request for all its partitions, concurrently. Repeats if a partition has more offsets than fit
+/// in one query.
 async fn ask_leaders(coordinators: &Coordinators, mut elsewhere: BTreeMap<NodeId, Vec<&mut Place>>, is_exact: bool) {
     while !elsewhere.is_empty() {
         let (mut answers, mut left) = (Vec::new(), BTreeMap::<NodeId, Vec<&mut Place>>::new());
@@ -177,7 +177,7 @@ async fn ask_leaders(coordinators: &Coordinators, mut elsewhere: BTreeMap<NodeId
 
 type Answering = oneshot::Receiver<Result<ResponseBody, network::PeerError>>;
 
-/// Sends the question; `None` when the leader's address is not known.
+/// Sends the ListOffsets request. Returns `None` if the leader's address is unknown.
 fn send(coordinators: &Coordinators, leader: NodeId, asked: &Asked<'_>, is_exact: bool) -> Option<Answering> {
     let address = coordinators.context.address_of(leader)?;
     let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
@@ -207,12 +207,13 @@ fn send(coordinators: &Coordinators, leader: NodeId, asked: &Asked<'_>, is_exact
     let outbound =
         Outbound::new(&request, VERSION, TIMEOUT).expect("topic names can be encoded in this request version");
     let (answered, answer) = oneshot::channel();
-    // The asker may have gone.
+    // The receiver may have been dropped.
     coordinators.context.lanes.observation.ask(&address, outbound, Box::new(|outcome| drop(answered.send(outcome))));
     Some(answer)
 }
 
-/// A leader that is Kafka tells where its log ends and no more: the offsets up to there are what is left at most.
+/// Applies a leader's response. An Apache Kafka leader reports only its end offset, which gives an upper bound on the
+/// lag.
 fn take(body: &[u8], mut asked: Asked<'_>) {
     let Ok(response) = ListOffsetsResponse::decode(&mut Reader::new(body), VERSION) else { return };
     for topic in response.topics {

@@ -1,36 +1,36 @@
-//! Counts the records that groups have left in a partition that this node leads.
+//! Counts the unconsumed records of groups in a partition that this node leads.
 
 use consumer_lag::{Answer, Question, Readable, Walk};
 use partition::partition::{Isolation, Partition, ReadRequest};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Refusal};
 
-/// How much of a log is looked at for one group.
+/// The log scan budget for one group.
 #[derive(Clone, Copy, Debug)]
 struct Effort {
-    /// Reads of the file.
+    /// The maximum number of file reads.
     reads: usize,
-    /// Bytes of each.
+    /// The size of each read in bytes.
     bytes: usize,
     /// Bytes of a read that follows a large batch. The next batch is likely to be large too.
     bytes_after_large: usize,
 }
 
-/// For what happens each minute, or with each scrape. Headers are enough, so a read may be short.
+/// The budget for per-minute samples and metrics scrapes. Batch headers are enough, so reads can be short.
 const QUICK: Effort = Effort { reads: 16, bytes: 8 << 10, bytes_after_large: 1 << 10 };
-/// For somebody who looks at a group. A batch that is whole tells the exact time of its records.
+/// The budget for describing a group. Reading a complete batch gives exact record timestamps.
 const EXACT: Effort = Effort { reads: 64, bytes: 64 << 10, bytes_after_large: 64 << 10 };
-/// So many offsets are looked at in any log: its producers of transactions may have been forgotten.
+/// A range of up to this many offsets is scanned in any log, because its transactional producers may have expired.
 const NEAR: i64 = 10_000;
-/// Bytes of the log that one look covers, batches that are passed over by their headers included.
+/// The maximum bytes that one log read covers, including batches skipped by their headers.
 const PASSED_BYTES_MAX: usize = 64 << 20;
-/// Of a longer part of the log the aborted transactions are not looked up: that would take as long as the part is long.
+/// The maximum offset range for which aborted transactions are looked up. The lookup time grows with the range.
 const WITH_ABORTED_MAX: i64 = 100_000;
 
-/// Answers the coordinator of groups that read this partition.
+/// Serves a lag query from the coordinator of groups that consume this partition.
 ///
 /// # Errors
-/// When another node leads.
+/// Fails if another node is the leader.
 pub fn answer(partition: &Arc<Partition>, question: &Question) -> Result<Answer, Refusal> {
     let log = partition.readable_range()?;
     let effort = if question.is_exact { EXACT } else { QUICK };
@@ -41,11 +41,11 @@ pub fn answer(partition: &Arc<Partition>, question: &Question) -> Result<Answer,
     Ok(Answer { log, readable: readable.collect() })
 }
 
-/// Walks over the batches between two offsets as far as the effort allows. Where the log cannot be read, its offsets
-/// count.
+/// Scans the batches between two offsets within the budget. Where the log cannot be read, each offset counts as a
+/// record.
 fn look(partition: &Arc<Partition>, from: i64, end: i64, effort: Effort) -> Readable {
     let mut walk = Walk::new(from, end);
-    // Where each offset has a record, only the first one's time is wanted.
+    // If every offset has a record, only the first record's timestamp is needed.
     let is_plain = end - from > NEAR && !partition.may_have_gaps();
     let (mut reads, mut bytes) = (if is_plain { 1 } else { effort.reads }, vec![0; effort.bytes]);
     let with_aborted = end - from <= WITH_ABORTED_MAX;
@@ -60,7 +60,7 @@ fn look(partition: &Arc<Partition>, from: i64, end: i64, effort: Effort) -> Read
             follower: None,
             from_leader: true,
         };
-        // The log may have changed since, its disk have failed, or the records be in tiered storage.
+        // The log may have changed since, its disk may have failed, or the records may be in tiered storage.
         let Ok(read) = partition.read(&request) else { break };
         let Some(slice) = read.slice else { break };
         let aborted = read.aborted.unwrap_or_default();

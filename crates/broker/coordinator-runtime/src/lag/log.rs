@@ -1,5 +1,5 @@
-//! The topic that the histories of groups are in: an ordinary compacted one, which any client may read and Kafka takes
-//! over with the rest. A group's records are in the partition whose number its partition of `__consumer_offsets` has.
+//! The topic that stores lag history. It is an ordinary compacted topic, which any client may read and which carries
+//! over in a migration to Kafka. A group's records have the same partition number as in `__consumer_offsets`.
 
 use crate::Coordinators;
 use crate::coordinators::Hosted;
@@ -22,16 +22,17 @@ use std::time::Duration;
 use types::{ErrorCode, NodeId, Offset};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Versions that name topics.
+/// API versions that identify topics by name.
 const PRODUCE_VERSION: i16 = 11;
 const FETCH_VERSION: i16 = 12;
-/// Bytes of the log that are read at a time.
+/// The number of bytes per log read.
 const READ_BYTES: usize = 1 << 20;
-/// Bytes of records in one batch, but for the last record: Kafka's `max.message.bytes` takes what comes of it.
+/// The record bytes per batch, excluding the last record. The resulting batch fits Kafka's `max.message.bytes`.
 const BATCH_BYTES: usize = 256 << 10;
 const RECORD_BYTES_MAX: usize = 16 << 20;
 
-/// Small segments, for the newest one is not compacted; and compacted as soon as a fifth of the log is new.
+/// The topic configs. Segments are small because the active segment is not compacted, and compaction starts at a dirty
+/// ratio of 20%.
 const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("segment.bytes", "1048576"),
@@ -39,13 +40,13 @@ const CONFIGS: [(&str, &str); 4] = [
     ("compression.type", "producer"),
 ];
 
-/// Whether there is the topic.
+/// Returns whether the history topic exists.
 pub(super) fn exists(image: &MetadataImage) -> bool {
     image.topics().by_name(TOPIC).is_some()
 }
 
-/// Makes the topic with as many partitions as `__consumer_offsets` has, on the same nodes: mostly a group's coordinator
-/// leads both.
+/// Creates the topic with the same partition count and replica assignment as `__consumer_offsets`, so that a group's
+/// coordinator usually leads both partitions.
 pub(super) async fn create(coordinators: &Coordinators) -> Result<(), InternalTopicError> {
     let image = coordinators.context.image();
     let Some(offsets) = image.topics().by_name(Groups::TOPIC) else { return Ok(()) };
@@ -73,13 +74,13 @@ pub(super) async fn create(coordinators: &Coordinators) -> Result<(), InternalTo
     let response = asked.map_err(|refusal| refusal.to_string())?;
     let Some(topic) = response.topics.first() else { return Err("the controller returned an empty response".into()) };
     match ErrorCode::from_code(topic.error_code) {
-        // Another node was faster.
+        // Another node may have created it first.
         Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => Ok(()),
         code => Err(format!("{code:?}: {}", topic.error_message.as_deref().unwrap_or_default()).into()),
     }
 }
 
-/// The leader of a partition; `None` where there is no such partition.
+/// Returns the leader of a partition, or `None` if the partition does not exist.
 fn leader(coordinators: &Coordinators, index: i32) -> Option<NodeId> {
     coordinators.context.leader_of(types::Uuid::ZERO, TOPIC, index).map(|(leader, _)| leader)
 }
@@ -138,10 +139,10 @@ async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Resu
     }
 }
 
-/// Takes a record's key and value.
+/// A callback that receives a record's key and value.
 type See<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
-/// Shows each record of a partition, in their order.
+/// Calls `see` with each record of a partition, in order.
 pub(super) async fn read(coordinators: &Coordinators, index: i32, see: &mut See<'_>) -> Result<(), InternalTopicError> {
     let (mut at, mut scratch, mut pace) =
         (Offset(0), Scratch::default(), YieldBudget::new(&coordinators.context.clock));
@@ -163,7 +164,7 @@ pub(super) async fn read(coordinators: &Coordinators, index: i32, see: &mut See<
     }
 }
 
-/// Some bytes from an offset on; none at the end. A log that begins later is read from its start.
+/// Reads some bytes starting at `at`; empty at the log end. If the log starts later, reads from the log start offset.
 async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, InternalTopicError> {
     let leader = leader(coordinators, index).ok_or("there is no such partition")?;
     if leader == coordinators.context.node_id {

@@ -1,7 +1,7 @@
 //! Samples the lag of each group that this node coordinates once a minute, and writes its history.
 //!
-//! Groups take turns, so that a thousand of them are no load that comes once a minute. A history is written over what
-//! is there already, so a shard's log is read before the first of its groups is sampled.
+//! Groups are staggered across the minute so that a thousand of them do not cause a load spike. History records
+//! overwrite existing ones, so a shard's log is read before any of its groups is sampled.
 
 use super::count::Place;
 use super::{count, log};
@@ -16,17 +16,18 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use types::Timestamp;
 
-/// How often the sampler looks whose turn it is.
+/// How often the sampler checks which groups are due.
 const LOOK: Duration = Duration::from_secs(1);
-/// Groups that are sampled in one turn; more have theirs a second later.
+/// The maximum number of groups sampled per iteration. The rest are sampled a second later.
 const GROUPS_A_TURN: usize = 500;
-/// Turns in which a shard's log may refuse to be read. Its groups are then sampled as if they had no history.
+/// The maximum number of failed attempts to read a shard's log. After that, its groups are sampled as if they had no
+/// history.
 const READS_MAX: u32 = 60;
-/// Records that wait for a partition that takes none; the oldest are given up for more.
+/// The maximum number of records buffered for unavailable partitions. The oldest are dropped first.
 const UNWRITTEN_MAX: usize = 10_000;
-/// How long a node that stops may take to write what is there.
+/// The time allowed for flushing buffered records on shutdown.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
-/// The last groups of a minute have their turn so long before its end: a late turn must not be in the next minute.
+/// The part of each minute over which groups are spread. The margin keeps a late sample out of the next minute.
 const TURNS_MS: i64 = 50_000;
 
 /// The histories of the groups that this node coordinates.
@@ -35,22 +36,22 @@ pub struct Histories(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// The shards of `__consumer_offsets` that are here.
+    /// The shards of `__consumer_offsets` on this node.
     shards: BTreeMap<i32, Shard>,
-    /// Each with its partition.
+    /// The records waiting to be written, each with its partition.
     unwritten: VecDeque<(i32, Record)>,
 }
 
 #[derive(Default)]
 struct Shard {
     groups: BTreeMap<Arc<str>, GroupHistory>,
-    /// Whether the log has been read, so that the groups go on with what is there.
+    /// Whether the log has been read, so that groups continue their stored history.
     is_read: bool,
-    /// How often that has failed.
+    /// The number of failed attempts to read the log.
     failures: u32,
 }
 
-/// A group whose turn it is.
+/// A group that is due to be sampled.
 struct Due {
     shard: i32,
     id: Arc<str>,
@@ -58,14 +59,14 @@ struct Due {
 }
 
 impl Histories {
-    /// Shows the history of a group, if there is one here.
+    /// Calls `see` with a group's history, if this node has one.
     pub(super) fn see<T>(&self, group: &str, see: impl FnOnce(&GroupHistory) -> T) -> Option<T> {
         let state = self.0.lock();
         state.shards.values().find_map(|shard| shard.groups.get(group)).map(see)
     }
 }
 
-/// Samples until the node stops, and then writes what is not written yet.
+/// Samples until shutdown, then flushes the unwritten records.
 pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) {
     let sampling = async {
         loop {
@@ -77,7 +78,7 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
         () = sampling => {}
         _ = ended => {}
     }
-    // A node that has written nothing yet makes no topic for a few minutes.
+    // If nothing was written yet, do not create the topic just for a few minutes of history.
     if log::exists(&coordinators.context.image()) {
         coordinators.histories.0.lock().close(|_| true);
         if tokio::time::timeout(FLUSH_MAX, write(&coordinators)).await.is_err() {
@@ -86,7 +87,7 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
     }
 }
 
-/// Samples the groups whose minute is over, and writes the chunks that are full.
+/// Samples the groups that are due and writes the chunks that are full.
 async fn turn(coordinators: &Arc<Coordinators>) {
     let now = coordinators.context.clock.wall();
     let (due, unread) = coordinators.histories.0.lock().look(coordinators, now);
@@ -106,9 +107,9 @@ async fn turn(coordinators: &Arc<Coordinators>) {
     write(coordinators).await;
 }
 
-/// When a group's last turn was, by its place in the minute: some of them at each second.
+/// Returns a group's most recent scheduled sample time. Groups are spread over the minute by a hash of their ID.
 fn turn_of(id: &str, now: Timestamp) -> i64 {
-    // FNV-1a: names that differ in their last letters only are spread, too.
+    // FNV-1a also spreads names that differ only in their last characters.
     let hash =
         id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
     let place = (hash % TURNS_MS.unsigned_abs()).cast_signed();
@@ -116,8 +117,8 @@ fn turn_of(id: &str, now: Timestamp) -> i64 {
 }
 
 impl State {
-    /// The groups whose turn it is, and the shards whose log has to be read. Groups and shards that are not here any
-    /// more are closed.
+    /// Returns the groups that are due and the shards whose log must be read. Closes groups and shards that are no
+    /// longer on this node.
     fn look(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<Due>, Vec<i32>) {
         let (mut due, mut here) = (Vec::new(), BTreeSet::new());
         coordinators.groups.see(|index, groups| {
@@ -138,7 +139,7 @@ impl State {
         (due, unread.collect())
     }
 
-    /// Forgets shards, and puts down what their groups have that is not written.
+    /// Removes the matching shards and queues their groups' unwritten chunks.
     fn close(&mut self, is_over: impl Fn(i32) -> bool) {
         for (index, shard) in self.shards.extract_if(.., |index, _| is_over(*index)) {
             for (id, history) in shard.groups {
@@ -148,7 +149,7 @@ impl State {
     }
 
     fn sample(&mut self, due: &Due, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<Count>>) {
-        // Until the log is read, a sample would take the place of what is there.
+        // Until the log has been read, a sample would overwrite the stored history.
         let Some(shard) = self.shards.get_mut(&due.shard).filter(|shard| shard.is_read) else { return };
         let history = shard.groups.entry(Arc::clone(&due.id)).or_default();
         let chunks = history.sample(now, topics);
@@ -156,7 +157,7 @@ impl State {
     }
 }
 
-/// Reads the chunks that the log has of a shard's groups, to go on with them.
+/// Loads the stored chunks of a shard's groups so that their history continues.
 async fn resume(coordinators: &Coordinators, index: i32, now: Timestamp) {
     let mut records: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
     if log::exists(&coordinators.context.quorum.committed_image()) {
@@ -183,26 +184,26 @@ async fn resume(coordinators: &Coordinators, index: i32, now: Timestamp) {
     coordinators.groups.see_one(index, |groups| known = Some(groups.ids().cloned().collect()));
     let mut state = coordinators.histories.0.lock();
     let State { shards, unwritten } = &mut *state;
-    // When the shard has moved meanwhile, nothing is known of its groups: they must not be taken for deleted.
+    // If the shard has moved in the meantime, its groups are unknown and must not be treated as deleted.
     let Some((shard, known)) = shards.get_mut(&index).zip(known) else { return };
     shard.is_read = true;
     for (id, chunks) in chunks {
         match known.get(id) {
             Some(id) => shard.groups.entry(Arc::clone(id)).or_default().resume(&chunks, now),
-            // It was deleted while no node looked.
+            // The group was deleted while no node was sampling it.
             None => unwritten.extend(forget(id).map(|record| (index, record))),
         }
     }
 }
 
-/// Writes the records that are due. Those that a partition does not take are tried again with the next turn.
+/// Writes the pending records. Those that a partition rejects are retried in the next iteration.
 async fn write(coordinators: &Coordinators) {
     let unwritten = std::mem::take(&mut coordinators.histories.0.lock().unwritten);
     if unwritten.is_empty() {
         return;
     }
     if !log::exists(&coordinators.context.image()) {
-        // Where nothing was written, nothing has to be forgotten.
+        // If nothing was ever written, tombstones are unnecessary.
         if unwritten.iter().all(|(_, record)| record.value.is_none()) {
             return;
         }
@@ -216,7 +217,7 @@ async fn write(coordinators: &Coordinators) {
         if let Err(why) = log::write(coordinators, shard, &records).await {
             tracing::debug!(shard, %why, "group lag history cannot be written");
             let mut state = coordinators.histories.0.lock();
-            // Before what was sampled since: of two records of a key the later one holds.
+            // Requeue ahead of newer samples, because the later record for a key wins.
             records.into_iter().rev().for_each(|record| state.unwritten.push_front((shard, record)));
             let excess = state.unwritten.len().saturating_sub(UNWRITTEN_MAX);
             state.unwritten.drain(..excess);
@@ -232,7 +233,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn groups_take_turns_and_each_has_one_a_minute() {
+    fn groups_are_staggered_and_sampled_once_a_minute() {
         let now = 1_766_448_000_000;
         let ids: Vec<String> = (0..1_000).map(|at| format!("group-{at}")).collect();
         let seconds: BTreeSet<i64> =

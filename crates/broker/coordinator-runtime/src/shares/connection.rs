@@ -1,4 +1,5 @@
-//! The members whose sessions were begun on a connection. When it ends, others may have what they held.
+//! Tracks the members whose share sessions started on a connection. When it closes, their acquired records are
+//! released.
 
 use crate::Coordinators;
 use std::collections::BTreeSet;
@@ -22,12 +23,12 @@ impl Connection {
         }
     }
 
-    /// Its number among all that members have fetched on.
+    /// Returns the connection's ID, which is unique among share fetch connections.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// A member has begun its session here. A client has one or few.
+    /// Registers a member that started its session on this connection. A client has only one or a few.
     pub fn add(&mut self, group: &Arc<str>, member: &Arc<str>) {
         self.members.insert((Arc::clone(group), Arc::clone(member)));
     }

@@ -1,8 +1,8 @@
-//! Dead letters (KIP-1191): records that a group has given up on go to the topic that it names, with headers that say
-//! where they come from. Written on the coordinators' thread, which no client waits for.
+//! Dead-letter queue (KIP-1191): records that a share group gives up on are written to its dead-letter topic, with
+//! headers that identify their source. Writes run on the coordinator thread, so no client waits for them.
 //!
-//! A letter may come twice when a leader goes before the share coordinator knows of it. One that its topic does not
-//! take is lost, as in Kafka; here the log and a metric say so.
+//! A record may be dead-lettered twice if the leader fails before the share coordinator learns of the write. A record
+//! that the topic rejects is lost, as in Kafka; Thalweg reports the loss in the log and in a metric.
 //!
 //! Each write is authorized as the user who configured the topic. If this broker leads the partition, it appends
 //! directly: a single node has no credentials to connect to itself.
@@ -27,26 +27,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, Timestamp};
 
-/// The version that names topics, and in which no transaction is meant.
+/// A Produce version that identifies topics by name and implies no transaction.
 const VERSION: i16 = 11;
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a topic whose leader moves is tried, and how long after each other.
+/// The maximum number of attempts while the topic's leader is changing. The next constant is the backoff between them.
 const ATTEMPTS_MAX: u32 = 10;
 const PAUSE_MS: i64 = 1000;
 /// How often a local append is checked for its commit, ms.
 const COMMIT_CHECK_MS: i64 = 10;
-/// Letters that go in one request.
+/// The maximum number of dead-letter records per request.
 const LETTERS_MAX: i64 = 500;
-/// Of a copied record, and of the batch that it is in.
+/// The maximum size of a copied record and of its batch.
 const COPY_BYTES_MAX: usize = 64 << 20;
-/// Room for a record's headers beside its key and value.
+/// The bytes reserved for a record's headers in addition to its key and value.
 const HEADER_BYTES: usize = 1024;
 
-/// Where a group's letters go.
+/// A group's dead-letter topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub topic: Arc<str>,
-    /// Whether they have the key and value of their records.
+    /// Whether dead-letter records include the original key and value.
     pub(crate) copies: bool,
 }
 
@@ -59,7 +59,7 @@ struct Letter {
     appended: Option<(Arc<Partition>, Awaited)>,
 }
 
-/// Letters that are to be written.
+/// The dead-letter records waiting to be written.
 #[derive(Default)]
 pub(crate) struct Letters(Mutex<Vec<Letter>>);
 
@@ -67,7 +67,7 @@ pub(crate) struct Letters(Mutex<Vec<Letter>>);
 type Copied = (Option<Vec<u8>>, Option<Vec<u8>>);
 
 impl Letters {
-    /// Takes letters that are known to be dead.
+    /// Queues dead-letter records for writing.
     pub(super) fn add(
         &self,
         coordinators: &Coordinators,
@@ -83,7 +83,7 @@ impl Letters {
         }
     }
 
-    /// Writes what is due. Returns when the next one is.
+    /// Writes the records that are due and returns when the next ones are.
     pub(super) fn drive(&self, coordinators: &Arc<Coordinators>) -> Option<Monotonic> {
         let now = coordinators.context.clock.monotonic();
         let due: Vec<Letter> = self.0.lock().extract_if(.., |letter| letter.due <= now).collect();
@@ -92,14 +92,14 @@ impl Letters {
     }
 }
 
-/// As many of them as go in a request each.
+/// Splits a range into parts that each fit in one request.
 fn portions(dead: DeadLetters) -> impl Iterator<Item = DeadLetters> {
     let firsts = std::iter::successors(Some(dead.first), |first| Some(first + LETTERS_MAX));
     let firsts = firsts.take_while(move |first| *first <= dead.last);
     firsts.map(move |first| DeadLetters { first, last: dead.last.min(first + LETTERS_MAX - 1), ..dead })
 }
 
-/// Why a topic takes no letters, if it does not.
+/// Returns the reason that `topic` cannot be used as a dead-letter topic, if any.
 pub(super) fn refusal(config: &NodeConfig, image: &MetadataImage, topic: &str) -> Option<String> {
     let prefix = "errors.deadletterqueue.topic.name.prefix";
     let starts_with = broker_config(config, image, prefix).unwrap_or_default();
@@ -247,7 +247,7 @@ impl Letter {
         batch.build()
     }
 
-    /// The keys and values that are still there.
+    /// Reads the keys and values of the original records that are still in the log.
     fn copied(&self, coordinators: &Coordinators) -> BTreeMap<i64, Copied> {
         let (mut copied, mut at, mut scratch) = (BTreeMap::new(), self.dead.first, Vec::new());
         let mut left = coordinators.context.config.request_bytes_max / 2;
@@ -317,12 +317,12 @@ impl Letter {
         self.done(coordinators, false);
     }
 
-    /// The group is done with the records, whatever became of the letters.
+    /// Marks the records as finished for the group, whether or not they were written to the dead-letter topic.
     fn done(self, coordinators: &Arc<Coordinators>, is_written: bool) {
         let metrics = &coordinators.context.metrics.shares;
         let count = if is_written { &metrics.dead_letters_written } else { &metrics.dead_letters_lost };
         count.add(self.dead.last.abs_diff(self.dead.first) + 1);
-        // When its leader has moved, the next one writes them again.
+        // If leadership has moved, the next leader writes them again.
         let buried = self.held.with(coordinators, |share| (share.buried(&self.dead), true));
         if let Some(write) = buried.ok().flatten().flatten() {
             persister::send(coordinators, &self.held.key, self.held.written(&write));

@@ -1,4 +1,4 @@
-//! A partition that this node leads, as one share group reads it.
+//! A share partition: one share group's state for a partition that this node leads.
 
 use super::persister;
 use super::persister::Ask;
@@ -13,17 +13,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ErrorCode, LeaderEpoch, Monotonic, Refusal, Timestamp};
 
 enum Phase {
-    /// The share coordinator is asked what it knows.
+    /// The state is being read from the share coordinator.
     Loading,
     Open(Box<SharePartition>),
-    /// The next member that asks reads it anew.
+    /// The next fetch reloads the share partition.
     Closed(Refusal),
 }
 
 struct State {
     phase: Phase,
     state_epoch: i32,
-    /// The requests that wait until records are given back.
+    /// The requests waiting for records to be released.
     readers: Vec<Arc<Signal>>,
 }
 
@@ -33,16 +33,16 @@ impl State {
     }
 }
 
-/// A partition as one share group reads it.
+/// One share group's state for one partition.
 pub struct Held {
     /// The group and the topic partition.
     pub key: Key,
     /// The underlying partition.
     pub partition: Arc<Partition>,
-    /// The epoch that this node leads it in.
+    /// The leader epoch in which this node leads the partition.
     pub epoch: LeaderEpoch,
     state: Mutex<State>,
-    /// When a lock may run out; the end of time for none.
+    /// The earliest time a lock may expire; `u64::MAX` if there is none.
     deadline: AtomicU64,
 }
 
@@ -56,17 +56,17 @@ impl Held {
         Arc::ptr_eq(&self.partition, partition) && self.epoch == epoch
     }
 
-    /// Whether this node still leads the partition as it did when this was read.
+    /// Returns whether this node still leads the partition in the epoch in which the state was loaded.
     pub(super) fn is_led(&self) -> bool {
         self.partition.check_epoch(self.epoch).is_ok()
     }
 
-    /// When a lock may run out.
+    /// Returns the earliest time a lock may expire.
     pub(super) fn deadline(&self) -> Option<Monotonic> {
         Some(Monotonic(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
     }
 
-    /// Tells `signal` once when records are given back.
+    /// Notifies `signal` once, when records are next released.
     pub fn watch(&self, signal: &Arc<Signal>) {
         let mut state = self.state.lock();
         if !state.readers.iter().any(|known| Arc::ptr_eq(known, signal)) {
@@ -79,11 +79,11 @@ impl Held {
         self.state.lock().readers.retain(|known| !Arc::ptr_eq(known, signal));
     }
 
-    /// Looks at the partition, or changes it; `None` while it is being read. When `change` says that others may take
-    /// records that they could not take before, they are woken.
+    /// Runs `change` on the share partition. Returns `None` while it is loading. If `change` reports that more records
+    /// can be acquired, waiting requests are woken.
     ///
     /// # Errors
-    /// Why it cannot be read.
+    /// Returns the reason the share partition was closed.
     pub fn with<T>(
         &self,
         coordinators: &Coordinators,
@@ -131,13 +131,13 @@ impl Held {
         }
     }
 
-    /// A member has gone.
+    /// Releases the records acquired by a member that has left.
     pub(super) fn release(self: &Arc<Self>, coordinators: &Arc<Coordinators>, member: &str) {
         let limits = coordinators.shares.settings(&coordinators.context.image(), &self.key.group).limits;
         self.give_back(coordinators, |share| share.release(&limits, member));
     }
 
-    /// Gives back what was held for too long.
+    /// Releases the records whose acquisition locks have expired.
     pub(super) fn expire(self: &Arc<Self>, coordinators: &Arc<Coordinators>, now: Monotonic) {
         let limits = coordinators.shares.settings(&coordinators.context.image(), &self.key.group).limits;
         if let Some(write) = self.give_back(coordinators, |share| share.expire(now, &limits)) {
@@ -146,7 +146,7 @@ impl Held {
         }
     }
 
-    /// Records that are given back count as such at once, whether the share coordinator hears of it or not.
+    /// Releases records. The release takes effect immediately, whether or not the share coordinator persists it.
     fn give_back(
         self: &Arc<Self>,
         coordinators: &Arc<Coordinators>,
@@ -164,12 +164,12 @@ impl Held {
     }
 }
 
-/// Lets the share coordinator tell what it knows of a partition, and opens it.
+/// Reads a share partition's state from the share coordinator and opens it.
 pub(super) async fn load(coordinators: Arc<Coordinators>, held: Arc<Held>) {
     match read(&coordinators, &held).await {
         Ok((state_epoch, share)) => {
             let limits = coordinators.shares.settings(&coordinators.context.image(), &held.key.group).limits;
-            // The last leader may not have come to them.
+            // The previous leader may not have written these dead-letter records.
             let dying = share.dying(&limits);
             held.open(state_epoch, share);
             coordinators.shares.letters.add(&coordinators, &held, dying);
@@ -187,8 +187,9 @@ async fn read(coordinators: &Arc<Coordinators>, held: &Held) -> Result<(i32, Sha
         return Err(persister::mismatch());
     };
     let start = if start == NO_START {
-        // Written down at once: else a group whose members come back later, or to another leader, would begin at the
-        // end again, and miss what came in between. Kafka writes it with the first acknowledgement.
+        // Persist the start offset immediately. Otherwise a group whose members return later, or to another leader,
+        // would start at the log end again and skip the records in between. Kafka persists it with the first
+        // acknowledgement.
         let start = first_offset(coordinators, held)?;
         let written =
             Written { state_epoch, leader_epoch: held.epoch.0, start, complete_count: 0, batches: Vec::new() };
@@ -204,7 +205,7 @@ async fn read(coordinators: &Arc<Coordinators>, held: &Held) -> Result<(i32, Sha
     Ok((state_epoch, share))
 }
 
-/// Where a group begins that has read nothing (`share.auto.offset.reset`).
+/// Returns the start offset for a group that has not consumed anything (`share.auto.offset.reset`).
 fn first_offset(coordinators: &Coordinators, held: &Held) -> Result<i64, Refusal> {
     let settings = coordinators.shares.settings(&coordinators.context.image(), &held.key.group);
     let latest = || held.partition.latest(held.epoch, settings.isolation).map(|found| found.offset);
@@ -219,15 +220,16 @@ fn first_offset(coordinators: &Coordinators, held: &Held) -> Result<i64, Refusal
     }
 }
 
-/// Writes down what a member has decided, and tells the partition what became of it.
+/// Persists a member's acknowledgements and applies the outcome to the share partition.
 ///
 /// # Errors
-/// What the member is told. Its decision does not count then.
+/// Returns the error to send to the member. The acknowledgements then have no effect.
 pub async fn persist(coordinators: &Arc<Coordinators>, held: &Arc<Held>, write: Write) -> Result<(), Refusal> {
     let written = persister::ask(coordinators, &held.key, &Ask::Write(held.written(&write))).await;
     let settings = coordinators.shares.settings(&coordinators.context.image(), &held.key.group);
     let now = coordinators.context.clock.monotonic();
-    // Closed in the meantime, it has nothing to settle. Where keys keep their order, what is done with frees its key.
+    // A share partition closed in the meantime has nothing to complete. With key ordering, a finished record unblocks
+    // its key.
     let _closed = held.with(coordinators, |share| {
         let is_free = share.settle(now, &settings.limits, &write, written.is_ok());
         ((), is_free || settings.keeps_order)
@@ -245,7 +247,7 @@ pub async fn persist(coordinators: &Arc<Coordinators>, held: &Arc<Held>, write: 
     })
 }
 
-/// The refusals of the share coordinator as clients are told of them, as in Kafka.
+/// Maps a share coordinator error to the error sent to clients, as Kafka does.
 fn understood(refusal: Refusal) -> Refusal {
     let code = match refusal.code {
         ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress => {

@@ -1,4 +1,4 @@
-//! The way to the share coordinator, on this node or another. Group coordinators and leaders of partitions go it.
+//! Client for the share coordinator, on this node or another. Used by group coordinators and partition leaders.
 
 use crate::Coordinators;
 use crate::coordinators::{Answer, Hosted, ShareCoordinator};
@@ -13,25 +13,25 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::{ErrorCode, NodeId, Refusal};
 
-/// How long a coordinator on another node may take.
+/// The request timeout for a coordinator on another node.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a coordinator that moves is looked for.
+/// How long to keep retrying while the coordinator moves.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Between two looks for it.
+/// The backoff between retries.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The versions in which another node is asked.
+/// The API versions used for requests to other nodes.
 const VERSION: i16 = 0;
 const WRITE_VERSION: i16 = 1;
 const SUMMARY_VERSION: i16 = 1;
 
-/// A question about one partition of one group.
+/// A share coordinator request for one partition of one group.
 #[derive(Clone, Debug)]
 pub enum Ask {
     /// InitializeShareGroupState.
     Initialize(Initial),
     /// ReadShareGroupState.
     Read {
-        /// The epoch of the leader that reads.
+        /// The leader epoch of the requesting leader.
         leader_epoch: i32,
     },
     /// WriteShareGroupState.
@@ -42,10 +42,10 @@ pub enum Ask {
     Delete,
 }
 
-/// Asks the share coordinator, and looks for it while it moves.
+/// Sends a request to the share coordinator, retrying while it moves.
 ///
 /// # Errors
-/// What it refuses, or why there is no answer.
+/// Returns the coordinator's error, or the reason there was no response.
 pub async fn ask(coordinators: &Arc<Coordinators>, key: &Key, ask: &Ask) -> Result<Reply, Refusal> {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -58,10 +58,10 @@ pub async fn ask(coordinators: &Arc<Coordinators>, key: &Key, ask: &Ask) -> Resu
     }
 }
 
-/// Where a group is in a partition, unless the coordinator moves.
+/// Reads a group's state summary for a partition, without retrying if the coordinator moves.
 ///
 /// # Errors
-/// As [`ask`].
+/// Same as [`ask`].
 pub(crate) async fn ask_summary(coordinators: &Arc<Coordinators>, key: &Key) -> Result<Reply, Refusal> {
     ask_once(coordinators, key, &Ask::Summary).await
 }
@@ -78,12 +78,12 @@ pub fn gone() -> Refusal {
     Refusal::new(ErrorCode::NotCoordinator, "the share coordinator moved while the request was pending")
 }
 
-/// A coordinator that says something else than it was asked broke an invariant.
+/// Returns the error for a response that does not match its request, which violates an invariant.
 pub fn mismatch() -> Refusal {
     Refusal::new(ErrorCode::UnknownServerError, "the share coordinator returned the response to another request")
 }
 
-/// Where the share coordinator of a partition is; `None` for this node.
+/// Returns the address of a partition's share coordinator, or `None` if it is this node.
 fn coordinator(coordinators: &Coordinators, key: &Key) -> Result<Option<Address>, Refusal> {
     let image = coordinators.context.image();
     let index = ShareCoordinator::shard_of(&image, &key.to_string())?;
@@ -98,10 +98,10 @@ fn coordinator(coordinators: &Coordinators, key: &Key) -> Result<Option<Address>
     })
 }
 
-/// Asks the shard of this node.
+/// Submits a request to the local shard.
 ///
 /// # Errors
-/// When it is not here, or is being loaded.
+/// Fails if the shard is not on this node or is still loading.
 pub fn ask_here(coordinators: &Coordinators, key: &Key, ask: &Ask) -> Result<Answer<ShareStates>, Refusal> {
     let index = ShareCoordinator::shard_of(&coordinators.context.image(), &key.to_string())?;
     coordinators.share_states.ask(index, |states, now, ticket, effects| match ask {
@@ -113,8 +113,8 @@ pub fn ask_here(coordinators: &Coordinators, key: &Key, ask: &Ask) -> Result<Ans
     })
 }
 
-/// Tells the share coordinator something that nobody waits for. If it does not get there, a record is delivered once
-/// more than it was counted.
+/// Writes to the share coordinator without waiting for the result. If the write is lost, a record is delivered once
+/// more than its delivery count shows.
 pub fn send(coordinators: &Arc<Coordinators>, key: &Key, written: Written) {
     let lost = |why: &dyn std::fmt::Display| tracing::debug!(share = %key, %why, "failed to persist a change of acquisition locks");
     match coordinator(coordinators, key) {

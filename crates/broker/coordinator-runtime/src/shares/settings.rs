@@ -1,5 +1,5 @@
-//! The settings of a share group that a partition's leader heeds: the group's own, brought into the broker's bounds, or
-//! the broker's.
+//! The share group settings that a partition leader applies: the group's own, clamped to the broker's bounds, or else
+//! the broker's defaults.
 
 use super::dead_letters::Target;
 use config::NodeConfig;
@@ -7,10 +7,10 @@ use metadata::MetadataImage;
 use partition::partition::Isolation;
 use share_coordinator::Limits;
 
-/// The type of a group's configs among all that have some.
+/// The config resource type for groups.
 pub(super) const GROUP_CONFIGS: i8 = 32;
 
-/// A default, and the bounds that a group's own value is brought into.
+/// A default, and the bounds to which a group's own value is clamped.
 #[derive(Clone, Copy, Debug)]
 struct Bounded {
     default: i32,
@@ -33,16 +33,16 @@ impl Bounded {
     }
 }
 
-/// Where a group begins that has read nothing.
+/// The start position for a group that has not consumed anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reset {
     Latest,
     Earliest,
-    /// So long ago, ms.
+    /// This many milliseconds before now (`by_duration`).
     Ago(i64),
 }
 
-/// The settings in force of one group.
+/// The effective settings of one group.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The limits on locks, deliveries and in-flight records.
@@ -50,13 +50,13 @@ pub struct Settings {
     /// `share.isolation.level`.
     pub isolation: Isolation,
     pub(crate) reset: Reset,
-    /// Whether each key keeps its order.
+    /// Whether records with the same key are delivered in order.
     pub keeps_order: bool,
-    /// Where its dead letters go, if it keeps some.
+    /// The group's dead-letter topic, if it has one.
     pub(crate) letters: Option<Target>,
 }
 
-/// The broker's settings.
+/// The broker's defaults and bounds.
 #[derive(Clone, Copy, Debug)]
 pub struct Defaults {
     lock_ms: Bounded,
@@ -114,7 +114,7 @@ impl Defaults {
                 _ => {}
             }
         }
-        // Before level 2 there are none.
+        // Dead-letter topics require `share.version` 2.
         let topic = topic.filter(|_| image.feature(metadata::SHARE_VERSION) >= 2);
         settings.letters = topic.map(|topic| Target { topic: topic.into(), copies });
         settings.limits.has_dead_letters = settings.letters.is_some();

@@ -1,10 +1,10 @@
-//! How fast a cleaner works: it rests as long as it has worked, so that it takes half of a core at most. It never
-//! reads and writes more than `log.cleaner.io.max.bytes.per.second`.
+//! Log cleaner throttling. The cleaner sleeps as long as it has worked, so it uses at most half a core. Its I/O never
+//! exceeds `log.cleaner.io.max.bytes.per.second`.
 //!
-//! It computes only while no other thread wants the core: else a producer's answer waits for a turn of the cleaner's at
-//! each of the threads that it takes, and its p99 is nearly three times as long. At the disk it counts like others, for
-//! they may wait for what the file system holds meanwhile. So it does for a while after it
-//! has waited for a core too long.
+//! It computes at idle priority. Otherwise a produce response would wait for one of the cleaner's time slices on each
+//! thread that it passes through, which nearly triples its p99 latency. For disk I/O the cleaner runs at normal
+//! priority, because other threads may be waiting for file system locks that it holds. It also runs at normal priority
+//! for a while after it has been starved of CPU.
 
 use super::Thread;
 use crate::ReplicaManager;
@@ -13,27 +13,27 @@ use std::cell::Cell;
 use std::time::Duration;
 use types::{Clock, Monotonic};
 
-/// The longest rest. Longer work was mostly waiting for the disk, which is a rest for the cores.
+/// The maximum sleep. Work that took longer was mostly waiting for the disk, which leaves the cores free anyway.
 const REST_MAX: Duration = Duration::from_millis(20);
-/// How long a cleaner with a bounded rate waits at a time.
+/// The maximum single sleep of a rate-limited cleaner.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A stretch of computing that took longer had to wait for a core.
+/// A compute phase that takes longer than this is assumed to have been starved of CPU.
 const STRETCH_MAX: Duration = Duration::from_millis(50);
-/// Stretches after such a one in which the cleaner counts like others.
+/// The number of compute phases run at normal priority after starvation.
 const HURRIED: u32 = 16;
 
-/// The pace of one cleaning.
+/// The throttle for one compaction run.
 pub(super) struct Paced<'a> {
     clock: &'a dyn Clock,
     thread: Thread<'a>,
     bytes_per_second: f64,
     began: Monotonic,
     bytes: Cell<u64>,
-    /// When the last rest ended.
+    /// When the last sleep ended.
     rested: Cell<Monotonic>,
-    /// Since when it computes in spare time only.
+    /// When the thread last switched to idle priority; `None` at normal priority.
     spare_since: Cell<Option<Monotonic>>,
-    /// Stretches that are left until it does so again.
+    /// The number of compute phases left before returning to idle priority.
     hurried: Cell<u32>,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Paced<'a> {
         }
     }
 
-    /// Waits after `bytes` more were read or written.
+    /// Throttles after `bytes` more were read or written.
     fn keep(&self, bytes: u64) {
         self.bytes.set(self.bytes.get() + bytes);
         let worked = self.clock.monotonic().since(self.rested.get());
@@ -113,7 +113,7 @@ mod tests {
     use test_util::ManualClock;
     use types::Clock;
 
-    /// How long a pace waits altogether when each of these stretches of work, in milliseconds, handles 1,000 bytes.
+    /// Returns the total sleep time when each work phase, given in milliseconds, processes 1,000 bytes.
     fn waited_ms(bytes_per_second: f64, work_ms: &[u64]) -> u128 {
         let (clock, waited) = (ManualClock::default(), Cell::new(Duration::ZERO));
         let pause = |time: Duration| {
@@ -130,19 +130,19 @@ mod tests {
     }
 
     #[test]
-    fn a_cleaner_rests_as_long_as_it_works() {
+    fn cleaner_sleeps_as_long_as_it_works() {
         assert_eq!(waited_ms(f64::MAX, &[3, 7, 0]), 10);
         assert_eq!(waited_ms(f64::MAX, &[500]), REST_MAX.as_millis(), "that was the disk");
     }
 
     #[test]
-    fn a_bounded_rate_is_kept() {
+    fn cleaner_respects_io_rate_limit() {
         // 3,000 bytes at 250 a second take 12 s, of which 0.3 s are work.
         assert_eq!(waited_ms(250.0, &[100, 100, 100]), 11_700);
     }
 
     #[test]
-    fn nothing_waits_once_the_node_stops() {
+    fn cleaner_does_not_sleep_after_shutdown() {
         let (clock, asked) = (ManualClock::default(), Cell::new(0));
         let pause = |_| {
             asked.set(asked.get() + 1);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cleaner_computes_in_spare_time_unless_it_gets_none() {
+    fn cleaner_runs_at_idle_priority_unless_starved() {
         let (clock, told) = (ManualClock::default(), RefCell::new(Vec::new()));
         let in_spare_time = |only| told.borrow_mut().push(only);
         let pace = Paced::within(&clock, Thread { pause: &|_| true, in_spare_time: &in_spare_time }, f64::MAX);

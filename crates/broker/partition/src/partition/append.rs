@@ -1,4 +1,4 @@
-//! Appending to a partition: the checks of a produced batch, and who asks for its commit.
+//! Appending to a partition: checking produced batches and requesting their commit.
 
 use super::{Event, Partition, Queued, State, offline, wake};
 use config::CompressionType;
@@ -9,14 +9,14 @@ use record::{Codec, Compression, DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy, Ti
 use std::sync::Arc;
 use types::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
 
-/// Says where the commit of records appended with acks=all is asked for.
+/// Specifies who requests the commit of records appended with acks=all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Asks {
     /// The append itself.
     Append,
-    /// Its caller, when it has appended everything that it has: see [`super::CommitGroup`].
+    /// The caller, once it has appended all its batches: see [`super::CommitGroup`].
     Caller,
-    /// As [`Asks::Caller`], and the caller also asks for the write of records with acks=1: see
+    /// Like [`Asks::Caller`], but the caller also requests the write of records with acks=1: see
     /// [`Partition::write_out`].
     CallerWhoWrites,
 }
@@ -24,13 +24,13 @@ pub(super) enum Asks {
 /// A batch that was appended.
 #[derive(Clone, Copy, Debug)]
 pub struct Written {
-    /// Its place in the log.
+    /// The batch's position in the log.
     pub appended: Appended,
-    /// The records whose commit confirms it to a producer with acks=all; `None` when they are committed.
+    /// The records that must be committed to acknowledge the batch with acks=all; `None` if they already are.
     pub awaited: Option<Awaited>,
-    /// Records before it are not committed yet.
+    /// Whether earlier records are still uncommitted.
     pub is_queued: bool,
-    /// The log's last batches are not in its file yet.
+    /// Whether the log's last batches are still buffered and not yet in its file.
     pub is_buffered: bool,
 }
 
@@ -44,7 +44,7 @@ impl Written {
 }
 
 impl Partition {
-    /// The rules that a produced batch is checked against.
+    /// Returns the rules that a produced batch is validated against.
     pub fn produce_policy(&self, now: Timestamp) -> ProducePolicy {
         let config = self.config.load();
         ProducePolicy {
@@ -64,22 +64,22 @@ impl Partition {
         }
     }
 
-    /// The most that one record of a compressed batch may take when decompressed, in bytes.
+    /// Returns the maximum decompressed size of one record in a compressed batch, in bytes.
     pub fn decompressed_bytes_max(&self) -> usize {
         self.config.load().decompressed_bytes_max
     }
 
-    /// Whether keys and values have to name schemas here.
+    /// Returns whether keys and values, respectively, must reference a schema.
     pub fn wants_schemas(&self) -> (bool, bool) {
         let config = self.config.load();
         (config.keys_have_schemas, config.values_have_schemas)
     }
 
-    /// Whether the coordinator of a transaction has to be asked before it may write here; `None` when it has written
-    /// before. Clients of KIP-890 give each transaction `own_epoch`.
+    /// Returns `Some` if the transaction must be verified with its coordinator before it may write here, or `None` if
+    /// it has written before. `own_epoch` is true for KIP-890 clients, which use a new epoch for each transaction.
     ///
     /// # Errors
-    /// When another node leads, and INVALID_PRODUCER_EPOCH when the producer was fenced.
+    /// Fails if another node is the leader, and with INVALID_PRODUCER_EPOCH if the producer was fenced.
     pub fn new_transaction(
         &self,
         (id, epoch): Transaction,
@@ -90,29 +90,29 @@ impl Partition {
         Ok(state.log.producers().new_transaction(id, epoch, own_epoch)?)
     }
 
-    /// As [`Partition::new_transaction`], when the coordinator has agreed to `new` before.
+    /// Checks a transaction like [`Partition::new_transaction`], after the coordinator has verified `new`.
     ///
     /// # Errors
-    /// INVALID_TXN_STATE when the transaction has ended since.
+    /// Returns INVALID_TXN_STATE if the transaction has ended since.
     pub fn admit_transaction(&self, (id, epoch): Transaction, new: Option<NewTransaction>) -> Result<(), Refusal> {
         let state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         Ok(state.log.producers().admit(id, epoch, new)?)
     }
 
-    /// Whether a marker of a coordinator's shard has to be written; see [`Partition::append_marker`].
+    /// Returns whether a coordinator shard must write this marker; see [`Partition::append_marker`].
     ///
     /// # Errors
-    /// As there.
+    /// Fails if the marker has a stale producer or coordinator epoch.
     pub fn needs_marker(&self, end: TransactionEnd, raised: bool) -> Result<bool, Refusal> {
         let (id, epoch) = end.transaction;
         let state = self.lock();
         Ok(state.log.producers().check_marker(id, epoch, end.coordinator_epoch, raised)?)
     }
 
-    /// Appends a producer's validated batch, unless the disk is nearly full. With acks=all nothing is committed before
-    /// the caller waits for it: [`Partition::wait_committed`]. The first batch of a transaction needs a `new` that its
-    /// coordinator has agreed to.
+    /// Appends a producer's validated batch, unless the disk is nearly full. With acks=all, nothing is committed until
+    /// the caller calls [`Partition::wait_committed`]. The first batch of a transaction requires a `new` that its
+    /// coordinator has verified.
     pub fn append_produced(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
@@ -123,13 +123,13 @@ impl Partition {
         self.append_for_producer(batch, acks, Asks::Caller, new, now)
     }
 
-    /// As [`Partition::append_produced`] with acks=all, and requests the commit itself.
+    /// Appends like [`Partition::append_produced`] with acks=all, and also requests the commit.
     pub fn append_and_commit(self: &Arc<Self>, batch: &ValidBatch<'_>, now: Timestamp) -> Result<Written, Refusal> {
         self.append_for_producer(batch, -1, Asks::Append, None, now)
     }
 
-    /// As [`Partition::append_produced`] with acks=1, of a batch that more are about to follow. When it
-    /// [`Written::is_buffered`], it must not be confirmed before [`Partition::write_out`].
+    /// Appends like [`Partition::append_produced`] with acks=1, when more batches are about to follow. If
+    /// [`Written::is_buffered`] is set, the batch must not be acknowledged before [`Partition::write_out`].
     pub fn append_followed(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
@@ -142,8 +142,8 @@ impl Partition {
     /// Writes the buffered batches to the log's file.
     ///
     /// # Errors
-    /// KAFKA_STORAGE_ERROR when this write or an earlier one has failed; the log dir goes offline then. Also when the
-    /// partition was removed with its buffer.
+    /// Returns KAFKA_STORAGE_ERROR if this write or an earlier one failed, and the log directory goes offline. Also
+    /// fails if the partition was deleted along with its buffer.
     pub fn write_out(&self) -> Result<(), Refusal> {
         let mut state = self.lock();
         state.check_exists()?;
@@ -174,10 +174,11 @@ impl Partition {
         self.append(batch, acks, asks, check, now)
     }
 
-    /// Ends a transaction here. `None` when the log says so already; else the records that have to be committed.
+    /// Appends a transaction marker, unless the log already has it. Returns the records that still have to be
+    /// committed, if any.
     ///
     /// # Errors
-    /// As for a producer with acks=all, and when the marker is of an older producer or coordinator.
+    /// Fails like a produce with acks=all, and if the marker has a stale producer or coordinator epoch.
     pub fn append_marker(
         self: &Arc<Self>,
         end: TransactionEnd,
@@ -198,14 +199,14 @@ impl Partition {
         }
     }
 
-    /// The end of the log, while not all of it is committed.
+    /// Returns the log end, if part of the log is uncommitted.
     fn uncommitted_end(&self) -> Option<Awaited> {
         let state = self.lock();
         let awaited = Awaited { end: state.log.log_end(), epoch: state.replica.leader().1 };
         (awaited.end > state.replica.high_watermark()).then_some(awaited)
     }
 
-    /// Appends a validated batch, unless `check` refuses.
+    /// Appends a validated batch, unless `check` rejects it.
     pub(super) fn append(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
@@ -226,7 +227,7 @@ impl Partition {
             return Err(Refusal::new(ErrorCode::RecordListTooLarge, why));
         }
         let (_, epoch) = state.replica.leader();
-        // Under `pagecache` a record counts as soon as it is appended, so it has to be in the file by then.
+        // With `pagecache` durability a record counts as soon as it is appended, so it must be in the file by then.
         let appended = match (acks == -1 || asks == Asks::CallerWhoWrites) && state.replica.is_fsync() {
             true => state.log.append_buffered(now, batch, epoch),
             false => state.log.append(now, batch, epoch),
@@ -246,7 +247,7 @@ impl Partition {
             return Ok(Written::new(appended, epoch, &state));
         }
         let end = state.log.log_end();
-        // An observer of the partition looks at its high watermark after an append of its own.
+        // The observer is not notified here: it reads the high watermark after each of its own appends.
         let mut woken = if state.replica.on_appended(end) { state.woken() } else { Vec::new() };
         if !state.is_gathering() {
             woken.extend(state.followers());
@@ -264,7 +265,8 @@ impl Partition {
         Ok(written)
     }
 
-    /// Appends a batch of the node's own and returns the new end of the log. Refused as a producer's with acks=all.
+    /// Appends a batch that the node itself produced and returns the new log end offset. Fails like a produce with
+    /// acks=all.
     pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, Refusal> {
         let written = self.append(&internal(bytes)?, -1, Asks::Append, |_| Ok(()), now)?;
         Ok(written.appended.last_offset.plus(1))
@@ -277,7 +279,7 @@ fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, Refusal> {
     })
 }
 
-/// The batch that ends a transaction.
+/// Builds the control batch that ends a transaction.
 pub fn end_batch(end: TransactionEnd, now: Timestamp) -> Vec<u8> {
     let marker = EndTxnMarker { coordinator_epoch: end.coordinator_epoch };
     let record = match end.outcome {
@@ -292,7 +294,7 @@ pub(super) fn append_refusal(error: AppendError) -> Refusal {
     match error {
         AppendError::Offline(error) => offline(&error),
         AppendError::Producer(refusal) => refusal.into(),
-        // R32: a retry must not be told UNKNOWN_SERVER_ERROR, upon which clients begin their sequences anew.
+        // A retry must not get UNKNOWN_SERVER_ERROR, which makes clients reset their sequence numbers.
         damaged @ AppendError::Damaged(_) => Refusal::new(ErrorCode::KafkaStorageError, damaged.to_string()),
         other => Refusal::new(ErrorCode::UnknownServerError, other.to_string()),
     }

@@ -1,4 +1,4 @@
-//! Compaction of a partition's log: what may be cleaned, and when the new segments count.
+//! Compaction of a partition's log: which segments may be cleaned, and when the new segments take effect.
 
 use super::{Partition, State};
 use partition_log::{CleanedSegment, CleaningPlan, Deletion, Dirt, DiskError, ReadError};
@@ -32,7 +32,7 @@ impl Partition {
         (self.config.load().compact || self.is_tiered()) && self.lock().has_unsynced_closed_segment()
     }
 
-    /// How much there is to compact, if it is worth while.
+    /// Returns how much of the log is dirty, if compaction is worthwhile.
     pub(crate) fn dirt(&self, now: Timestamp) -> Option<Dirt> {
         if !self.config.load().compact || self.is_uncleanable() {
             return None;
@@ -42,20 +42,20 @@ impl Partition {
         if state.deleted { None } else { state.log.dirt(now, bound).ok().flatten() }
     }
 
-    /// The plan of a cleaning, when there is something to clean.
+    /// Returns a compaction plan, if there is anything to compact.
     pub(crate) fn plan_cleaning(&self, now: Timestamp) -> Result<Option<CleaningPlan>, ReadError> {
         let mut state = self.lock();
         let bound = self.cleaning_bound(&state);
         if state.deleted { Ok(None) } else { state.log.plan_cleaning(now, bound) }
     }
 
-    /// Whether files that a plan names may be gone: with the topic, by retention, or because the log was cut.
+    /// Returns whether the plan's files may have been removed by topic deletion, retention or truncation.
     pub(crate) fn has_left(&self, plan: &CleaningPlan) -> bool {
         let state = self.lock();
         state.deleted || state.log.has_left(plan)
     }
 
-    /// Puts a cleaned segment into its place; `None` when the log has changed since the plan.
+    /// Swaps in a cleaned segment. Returns `None` if the log has changed since the plan was made.
     pub(crate) fn take_cleaned(
         &self,
         plan: &CleaningPlan,
@@ -65,17 +65,17 @@ impl Partition {
         if state.deleted { Ok(None) } else { state.log.take_cleaned(plan, segment) }
     }
 
-    /// All below `offset` is compacted.
+    /// Records that the log is compacted below `offset`.
     pub(crate) fn set_compacted_to(&self, offset: Offset) {
         self.lock().log.set_compacted_to(offset);
     }
 
-    /// The log is damaged, and is not looked at by the cleaner again.
+    /// Marks the log as corrupt, so that the cleaner skips it from now on.
     pub(crate) fn set_uncleanable(&self) {
         self.is_uncleanable.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the cleaner has found the log damaged.
+    /// Returns whether the cleaner has found the log to be corrupt.
     pub fn is_uncleanable(&self) -> bool {
         self.is_uncleanable.load(Ordering::Relaxed)
     }

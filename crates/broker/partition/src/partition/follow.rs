@@ -1,4 +1,4 @@
-//! Copying from the leader: what a follower appends, and where it cuts its log.
+//! The follower side of replication: appending the leader's batches and truncating the log.
 
 use super::append::append_refusal;
 use super::{Partition, Queued, offline, wake};
@@ -8,23 +8,24 @@ use record::{BatchHeader, Batches};
 use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
 
-/// Where a follower stands in its log.
+/// A follower's fetch position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copied {
-    /// The offset that it asks for next: under fsync the first that is not on disk, unless it is catching up.
+    /// The next offset to fetch. With fsync durability this is the first offset not on disk, unless the follower is
+    /// catching up.
     pub next: Offset,
-    /// The end of its log.
+    /// The log end offset.
     pub log_end: Offset,
-    /// The epoch of its last record; [`LeaderEpoch::NONE`] when there is none.
+    /// The leader epoch of the last record; [`LeaderEpoch::NONE`] if there is none.
     pub last_epoch: LeaderEpoch,
-    /// The epoch that it follows in.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The first offset that it has.
+    /// The log start offset.
     pub log_start: Offset,
 }
 
 impl Partition {
-    /// Where this replica stands, if it follows another.
+    /// Returns this replica's fetch position, if it is a follower.
     pub fn copied(&self) -> Option<Copied> {
         let state = self.lock();
         if state.replica.leads() || state.deleted || state.log.offline().is_some() {
@@ -42,16 +43,16 @@ impl Partition {
         })
     }
 
-    /// Whether it has records that a commit is still to make durable.
+    /// Returns whether the log has records that a commit has yet to make durable.
     pub fn awaits_sync(&self) -> bool {
         self.lock().replica.awaits_sync()
     }
 
-    /// Appends what the leader of `epoch` has answered: whole batches, which may be followed by a part of one. Returns
-    /// whether there was anything.
+    /// Appends the records fetched from the leader of `epoch`: complete batches, possibly followed by a partial one.
+    /// Returns whether anything was appended.
     ///
     /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER when the answer is of an epoch that is over, and those of the disk.
+    /// Returns NOT_LEADER_OR_FOLLOWER if the response is from a stale epoch, or a storage error.
     pub fn append_copied(
         self: &Arc<Self>,
         epoch: LeaderEpoch,
@@ -74,11 +75,11 @@ impl Partition {
         let end = state.log.log_end();
         state.replica.on_appended(end);
         let woken = if state.replica.on_answered(high_watermark) { state.woken() } else { Vec::new() };
-        // Records that the leader has deleted go here too.
+        // Delete the records that the leader has deleted.
         let start = log_start.min(state.replica.high_watermark());
         state.wanted_start = state.wanted_start.max(start);
-        // The copier asks for a commit itself, unless it is catching up. Then the commit begins here, at once: small
-        // rounds keep the disk free for others.
+        // The replica fetcher requests the commit itself, unless it is catching up. In that case the commit starts
+        // here, immediately: small commits keep the disk available for others.
         let enqueues = state.replica.fetch_from() == end && state.queue(Queued::Now) == Queued::Now;
         drop(state);
         if enqueues {
@@ -88,12 +89,13 @@ impl Partition {
         Ok(end > before)
     }
 
-    /// The first half of a cut to where this log parts from the leader's: `shared` is the newest epoch that both may
-    /// have, and where it ends in the leader's log. Returns where the cut is to be, which after an unclean election
-    /// may be below the log start. The checkpoint of the recovery point has to be written before [`Partition::cut`].
+    /// Prepares to truncate the log at the point where it diverges from the leader's. `shared` is the latest epoch that
+    /// both may have, with its end offset in the leader's log. Returns the truncation offset, which after an unclean
+    /// election may be below the log start offset. The recovery point checkpoint must be written before calling
+    /// [`Partition::cut`].
     ///
     /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER when this was said in an epoch that is over.
+    /// Returns NOT_LEADER_OR_FOLLOWER if `epoch` is stale.
     pub fn prepare_cut(&self, epoch: LeaderEpoch, shared: (LeaderEpoch, Offset)) -> Result<Offset, Refusal> {
         let mut state = self.lock();
         state.check_follows(epoch)?;
@@ -106,10 +108,10 @@ impl Partition {
         Ok(to)
     }
 
-    /// The second half: cuts the log to end at `to`, and makes what is left durable.
+    /// Completes a truncation: truncates the log to `to` and makes the remainder durable.
     ///
     /// # Errors
-    /// As [`Partition::prepare_cut`], and those of the disk.
+    /// Returns the errors of [`Partition::prepare_cut`], or a storage error.
     pub fn cut(&self, epoch: LeaderEpoch, to: Offset) -> Result<(), Refusal> {
         let mut state = self.lock();
         state.check_follows(epoch)?;
@@ -126,11 +128,11 @@ impl Partition {
         Ok(())
     }
 
-    /// Empties the log and begins again at `start`, where the leader's log begins by now. The checkpoint of the
-    /// recovery point has to say nothing of it.
+    /// Truncates the log fully and restarts it at `start`, the leader's current log start offset. The recovery point
+    /// checkpoint must not cover any of this log.
     ///
     /// # Errors
-    /// As [`Partition::cut`].
+    /// Same as [`Partition::cut`].
     pub fn begin_at(&self, epoch: LeaderEpoch, start: Offset) -> Result<(), Refusal> {
         let mut state = self.lock();
         state.check_follows(epoch)?;
@@ -163,10 +165,11 @@ impl Partition {
     }
 }
 
-/// Appends batches of another log with their offsets: of a leader's, or of the log that moves to another log dir. A
-/// last batch that is cut off is left out.
+/// Appends batches from another log, preserving their offsets. The source is the leader's log, or a log that is moving
+/// to another log directory. A trailing partial batch is ignored.
 ///
-/// DeleteRecords may have put the other log's start within a batch. An empty log then begins before its start.
+/// DeleteRecords may have put the source's log start offset inside a batch. An empty log then begins before its start
+/// offset.
 pub(super) fn append_batches(log: &mut Log, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
     let is_empty = log.log_start() >= log.log_end();
     let first = Batches::new(bytes).next().and_then(Result::ok).map(|batch| batch.header);
@@ -177,13 +180,14 @@ pub(super) fn append_batches(log: &mut Log, now: Timestamp, bytes: &[u8]) -> Res
     log.append_with_gaps(now, &bytes[..whole_len(bytes)])
 }
 
-/// Bytes of the whole batches that `bytes` begin with.
+/// Returns the total size of the complete batches at the start of `bytes`.
 pub(super) fn whole_len(bytes: &[u8]) -> usize {
     Batches::new(bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum()
 }
 
 impl super::State {
-    /// An answer of an earlier epoch says nothing of this one (R06).
+    /// Checks that this replica is a follower in `epoch`. A response from an earlier epoch does not apply to the
+    /// current one.
     pub(super) fn check_follows(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
         self.check_exists()?;
         if let Some(error) = self.log.offline() {

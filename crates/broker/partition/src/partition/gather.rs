@@ -1,6 +1,6 @@
-//! A leader's holds: see [`Gathering`]. While one lasts the partition does not join the committer's queue, and
-//! followers get nothing above the high watermark. The committer's reminder ends a hold at its time. If the committer
-//! is busy with a slow sync, the next fetch of a follower does.
+//! Commit batching delays on the leader: see [`Gathering`]. During a delay the partition is not queued with the
+//! committer, and followers receive nothing above the high watermark. The committer's timer ends the delay. If the
+//! committer is busy with a slow sync, a follower's next fetch ends it instead.
 
 use super::{Partition, Queued, Signal, State, wake};
 use log_dirs::Commit;
@@ -9,14 +9,15 @@ use std::sync::Arc;
 use types::Monotonic;
 
 impl State {
-    /// Whether new records are held back.
+    /// Returns whether new records are being held back.
     pub(super) fn is_gathering(&self) -> bool {
         self.gathering.as_ref().is_some_and(|gathering| gathering.holds())
     }
 }
 
 impl Partition {
-    /// A request has begun to wait for a commit. Returns the followers to be woken if it ends a hold.
+    /// Records that a request has started waiting for a commit. Returns the followers to wake if this ends a batching
+    /// delay.
     pub(super) fn gather_request(&self, state: &mut State) -> Vec<Arc<Signal>> {
         let waiting = state.commits.len();
         let Some(gathering) = &mut state.gathering else { return Vec::new() };
@@ -29,7 +30,7 @@ impl Partition {
         Vec::new()
     }
 
-    /// Begins to gather the next round, if some of the requests that `waited` were just answered.
+    /// Starts batching the next commit, if some of the `waited` requests were just completed.
     pub(super) fn gather_next(self: &Arc<Self>, state: &mut State, waited: usize) {
         let is_answered = state.commits.len() < waited;
         if !is_answered || (state.gathering.is_none() && waited < 2) {
@@ -46,7 +47,7 @@ impl Partition {
         }
     }
 
-    /// Ends a hold whose time was over `at`.
+    /// Ends a batching delay that has expired by `at`.
     pub(super) fn end_gathering(self: &Arc<Self>, at: Monotonic) {
         let mut state = self.lock();
         let waiting = state.commits.len();

@@ -1,5 +1,5 @@
-//! The move of a partition to another log dir of its node (KIP-113): what is read for the copy, and the moment in which
-//! the copy takes the log's place.
+//! Moving a partition to another log directory on its node (KIP-113): reading batches for the future log, and swapping
+//! it in.
 
 use super::append::append_refusal;
 use super::follow::{append_batches, whole_len};
@@ -10,27 +10,28 @@ use record::Batches;
 use std::sync::Arc;
 use types::{ErrorCode, Offset, Refusal, Timestamp, Uuid};
 
-/// Bytes that are copied while the partition waits. More of them are copied before.
+/// The maximum number of bytes copied while the partition is locked. Anything more is copied beforehand.
 pub const REST_BYTES_MAX: usize = 256 << 10;
 
-/// Whole batches for a copy, or none.
+/// Zero or more complete batches for a future log.
 pub struct Piece {
     pub bytes: Vec<u8>,
-    /// Where the first one begins, and the last one ends.
+    /// The base offset of the first batch. The next field is the end offset of the last.
     pub from: Offset,
     pub to: Offset,
-    /// No committed record follows. A piece can be small without that: it ends with its segment.
+    /// Whether no committed record follows. A chunk can be small without being the last, because it ends at a segment
+    /// boundary.
     pub is_last: bool,
 }
 
-/// Why a partition was not moved.
+/// The reason a partition was not moved.
 #[derive(Debug)]
 pub enum NotMoved {
-    /// There is too much that the copy lacks, or the log starts elsewhere by now: later.
+    /// The future log is too far behind, or the log start offset has changed. Retry later.
     NotYet,
-    /// The copy has what the log has lost, or the partition is gone.
+    /// The future log contains records that the log has lost, or the partition is gone.
     Useless,
-    /// The log dir that it was to move to has failed.
+    /// The destination log directory failed.
     Failed(DiskError),
 }
 
@@ -39,22 +40,22 @@ impl Partition {
         std::ptr::eq(Arc::as_ptr(&self.home.load().committer), committer)
     }
 
-    /// The settings and the start of the log, for its copy.
+    /// Returns the log config and log start offset for the future log.
     pub(crate) fn for_copy(&self) -> (Arc<LogConfig>, Offset) {
         let state = self.lock();
         (Arc::clone(state.log.shared_config()), state.log.log_start())
     }
 
-    /// The producers that a copy cannot learn of if it begins at `from`.
+    /// Returns the producer state that a future log starting at `from` cannot rebuild from its own batches.
     pub(crate) fn producers_before(&self, from: Offset) -> ProducerStates {
         self.lock().log.producers().before(from)
     }
 
-    /// The next batches for a copy that has the log up to `from`; `None` for a new one. Only those that are committed:
-    /// the rest may still be cut off. Nothing when the copy has all of that.
+    /// Reads the next batches for a future log that ends at `from` (`None` for a new one). Only committed batches are
+    /// returned, because the rest may still be truncated. The result is empty if the future log has them all.
     ///
     /// # Errors
-    /// When the copy is useless: the log was cut, or has lost records that the copy lacks.
+    /// Fails if the future log is unusable: the log was truncated, or has lost records that the future log lacks.
     pub(crate) fn read_for_copy(&self, from: Option<Offset>, bytes_max: usize) -> Result<Piece, Refusal> {
         let mut state = self.lock();
         state.check_exists()?;
@@ -73,11 +74,11 @@ impl Partition {
         Ok(piece)
     }
 
-    /// Lets `copy`, in the log dir `to`, take the log's place. The rest that it lacks is copied while the partition
-    /// waits. `exchange` gives the copy's folder the partition's name, for good, and takes it from the log's own.
-    /// `log_start` is the start that the checkpoint of `to` has.
+    /// Replaces the log with `copy`, the future log in log directory `to`. The remaining records are copied while the
+    /// partition is locked. `exchange` durably gives the partition's name to the future log's directory and takes it
+    /// from the old one. `log_start` is the log start offset in the checkpoint of `to`.
     ///
-    /// Returns the files that the old log had open, and for how long they are to be kept, in milliseconds.
+    /// Returns the old log's open files and how long to retain them, in milliseconds.
     pub(crate) fn move_to(
         self: &Arc<Self>,
         (home, to): (Arc<Home>, &LogDirHandle),
@@ -128,15 +129,15 @@ impl Partition {
     }
 }
 
-/// Appends a piece to a copy.
+/// Appends a chunk to a future log.
 ///
 /// # Errors
-/// Those of its disk, after which it is useless.
+/// Returns a storage error, after which the future log is unusable.
 pub fn append_piece(copy: &mut Log, now: Timestamp, piece: &Piece) -> Result<(), Refusal> {
     append_batches(copy, now, &piece.bytes).map_err(append_refusal)
 }
 
-/// The whole batches of what was read from `at` on, of a log that is committed up to `upper`.
+/// Returns the complete batches in `bytes`, which were read at offset `at` from a log committed up to `upper`.
 fn whole(mut bytes: Vec<u8>, at: Offset, upper: Offset) -> Piece {
     bytes.truncate(whole_len(&bytes));
     let mut batches = Batches::new(&bytes).map_while(Result::ok);

@@ -1,4 +1,4 @@
-//! Reading: batches by offset, offsets by time, ends of epochs.
+//! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
 use super::{Event, Isolation, Moved, Partition, State, offline};
 use partition_log::{ReadError, Slice, TxnEntry};
@@ -7,14 +7,14 @@ use replication::Follower;
 use std::sync::Arc;
 use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, Timestamp, TopicPartition, Uuid};
 
-/// A fetch's question to one partition.
+/// The fetch parameters for one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
     /// The first offset to read.
     pub offset: Offset,
     /// The maximum number of bytes to return.
     pub bytes_max: usize,
-    /// The first batch comes whole, whatever its size (KIP-74).
+    /// Whether the first batch is returned in full even if it exceeds the limit (KIP-74).
     pub at_least_one: bool,
     /// The offset that bounds the read: log end, high watermark or last stable offset.
     pub isolation: Isolation,
@@ -22,13 +22,13 @@ pub struct ReadRequest {
     pub current_leader_epoch: LeaderEpoch,
     /// The epoch of the reader's last batch, to detect divergence (KIP-595).
     pub last_fetched_epoch: LeaderEpoch,
-    /// The follower that asks, when, and where its log starts; `None` for a consumer.
+    /// The fetching follower, the fetch time and the follower's log start offset; `None` for a consumer.
     pub follower: Option<(Follower, Monotonic, Offset)>,
-    /// Only the leader answers. Consumers that know of KIP-392 read from any replica.
+    /// Whether only the leader may serve the read. Consumers that support KIP-392 can read from any replica.
     pub from_leader: bool,
 }
 
-/// The partition's answer to a fetch.
+/// The fetch result for one partition.
 #[derive(Debug)]
 pub struct ReadOutcome {
     /// The offset below which records are committed.
@@ -39,24 +39,24 @@ pub struct ReadOutcome {
     pub log_start: Offset,
     /// The batches, as a range of a segment.
     pub slice: Option<Slice>,
-    /// The records that are asked for are in tiered storage only: they have to be fetched from there.
+    /// Whether the requested records exist only in tiered storage and must be fetched from there.
     pub is_tiered: bool,
-    /// Records that were fetched from there.
+    /// The records fetched from tiered storage.
     pub fetched: Option<Records>,
-    /// The offset is that of a record that was written and is not on disk yet, so that it cannot be shown.
+    /// Whether the record at the fetch offset is written but not yet on disk, and so not yet visible.
     pub awaits_sync: bool,
     /// The aborted transactions in that range, for `read_committed` readers.
     pub aborted: Option<Vec<TxnEntry>>,
-    /// Where the reader's log departs from this one: an epoch and its end.
+    /// The epoch and end offset at which the reader's log diverges from this one.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// The follower that asks has what it needs to be in sync, and is not.
+    /// Whether the fetching follower has caught up but is not in the ISR.
     pub may_join: bool,
-    /// A replica that the consumer should read from instead.
+    /// The preferred read replica for the consumer.
     pub nearer: Option<NodeId>,
 }
 
 impl ReadOutcome {
-    /// Bytes of batches.
+    /// Returns the size of the batches in bytes.
     #[expect(clippy::len_without_is_empty, reason = "callers only add the length to a byte budget")]
     pub fn len(&self) -> usize {
         match (&self.slice, &self.fetched) {
@@ -81,8 +81,8 @@ impl State {
         }
     }
 
-    /// Whether the partition serves a client that knows it in this epoch. A failed log dir comes first, as in Kafka: it
-    /// is why the partition has lost its leader.
+    /// Checks that the partition can serve a client with this leader epoch. An offline log directory is reported first,
+    /// as in Kafka, because it is the reason the partition lost its leader.
     pub(super) fn check(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
         self.check_exists()?;
         match self.log.offline() {
@@ -91,14 +91,14 @@ impl State {
         }?;
         if self.awaits_tiers() {
             let why = "the partition's disk is empty, and it is not known yet what tiered storage holds";
-            // Java's consumers end upon LEADER_NOT_AVAILABLE, and ask again after this.
+            // Java consumers fail on LEADER_NOT_AVAILABLE, but retry on this error.
             return Err(Refusal::new(ErrorCode::KafkaStorageError, why));
         }
         Ok(())
     }
 
-    /// As [`State::check`], where it does not matter who leads. A replica that nobody leads serves nothing: what it has
-    /// may be of no log any more.
+    /// Checks like [`State::check`], but also accepts a follower. A leaderless replica serves nothing, because its
+    /// records may no longer be part of the log.
     fn check_replica(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
         if self.replica.leader().0 == NodeId::NONE {
             return self.check(epoch);
@@ -110,7 +110,7 @@ impl State {
         }
     }
 
-    /// A follower asks from `offset` on, so that it has all before.
+    /// Records that a follower fetched from `offset` and therefore has all earlier records.
     fn fetched_by(&mut self, (follower, now, start): (Follower, Monotonic, Offset), offset: Offset) -> Moved {
         let before = self.replica.high_watermark();
         self.replica.on_fetched(now, follower, offset);
@@ -145,7 +145,7 @@ impl State {
         Ok(())
     }
 
-    /// OFFSET_NOT_AVAILABLE until the leader's own epoch is committed (R45).
+    /// Returns OFFSET_NOT_AVAILABLE until the high watermark reaches the start of the leader's epoch.
     fn check_available(&self, isolation: Isolation) -> Result<(), Refusal> {
         if isolation != Isolation::LogEnd && self.replica.epoch_start() > self.replica.high_watermark() {
             let why = "the high watermark has not reached the start of the leader's epoch yet";
@@ -163,7 +163,7 @@ pub(super) fn read_refusal(error: ReadError) -> Refusal {
     }
 }
 
-/// A place in the log; `None` when no record matches.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct FoundOffset {
     /// The record's timestamp.
@@ -174,7 +174,7 @@ pub struct FoundOffset {
     pub epoch: Option<LeaderEpoch>,
 }
 
-/// The state of one partition as its node sees it.
+/// A snapshot of one partition's state on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionView {
     /// Topic and index.
@@ -183,23 +183,23 @@ pub struct PartitionView {
     pub topic_id: Uuid,
     /// The first offset that can be read.
     pub log_start: Offset,
-    /// The end of what readers of transactions see.
+    /// The last stable offset, which bounds `read_committed` consumers.
     pub last_stable: Offset,
-    /// The end of what readers see.
+    /// The high watermark, which bounds all consumers.
     pub high_watermark: Offset,
-    /// The leader epoch of the record before the high watermark; `None` when that is deleted.
+    /// The leader epoch of the record before the high watermark; `None` if that record is deleted.
     pub committed_epoch: Option<LeaderEpoch>,
     /// The offset that the next record gets.
     pub log_end: Offset,
-    /// Up to where the log is on disk.
+    /// The offset below which the log is on disk.
     pub recovery_point: Offset,
-    /// Whether its log dir has failed.
+    /// Whether the partition's log directory has failed.
     pub is_offline: bool,
-    /// Whether this node leads it.
+    /// Whether this node is the leader.
     pub leads: bool,
-    /// The newest epoch of a leader that this node knows.
+    /// The latest leader epoch that this node knows.
     pub leader_epoch: LeaderEpoch,
-    /// The newest change of its leader or ISR that this node knows.
+    /// The latest partition epoch that this node knows. It increases with every leader or ISR change.
     pub partition_epoch: i32,
     /// The end of the records that a commit has made durable.
     pub durable_end: Offset,
@@ -208,7 +208,7 @@ pub struct PartitionView {
 }
 
 impl Partition {
-    /// Its offsets, as an onlooker sees them.
+    /// Returns a snapshot of the partition's state.
     pub fn view(&self, topic_id: Uuid) -> PartitionView {
         let state = self.lock();
         let last_committed =
@@ -231,16 +231,17 @@ impl Partition {
         }
     }
 
-    /// The high watermark while `epoch` is the leader's. In a later epoch other records may have the same offsets.
+    /// Returns the high watermark if `epoch` is still the leader epoch. In a later epoch, other records may have the
+    /// same offsets.
     pub fn high_watermark_in(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let state = self.lock();
         (state.replica.leader().1 == epoch).then(|| state.replica.high_watermark())
     }
 
-    /// The offsets between which groups read.
+    /// Returns the offset range that consumer groups can read.
     ///
     /// # Errors
-    /// When another node leads.
+    /// Fails if another node is the leader.
     pub fn readable_range(&self) -> Result<consumer_lag::Log, Refusal> {
         let state = self.lock();
         state.check(LeaderEpoch::NONE)?;
@@ -248,12 +249,13 @@ impl Partition {
         Ok(consumer_lag::Log { start, stable_end, end: state.replica.high_watermark().0 })
     }
 
-    /// Whether offsets may hold nothing to read: markers and aborted records, or what compaction has left out.
+    /// Returns whether some offsets may have no consumable record, because of transaction markers, aborted records or
+    /// compaction.
     pub fn may_have_gaps(&self) -> bool {
         self.config.load().compact || self.lock().log.producers().has_transactions()
     }
 
-    /// The batches that a fetch may see.
+    /// Reads the batches that a fetch may see.
     pub fn read(self: &Arc<Self>, request: &ReadRequest) -> Result<ReadOutcome, Refusal> {
         let mut state = self.lock();
         match request.from_leader {
@@ -267,7 +269,7 @@ impl Partition {
             return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
         }
         let diverging = if request.last_fetched_epoch.0 >= 0 { diverging(&state, request)? } else { None };
-        // R06: the offset shows a follower's progress only if its log is a prefix of this one.
+        // The fetch offset counts as follower progress only if the follower's log is a prefix of this one.
         let is_prefix = diverging.is_none() && request.offset <= state.log.log_end();
         let waited = state.commits.len();
         let moved = match request.follower.filter(|_| is_prefix) {
@@ -304,15 +306,15 @@ impl Partition {
         read.map(|()| outcome)
     }
 
-    /// The end of the log while records before it still have to be synced; `None` when all that the topic's durability
-    /// asks for is on disk.
+    /// Returns the log end if records before it still have to be synced, or `None` if everything that the topic's
+    /// durability requires is on disk.
     pub fn unsynced_end(&self) -> Option<Awaited> {
         let state = self.lock();
         let (_, epoch) = state.replica.leader();
         state.replica.awaits_sync().then(|| Awaited { end: state.log.log_end(), epoch })
     }
 
-    /// Bytes from the batch that holds `from` on, for the node itself; the last batch may be cut off.
+    /// Reads bytes for internal use, starting at the batch that contains `from`. The last batch may be partial.
     pub fn read_own(&self, from: Offset, bytes_max: usize) -> Result<Vec<u8>, Refusal> {
         let mut state = self.lock();
         state.check_exists()?;
@@ -324,17 +326,17 @@ impl Partition {
         state.log.read_slice(&slice).map_err(|error| offline(&error))
     }
 
-    /// The replicas in sync that have the record at `offset`, beside this leader.
+    /// Returns the in-sync followers that have the record at `offset`.
     pub fn readable_from(&self, offset: Offset) -> Vec<NodeId> {
         self.lock().replica.readable_from(offset).collect()
     }
 
-    /// Checks that this node leads in the epoch that the client believes in.
+    /// Checks that this node is the leader in the client's leader epoch.
     pub fn check_epoch(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
         self.lock().check(epoch)
     }
 
-    /// The end of what can be read.
+    /// Returns the latest offset for the given isolation level.
     pub fn latest(&self, epoch: LeaderEpoch, isolation: Isolation) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
@@ -343,7 +345,7 @@ impl Partition {
         Ok(FoundOffset { timestamp: Timestamp::NONE, offset: state.bound(isolation).0, epoch: Some(leader_epoch) })
     }
 
-    /// The start of the log.
+    /// Returns the log start offset.
     pub fn earliest(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
@@ -353,7 +355,7 @@ impl Partition {
         Ok(FoundOffset { timestamp: Timestamp::NONE, offset: start.0, epoch })
     }
 
-    /// The record with the largest timestamp, if it can be read.
+    /// Returns the record with the largest timestamp, if it is visible.
     pub fn at_max_timestamp(&self, epoch: LeaderEpoch, isolation: Isolation) -> Result<Option<FoundOffset>, Refusal> {
         let mut state = self.lock();
         state.check(epoch)?;
@@ -361,7 +363,7 @@ impl Partition {
         readable(&state, isolation, found)
     }
 
-    /// The first record at or after `time`, if it can be read.
+    /// Returns the first record at or after `time`, if it is visible.
     pub fn at_or_after(
         &self,
         time: Timestamp,
@@ -374,7 +376,7 @@ impl Partition {
         readable(&state, isolation, found)
     }
 
-    /// The largest epoch that is at most `asked`, and where it ended.
+    /// Returns the largest epoch that is at most `asked`, and its end offset.
     pub fn epoch_end(
         &self,
         believed: LeaderEpoch,
@@ -386,7 +388,7 @@ impl Partition {
     }
 }
 
-/// Where the log of a reader that last saw an epoch departs from this one (KIP-595).
+/// Returns where the reader's log diverges from this one, based on its last fetched epoch (KIP-595).
 fn diverging(state: &State, request: &ReadRequest) -> Result<Option<(LeaderEpoch, Offset)>, Refusal> {
     let asked = request.last_fetched_epoch;
     match state.log.epochs().end_of(asked, state.log.log_end()) {

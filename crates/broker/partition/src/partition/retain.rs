@@ -1,4 +1,4 @@
-//! Records that a partition gives up: by DeleteRecords and by retention.
+//! Deleting a partition's records, by DeleteRecords and by retention.
 
 use super::{Event, Partition, Signal, wake};
 use partition_log::{Deletion, OffsetCheckpoint, ReadError};
@@ -6,8 +6,8 @@ use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Timestamp};
 
 impl Partition {
-    /// Wants the log start moved up to `before`, or to the high watermark, and says where to. It moves once its
-    /// checkpoint is written.
+    /// Requests that the log start offset advance to `before`, or to the high watermark if `None`, and returns the
+    /// target. The offset advances once its checkpoint is written.
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, Refusal> {
         let mut state = self.lock();
         state.check(LeaderEpoch::NONE)?;
@@ -25,11 +25,11 @@ impl Partition {
         Ok(wanted)
     }
 
-    /// The low watermark, if all replicas in sync have deleted what is before `start`. Otherwise `signal` is told when
-    /// one of them has.
+    /// Returns the low watermark if all in-sync replicas have deleted the records before `start`. Otherwise `signal` is
+    /// notified when one of them has.
     ///
     /// # Errors
-    /// When this node leads no more, or the topic is deleted.
+    /// Fails if this node is no longer the leader or the topic is deleted.
     pub fn wait_deleted(&self, start: Offset, signal: &Arc<Signal>) -> Result<Option<Offset>, Refusal> {
         let mut state = self.lock();
         state.check(LeaderEpoch::NONE)?;
@@ -40,17 +40,17 @@ impl Partition {
         Ok(reached)
     }
 
-    /// Whether the leader's log starts later than this one, which is to follow.
+    /// Returns whether this log's start offset has yet to advance to the leader's.
     pub fn wants_start(&self) -> bool {
         let state = self.lock();
         state.wanted_start > state.log.log_start() && state.log.offline().is_none() && !state.deleted
     }
 
-    /// The log start of `checkpoint` is on disk: segments that lie below it go.
+    /// Applies the log start offset in `checkpoint`, which is now on disk, and drops the segments below it.
     pub(crate) fn log_start_kept(&self, dir: usize, checkpoint: &OffsetCheckpoint) -> Option<Deletion> {
         let start = checkpoint.0.get(&self.tp).copied()?;
         let mut state = self.lock();
-        // In another log dir by now, that one's checkpoint counts.
+        // If the partition has moved to another log directory, that directory's checkpoint applies.
         if state.log.offline().is_some() || state.deleted || self.dir() != dir {
             return None;
         }
@@ -69,7 +69,7 @@ impl Partition {
         })
     }
 
-    /// Drops what retention no longer keeps, forgets idle producers.
+    /// Applies retention and expires idle producers.
     pub fn maintain(&self, now: Monotonic, wall: Timestamp) -> Option<Deletion> {
         let mut state = self.lock();
         if state.log.offline().is_some() || state.deleted {

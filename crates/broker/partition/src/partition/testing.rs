@@ -1,4 +1,4 @@
-//! Partitions on a disk in memory, for the tests of this crate and of those above it.
+//! Partitions on an in-memory disk, for the tests of this crate and its dependents.
 
 use crate::partition::{Home, Partition, log_config};
 use config::TopicConfig;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use telemetry::ReplicaMetrics;
 use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
 
-/// A partition of topic `t` that this node leads, on a disk in memory.
+/// Creates a partition of topic `t` that this node leads, on an in-memory disk.
 pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("a valid fixture"));
     let options = LogOptions {
@@ -37,7 +37,7 @@ pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -
     partition
 }
 
-/// The controller elects a leader in an epoch, of so many replicas, so many of them in sync.
+/// Simulates a leader election with the given epoch, replica count and ISR size.
 pub(crate) fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
     let decision = Decision {
         leader: NodeId(leader),
@@ -49,7 +49,8 @@ pub(crate) fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replic
     partition.follow(Monotonic(0), &decision, &ReplicaMetrics::default());
 }
 
-/// Node 2 takes over without any of this log's records, and commits one of its own, which this replica copies.
+/// Makes node 2 the leader without any of this log's records. It commits one record of its own, which this replica
+/// replicates.
 pub fn replace_log(partition: &Arc<Partition>) {
     let epoch = LeaderEpoch(1);
     elect(partition, 2, epoch.0, (2, 2));
@@ -61,7 +62,8 @@ pub fn replace_log(partition: &Arc<Partition>) {
     partition.append_copied(epoch, &copied, Offset(1), Offset::ZERO, Timestamp(0)).expect("a valid fixture");
 }
 
-/// Runs the committer until its queue is empty, failing all partitions of the dir with it, as a log dir's handle does.
+/// Runs the committer until its queue is empty. A commit failure fails all partitions, as a log directory's handle
+/// does.
 pub fn settle(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
     committer.close();
     committer.run(&|tickets| commit(disk, Path::new("/d"), None, tickets).map(drop), &|error| {

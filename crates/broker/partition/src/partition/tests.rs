@@ -22,7 +22,7 @@ fn use_page_cache(partition: &Arc<Partition>) {
 }
 
 #[test]
-fn r32_what_an_idempotent_producer_is_told_never_makes_it_begin_its_sequences_anew() {
+fn append_errors_never_reset_idempotent_producer_sequences() {
     use super::append::append_refusal;
     use partition_log::{AppendError, ProducerRefusal};
     let damaged = || AppendError::Damaged(record::BatchError::InvalidLength(-1));
@@ -38,13 +38,13 @@ fn r32_what_an_idempotent_producer_is_told_never_makes_it_begin_its_sequences_an
     assert_eq!(append_refusal(damaged()).code, ErrorCode::KafkaStorageError);
 }
 
-/// All records below an offset, as the first leader wrote them.
+/// Returns the records below offset `end`, as written by the first leader.
 fn below(end: i64) -> Awaited {
     Awaited { end: Offset(end), epoch: LeaderEpoch(0) }
 }
 
 #[test]
-fn a_batch_is_confirmed_only_while_it_is_the_one_that_its_leader_wrote() {
+fn batch_is_acknowledged_only_if_it_survives_leader_change() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -61,7 +61,7 @@ fn a_batch_is_confirmed_only_while_it_is_the_one_that_its_leader_wrote() {
 }
 
 #[test]
-fn a_deletion_of_records_that_were_cut_off_does_not_hit_those_in_their_place() {
+fn delete_records_before_truncation_spares_replacement_records() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -74,7 +74,7 @@ fn a_deletion_of_records_that_were_cut_off_does_not_hit_those_in_their_place() {
 }
 
 #[test]
-fn r21_a_failed_append_takes_every_partition_of_the_log_dir_offline() {
+fn failed_append_takes_all_partitions_in_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -82,7 +82,7 @@ fn r21_a_failed_append_takes_every_partition_of_the_log_dir_offline() {
     disk.fail_after(Some(0));
     let refused = all[0].append_internal(&batch(), Timestamp(0)).unwrap_err();
     assert_eq!(refused.code, ErrorCode::KafkaStorageError);
-    // The disk works again, but what it lost in between nobody knows.
+    // The disk works again, but it is unknown what it lost in the meantime.
     disk.fail_after(None);
     settle(&disk, &committer, &all);
     for partition in &all {
@@ -93,7 +93,7 @@ fn r21_a_failed_append_takes_every_partition_of_the_log_dir_offline() {
 }
 
 #[test]
-fn r25_what_a_failed_sync_was_to_make_durable_is_never_visible() {
+fn records_of_failed_sync_never_become_visible() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -110,7 +110,7 @@ fn r25_what_a_failed_sync_was_to_make_durable_is_never_visible() {
 }
 
 #[test]
-fn deleted_records_stay_until_the_new_start_is_written() {
+fn deleted_records_remain_until_log_start_is_checkpointed() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -119,7 +119,7 @@ fn deleted_records_stay_until_the_new_start_is_written() {
     assert_eq!(all[0].delete_records(Some(Offset(1))).unwrap_err().code, ErrorCode::OffsetOutOfRange);
     settle(&disk, &committer, &all);
     assert_eq!(all[0].delete_records(Some(Offset(1))).unwrap(), Offset(1));
-    // A crash here would find the old start, so nobody is shown the new one.
+    // A crash here would restore the old log start offset, so the new one is not visible yet.
     assert_eq!(all[0].log_start_offset(), Offset::ZERO);
     assert_eq!(all[0].checkpoints().log_start, Offset(1));
     let kept = all[0].log_start_kept(0, &OffsetCheckpoint(BTreeMap::from([(all[0].tp.clone(), Offset(1))])));
@@ -127,10 +127,10 @@ fn deleted_records_stay_until_the_new_start_is_written() {
     assert_eq!(all[0].log_start_offset(), Offset(1));
 }
 
-/// Records of long ago are copied into a topic that keeps them: each look of the housekeeping would end a segment, were
-/// it to go by the clock.
+/// Old records are copied into a topic that retains them. If rolling went by the wall clock, every maintenance pass
+/// would roll a segment.
 #[test]
-fn housekeeping_ends_no_segment_because_its_records_are_old() {
+fn maintenance_does_not_roll_segment_for_old_timestamps() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -145,7 +145,7 @@ fn housekeeping_ends_no_segment_because_its_records_are_old() {
 }
 
 #[test]
-fn a_batch_that_no_segment_can_hold_is_refused() {
+fn batch_larger_than_segment_is_rejected() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -153,7 +153,7 @@ fn a_batch_that_no_segment_can_hold_is_refused() {
     let small = BTreeMap::from([("segment.bytes".to_owned(), (1 << 20).to_string())]);
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &small).unwrap());
     partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
-    // Beside its value a record of that size takes 11 bytes, and its batch 61.
+    // In addition to its value, a record of this size takes 11 bytes, and its batch 61.
     for (size, outcome) in [((1 << 20) - 71, Err(ErrorCode::RecordListTooLarge)), ((1 << 20) - 72, Ok(Offset(1)))] {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { value: Some(&vec![0; size]), ..NewRecord::default() });
@@ -162,7 +162,7 @@ fn a_batch_that_no_segment_can_hold_is_refused() {
     }
 }
 
-/// One round of the committer, if there is one to do.
+/// Runs one group commit, if one is pending.
 fn round(disk: &FaultyMemDisk, committer: &Committer) -> bool {
     let Some(mut round) = committer.begin() else { return false };
     round.sync(&|tickets| commit(disk, Path::new("/d"), None, tickets).map(drop));
@@ -171,7 +171,7 @@ fn round(disk: &FaultyMemDisk, committer: &Committer) -> bool {
 }
 
 #[test]
-fn what_acks_1_wrote_is_committed_once_somebody_waits_for_it_or_the_bound_is_reached() {
+fn acks_1_records_commit_when_awaited_or_at_lag_bound() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let clock = Arc::new(ManualClock::default());
@@ -186,7 +186,7 @@ fn what_acks_1_wrote_is_committed_once_somebody_waits_for_it_or_the_bound_is_rea
     clock.advance(LAG_MS_MAX.unsigned_abs());
     assert!(round(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(1));
-    // A reader that waits before or after the append, and a producer that waits for all.
+    // Cover a consumer that waits before or after the append, and a producer with acks=all.
     append(0);
     partition.watch(&Arc::default(), Event::Visible);
     assert!(round(&disk, &committer));
@@ -200,14 +200,14 @@ fn what_acks_1_wrote_is_committed_once_somebody_waits_for_it_or_the_bound_is_rea
     assert!(round(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(5));
     clock.advance(LAG_MS_MAX.unsigned_abs());
-    // Its place among those that nobody waits for is a leftover, and costs no sync.
+    // The partition's entry in the deferred queue is stale and costs no sync.
     let before = disk.operations();
     round(&disk, &committer);
     assert_eq!(disk.operations(), before);
 }
 
 #[test]
-fn durability_of_a_topic_may_change_while_it_is_written() {
+fn topic_durability_can_change_during_writes() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -234,7 +234,7 @@ fn durability_of_a_topic_may_change_while_it_is_written() {
 }
 
 #[test]
-fn min_insync_replicas_asks_for_no_more_replicas_than_there_are() {
+fn min_insync_replicas_is_capped_at_replication_factor() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -258,7 +258,7 @@ fn min_insync_replicas_asks_for_no_more_replicas_than_there_are() {
 }
 
 #[test]
-fn a_request_to_many_partitions_is_committed_in_one_round_and_woken_once() {
+fn multi_partition_request_uses_one_commit_and_one_wakeup() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -290,7 +290,7 @@ fn a_request_to_many_partitions_is_committed_in_one_round_and_woken_once() {
 }
 
 #[test]
-fn a_signal_is_fulfilled_only_when_all_have_told_and_none_has_doubted() {
+fn signal_is_fulfilled_only_when_all_notify_without_doubt() {
     let signal = Signal::default();
     signal.expect(2);
     signal.tell();
@@ -302,7 +302,7 @@ fn a_signal_is_fulfilled_only_when_all_have_told_and_none_has_doubted() {
 }
 
 #[test]
-fn a_signal_wakes_when_the_last_has_told() {
+fn signal_wakes_on_last_expected_notification() {
     let (signal, mut cx) = (Signal::default(), Context::from_waker(Waker::noop()));
     let mut woken = || std::pin::pin!(signal.notified()).poll(&mut cx).is_ready();
     signal.tell();
@@ -317,14 +317,14 @@ fn a_signal_wakes_when_the_last_has_told() {
     assert!(woken(), "and whoever tells after that");
 }
 
-/// A partition with one committed record, whose topic is deleted and whose folder is put away; a handler holds it
-/// still.
+/// Returns a partition with one committed record whose topic is deleted and whose directory is renamed, as a handler
+/// might still hold it.
 fn deleted(disk: &FaultyMemDisk, committer: &Arc<Committer>) -> Arc<Partition> {
     disk.create_dir(Path::new("/d")).unwrap();
     let old = partition(disk, committer, 0);
     old.append_internal(&batch(), Timestamp(0)).unwrap();
     assert!(round(disk, committer));
-    // At rest, or others' segments were wanted more.
+    // The log is idle, or its files were closed in favor of other segments.
     old.release_files();
     let _files = old.delete();
     disk.rename(Path::new("/d/t-0"), Path::new("/d/t-0.x-delete")).unwrap();
@@ -332,7 +332,7 @@ fn deleted(disk: &FaultyMemDisk, committer: &Arc<Committer>) -> Arc<Partition> {
 }
 
 #[test]
-fn r30_a_produce_that_comes_late_to_a_deleted_topic_is_refused_and_its_log_dir_is_none_the_worse() {
+fn late_produce_to_deleted_topic_does_not_fail_log_dir() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let old = deleted(&disk, &committer);
@@ -344,7 +344,7 @@ fn r30_a_produce_that_comes_late_to_a_deleted_topic_is_refused_and_its_log_dir_i
 }
 
 #[test]
-fn r30_a_produce_that_comes_late_does_not_write_into_the_new_topic_of_the_name() {
+fn late_produce_does_not_write_to_recreated_topic() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let old = deleted(&disk, &committer);
@@ -365,7 +365,7 @@ fn r30_a_produce_that_comes_late_does_not_write_into_the_new_topic_of_the_name()
 }
 
 #[test]
-fn r30_who_reads_a_deleted_topic_late_is_refused_and_sees_nothing_of_the_new_one() {
+fn late_read_of_deleted_topic_does_not_see_recreated_topic() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let old = deleted(&disk, &committer);
@@ -388,7 +388,7 @@ fn r30_who_reads_a_deleted_topic_late_is_refused_and_sees_nothing_of_the_new_one
 }
 
 #[test]
-fn a_failed_log_dir_is_told_of_before_the_leader_that_its_partitions_lost() {
+fn offline_log_dir_is_reported_before_missing_leader() {
     let disk = FaultyMemDisk::new(1);
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let partition = partition(&disk, &committer, 0);
@@ -399,10 +399,10 @@ fn a_failed_log_dir_is_told_of_before_the_leader_that_its_partitions_lost() {
     assert_eq!(refused.code, ErrorCode::KafkaStorageError);
 }
 
-/// DeleteRecords may move the leader's log start into a batch, which a new replica then gets whole. So does a copy in
-/// another log dir.
+/// DeleteRecords may move the leader's log start offset into a batch, which a new replica then receives in full. So
+/// does a future log in another log directory.
 #[test]
-fn r13_a_replica_begins_within_a_batch() {
+fn replica_can_start_inside_a_batch() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -423,7 +423,8 @@ fn r13_a_replica_begins_within_a_batch() {
     drop(group);
     assert!(round(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(9));
-    // A move to another log dir began while there was nothing to copy. That log dir went offline upon this batch.
+    // A move to another log directory started while there was nothing to copy. This batch used to take that directory
+    // offline.
     let other = self::partition(&disk, &committer, 1);
     let copy = &mut other.lock().log;
     copy.truncate_fully(nothing.from).unwrap();
@@ -432,9 +433,9 @@ fn r13_a_replica_begins_within_a_batch() {
     assert_eq!((copy.log_start(), copy.log_end()), (start, Offset(9)));
 }
 
-/// A copier asks for the commit of what it has appended only while it still copies the partition.
+/// A replica fetcher requests the commit of its appends only while it still replicates the partition.
 #[test]
-fn a_follower_that_is_elected_commits_what_it_has_just_copied() {
+fn elected_follower_commits_just_replicated_records() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
@@ -449,9 +450,9 @@ fn a_follower_that_is_elected_commits_what_it_has_just_copied() {
     assert_eq!(partition.high_watermark(), Offset(1));
 }
 
-/// There the append itself moves the high watermark. Each transaction used to be remembered until a restart.
+/// In this case the append itself advances the high watermark. Every transaction used to be retained until a restart.
 #[test]
-fn a_single_pagecache_replica_forgets_transactions_that_have_ended() {
+fn single_pagecache_replica_forgets_completed_transactions() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let partition = partition(&disk, &Arc::new(Committer::new(Arc::new(ManualClock::default()))), 0);

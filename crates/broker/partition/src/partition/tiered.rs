@@ -1,5 +1,5 @@
-//! A partition whose older records are in tiered storage: what its leader may copy and delete, and what of the log is
-//! there.
+//! A partition whose older records are in tiered storage: what its leader may upload and delete, and which part of the
+//! log is remote.
 
 use super::{FoundOffset, Partition, State};
 use config::Origin;
@@ -8,8 +8,8 @@ use remote_log::{Lineage, LocalLog, LocalSegment, Policy, RemoteLog};
 use types::{LeaderEpoch, Offset, Refusal, Timestamp};
 
 impl State {
-    /// Whether nobody may write before it is known what tiered storage holds. The first record of another leader ends
-    /// the wait.
+    /// Returns whether writes are blocked until the contents of tiered storage are known. The first record from another
+    /// leader ends the wait.
     pub(super) fn awaits_tiers(&self) -> bool {
         self.awaits_tiers && self.log.log_end() == Offset::ZERO
     }
@@ -25,26 +25,26 @@ impl Partition {
         self.latest_tiered(types::LeaderEpoch::NONE).map_or(Offset::ZERO, |found| Offset(found.offset + 1))
     }
 
-    /// Whether the topic is tiered.
+    /// Returns whether the topic is tiered.
     pub fn is_tiered(&self) -> bool {
         self.config.load().tiers.is_some()
     }
 
-    /// The deleted topic that this one brings back. The published metadata cannot tell: a partition is served before
-    /// they name its topic.
+    /// Returns the deleted topic that this one restores. The published metadata cannot be used for this, because a
+    /// partition is served before the metadata lists its topic.
     pub fn origin(&self) -> Option<Origin> {
         self.config.load().tiers?.origin
     }
 
-    /// Whether tiering was switched off for the topic, with the word that its copies are to be deleted.
+    /// Returns whether tiering was disabled for the topic with deletion of its remote segments requested.
     pub fn gives_tiers_up(&self) -> bool {
         self.config.load().deletes_tiers
     }
 
-    /// The log and its topic's settings for tiered storage, if this node leads the partition.
+    /// Returns the local log and the topic's tiering policy, if this node leads the partition.
     ///
     /// # Errors
-    /// Disk errors; damage.
+    /// Fails on disk errors or corruption.
     pub fn for_tiers(&self) -> Result<Option<(LocalLog, Policy)>, ReadError> {
         let config = self.config.load();
         let Some(tiers) = config.tiers else { return Ok(None) };
@@ -52,8 +52,8 @@ impl Partition {
         if !state.replica.leads() || state.deleted || state.log.offline().is_some() {
             return Ok(None);
         }
-        // A copy is for good, and so has to be all that it holds: no open transaction, and nothing that a crash may
-        // take.
+        // An uploaded segment is permanent, so its contents must be too: no open transaction, and nothing that a crash
+        // could lose.
         let bound = self.cleaning_bound(&state);
         let segments = state.log.closed_segments(bound)?.into_iter().map(|one| LocalSegment {
             first: one.first,
@@ -79,7 +79,7 @@ impl Partition {
         Ok(Some((local, policy)))
     }
 
-    /// The files of a closed segment; `None` when it has gone.
+    /// Returns the files of a closed segment, or `None` if it no longer exists.
     pub fn segment_files(&self, first: Offset) -> Result<Option<SegmentFiles>, DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(None) } else { state.log.segment_files(first) }
@@ -109,32 +109,33 @@ impl Partition {
         state.knows_tiers = true;
     }
 
-    /// Wants the log start moved up, as retention of both tiers has it. It moves once its checkpoint is written.
+    /// Requests that the log start offset advance as required by total (local and remote) retention. It advances once
+    /// its checkpoint is written.
     pub fn want_start(&self, start: Offset) {
         let mut state = self.lock();
         let high_watermark = state.replica.high_watermark();
         state.wanted_start = state.wanted_start.max(start.min(high_watermark));
     }
 
-    /// The epochs of the log, and its first offset that is here.
+    /// Returns the leader epoch history and the local log start offset.
     pub fn lineage(&self) -> (Lineage, Offset) {
         let state = self.lock();
         (state.lineage(), state.log.local_start())
     }
 
-    /// The aborted transactions of which markers are here, and that overlap offsets of tiered storage.
+    /// Returns the aborted transactions whose markers are in the local log and that overlap the given remote offsets.
     pub fn local_aborted(&self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
         self.lock().log.aborted(from, upper)
     }
 
-    /// The first offset that is on the leader's disk (KIP-405).
+    /// Returns the first offset on the leader's disk (KIP-405).
     pub fn earliest_local(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
         Ok(at(&state, state.log.local_start()))
     }
 
-    /// The last offset that tiered storage holds (KIP-1005); -1 for none.
+    /// Returns the last offset in tiered storage (KIP-1005), or -1 if there is none.
     pub fn latest_tiered(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
@@ -142,8 +143,8 @@ impl Partition {
         Ok(if has_some { at(&state, Offset(state.log.tiered_to().0 - 1)) } else { NOWHERE })
     }
 
-    /// The first offset that tiered storage lacks (KIP-1023); -1 where the topic is not tiered, or nothing is known
-    /// yet.
+    /// Returns the first offset not yet in tiered storage (KIP-1023), or -1 if the topic is not tiered or the remote
+    /// state is not known yet.
     pub fn earliest_pending(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
@@ -153,13 +154,13 @@ impl Partition {
         Ok(at(&state, state.log.tiered_to().max(state.log.log_start())))
     }
 
-    /// Whether records before `local_start` are in tiered storage, which a look-up by time has to search first.
+    /// Returns whether there are remote records before `local_start`, which a lookup by timestamp must search first.
     pub fn begins_in_tiers(&self) -> bool {
         let state = self.lock();
         state.log.log_start() < state.log.local_start()
     }
 
-    /// Empties the log and begins again at `offset`, after what tiered storage holds.
+    /// Truncates the log fully and restarts it at `offset`, after the records in tiered storage.
     pub fn begin_tiered(
         &self,
         epoch: LeaderEpoch,
@@ -175,23 +176,24 @@ impl Partition {
 }
 
 impl Partition {
-    /// The log of a partition that was led before is empty: its disk was replaced, or nothing was ever written. Until
-    /// it is known whether tiered storage has records, nobody may write: others would get their offsets.
+    /// Blocks writes until it is known whether tiered storage has records; otherwise new records could reuse their
+    /// offsets. This applies to an empty log of a partition that has had a leader before: either its disk was replaced
+    /// or nothing was ever written.
     pub(crate) fn await_tiers(&self) {
         self.lock().awaits_tiers = true;
     }
 
-    /// Whether the leader waits for that.
+    /// Returns whether the leader is waiting to learn the contents of tiered storage.
     pub fn awaits_tiers(&self) -> bool {
         self.lock().awaits_tiers()
     }
 
-    /// Tiered storage has nothing of it.
+    /// Unblocks writes because tiered storage has no records for this partition.
     pub fn begin_without_tiers(&self) {
         self.lock().awaits_tiers = false;
     }
 
-    /// As [`Partition::begin_tiered`], on a leader whose disk was replaced.
+    /// Restarts the log like [`Partition::begin_tiered`], on a leader whose disk was replaced.
     pub fn restore(&self, offset: Offset, log_start: Offset, epochs: &[u8], producers: &[u8]) -> Result<(), Refusal> {
         let mut state = self.lock();
         if !state.replica.leads() || !state.awaits_tiers() {
@@ -205,7 +207,7 @@ impl Partition {
     }
 }
 
-/// An offset that is none.
+/// The result for "no such offset".
 const NOWHERE: FoundOffset = FoundOffset { timestamp: Timestamp::NONE, offset: -1, epoch: Some(LeaderEpoch::NONE) };
 
 fn at(state: &State, offset: Offset) -> FoundOffset {

@@ -1,5 +1,5 @@
-//! How requests wait at partitions: one that waits for several is woken once, and the commits that it waits for are
-//! asked for at once.
+//! Requests waiting on partitions. A request that waits for several partitions is woken once, and its commits are
+//! requested together.
 
 use super::{Event, Partition, Queued, wake};
 use log_dirs::{Commit, Committer};
@@ -8,30 +8,30 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::Notify;
 use types::{Awaited, LeaderEpoch, NodeId, Offset, Refusal};
 
-/// Wakes a waiting request, or the thread that looks after it.
+/// Wakes a waiting request, or the thread that handles it.
 #[derive(Default)]
 pub struct Signal {
-    /// How many partitions have yet to tell before the request is woken; up to 1, the next one wakes it.
+    /// The number of notifications still required to wake the request. At 0 or 1, the next one wakes it.
     awaited: AtomicUsize,
-    /// One of them told without having what the request waits for.
+    /// Whether a partition notified without satisfying the request's condition.
     in_doubt: AtomicBool,
     notify: Notify,
-    /// Called instead, where no request waits.
+    /// A callback invoked instead of waking a request.
     calls: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl Signal {
-    /// One that calls `calls` where others wake a request. It is called with no lock held.
+    /// Creates a signal that invokes `calls` instead of waking a request. It is invoked with no lock held.
     pub fn calling(calls: impl Fn() + Send + Sync + 'static) -> Signal {
         Signal { calls: Some(Box::new(calls)), ..Signal::default() }
     }
 
-    /// The request is woken when it was told `times`, however often it was told before.
+    /// Sets the request to wake after `times` more notifications, regardless of earlier ones.
     pub fn expect(&self, times: usize) {
         self.awaited.store(times, Ordering::Release);
     }
 
-    /// One of those that the request waits for has something for it.
+    /// Delivers one notification.
     pub fn tell(&self) {
         let less = |awaited: usize| Some(awaited.saturating_sub(1));
         let before = self.awaited.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
@@ -43,31 +43,32 @@ impl Signal {
         }
     }
 
-    /// One of those that will tell next may never have what the request waits for.
+    /// Records that an upcoming notification may not mean that the request's condition is satisfied.
     pub fn doubt(&self) {
         self.in_doubt.store(true, Ordering::Release);
     }
 
-    /// Whether the request has to look again at what it waits for, since it was last asked.
+    /// Returns whether the request must recheck its condition, and clears the flag.
     pub fn take_doubt(&self) -> bool {
         self.in_doubt.swap(false, Ordering::AcqRel)
     }
 
-    /// Whether it was told as often as expected, and never in doubt: the request has all that it waits for.
+    /// Returns whether all expected notifications arrived and none was in doubt, so that the request's condition is
+    /// satisfied.
     pub fn is_fulfilled(&self) -> bool {
-        // A partition doubts before it tells, so the count has to be read first.
+        // A partition sets the doubt flag before it notifies, so the count must be read first.
         self.awaited.load(Ordering::Acquire) == 0 && !self.in_doubt.load(Ordering::Acquire)
     }
 
-    /// Waits until the request is woken, or ends at once when it was since the last time.
+    /// Waits until the request is woken. Returns immediately if it was woken since the last call.
     pub async fn notified(&self) {
         self.notify.notified().await;
     }
 }
 
 impl Partition {
-    /// As [`Partition::is_committed`]; when they are not, `signal` is told once they are or may never be, and the
-    /// commit is asked for with `group`.
+    /// Checks like [`Partition::is_committed`]. If the records are not committed, requests the commit through `group`
+    /// and notifies `signal` once they are committed or may never be.
     pub fn wait_committed(
         self: &Arc<Self>,
         awaited: Awaited,
@@ -90,7 +91,7 @@ impl Partition {
         Ok(committed)
     }
 
-    /// Tells `signal` once after the next such event.
+    /// Notifies `signal` once, after the next `event`.
     pub fn watch(self: &Arc<Self>, signal: &Arc<Signal>, event: Event) {
         let mut state = self.lock();
         if !state.readers.iter().any(|(known, of)| Arc::ptr_eq(known, signal) && *of == event) {
@@ -101,8 +102,8 @@ impl Partition {
         self.enqueue(enqueue);
     }
 
-    /// Tells `signal` once more of the log is on disk, for which a commit is asked for with `group`; false when all
-    /// of it is.
+    /// Requests a commit through `group` and notifies `signal` once more of the log is on disk. Returns false if all of
+    /// it already is.
     pub fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
         let mut state = self.lock();
         if !state.replica.awaits_sync() || state.deleted || state.log.offline().is_some() {
@@ -117,8 +118,9 @@ impl Partition {
         true
     }
 
-    /// Lets the partition rest in a follower's session: `signal` is told once when there is anything to tell the
-    /// follower. False when there is already, since it fetched at `offset` and was told of `log_start`.
+    /// Marks the partition idle in a follower's fetch session. `signal` is notified once when there is an update for
+    /// the follower. Returns false if there already is one, given that the follower fetched at `offset` and was sent
+    /// `log_start`.
     pub fn rest(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: Signal) -> bool {
         let mut state = self.lock();
         let is_told = (state.log.log_end(), state.log.log_start()) == (offset, log_start);
@@ -130,7 +132,7 @@ impl Partition {
         rests
     }
 
-    /// Takes `signal` off all lists.
+    /// Removes `signal` from all waiter lists.
     pub fn forget(&self, signal: &Arc<Signal>) {
         let mut state = self.lock();
         state.readers.retain(|(known, _)| !Arc::ptr_eq(known, signal));
@@ -138,8 +140,8 @@ impl Partition {
     }
 }
 
-/// Partitions whose commit is asked for at once, when this is dropped. One by one, the first would begin a round that
-/// all others have to wait for before theirs.
+/// A set of partitions whose commits are requested together when it is dropped. If they were requested one by one, the
+/// first would start a group commit that all the others would have to wait for.
 #[derive(Default)]
 pub struct CommitGroup {
     committer: Option<Arc<Committer>>,
@@ -147,7 +149,7 @@ pub struct CommitGroup {
 }
 
 impl CommitGroup {
-    /// `partition` is marked as queued.
+    /// Adds a partition that is already marked as queued.
     pub(super) fn add(&mut self, partition: &Arc<Partition>) {
         let home = partition.home.load();
         if self.committer.as_ref().is_none_or(|committer| !Arc::ptr_eq(committer, &home.committer)) {
@@ -157,7 +159,7 @@ impl CommitGroup {
         self.members.push(Arc::clone(partition) as Arc<dyn Commit>);
     }
 
-    /// The partitions of the last log dir, whose commit the caller asks for itself.
+    /// Takes the partitions of the last log directory, for a caller that requests their commit itself.
     pub fn take(mut self) -> Vec<Arc<dyn Commit>> {
         self.committer = None;
         std::mem::take(&mut self.members)

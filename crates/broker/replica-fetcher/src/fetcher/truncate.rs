@@ -1,7 +1,7 @@
-//! Finds the offset at which a follower goes on when the leader cannot answer at the end of its log: the logs have
-//! diverged, or the leader has deleted those records, or has moved them to tiered storage.
+//! Finds the offset at which a follower resumes when the leader cannot serve its log end offset: the logs have
+//! diverged, or the leader has deleted those records or moved them to tiered storage.
 //!
-//! An error without a refusal means that the leader did not answer. The copier tries again after a pause.
+//! `Err(None)` means that the leader did not respond. The fetcher retries after a backoff.
 
 use super::{Fetcher, PATIENCE};
 use crate::Key;
@@ -21,12 +21,14 @@ const LIST_OFFSETS_VERSION: i16 = 11;
 const EPOCHS_VERSION: i16 = 4;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
-/// The first offset on the leader's disk, and the first that tiered storage lacks (KIP-1023).
+/// The ListOffsets timestamps for the leader's first local offset and for the first offset not yet in tiered storage
+/// (KIP-1023).
 const EARLIEST_LOCAL: i64 = -4;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 impl Fetcher {
-    /// Cuts the log where it diverges from the leader's; `shared` is the newest epoch of both, and its end there.
+    /// Truncates the log where it diverges from the leader's. `shared` is the latest common epoch and its end offset on
+    /// the leader.
     pub(super) fn cut(
         &self,
         partition: &Partition,
@@ -37,7 +39,8 @@ impl Fetcher {
         self.checkpoint(partition, RECOVERY_POINT)?;
         let before = partition.checkpoints();
         partition.cut(epoch, to)?;
-        // After an unclean election these may fall. The old values must not count for the records that come next.
+        // These offsets may decrease after an unclean election. The old values must not apply to the records appended
+        // next.
         let now = partition.checkpoints();
         for (name, has_fallen) in [
             (LOG_START, now.log_start < before.log_start),
@@ -51,7 +54,7 @@ impl Fetcher {
         Ok(())
     }
 
-    /// The leader has nothing where this log ends: it has deleted that, or never had it.
+    /// Handles OFFSET_OUT_OF_RANGE: the leader has deleted the records at this log's end, or never had them.
     pub(super) async fn find_place(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<(), Option<Refusal>> {
         let (start, end) = (self.list(partition, EARLIEST).await?, self.list(partition, LATEST).await?);
         let Some(copied) = partition.copied() else { return Ok(()) };
@@ -64,15 +67,15 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Whether this log may have records before the leader's log `start` that were never committed. A leader forgets
-    /// the epochs of deleted segments, and says of every older epoch that it ended at `start`. Such records would be
-    /// shown here until the log start follows, and their producers and open transactions would be remembered.
+    /// Returns whether this log may have never-committed records before the leader's log `start`. A leader forgets the
+    /// epochs of deleted segments and reports that every older epoch ended at `start`. Such records would be visible
+    /// here until the log start offset catches up, and their producer state and open transactions would be retained.
     pub(super) fn is_unproven(&self, key: Key, partition: &Partition, asked: Copied, start: Offset) -> bool {
-        // Records of the current epoch have come from this leader.
+        // Records of the current epoch came from this leader.
         if asked.last_epoch == asked.leader_epoch || asked.log_start >= start {
             return false;
         }
-        // A replica that may be elected has every committed record, and only committed records are deleted.
+        // An electable replica has every committed record, and only committed records are deleted.
         let is_electable = {
             let image = self.deps.context.quorum.borrowed_image();
             let known = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1));
@@ -81,7 +84,7 @@ impl Fetcher {
         !is_electable && partition.checkpoints().high_watermark < start
     }
 
-    /// Empties the log, which goes on at `start`.
+    /// Truncates the log fully and restarts it at `start`.
     pub(super) fn begin_at(
         &self,
         partition: &Partition,
@@ -93,9 +96,10 @@ impl Fetcher {
         Ok(partition.begin_at(epoch, start)?)
     }
 
-    /// Begins after what tiered storage holds: where the leader's disk begins, or where the store ends
-    /// (`follower.fetch.last.tiered.offset.enable`). The state at that place comes from the store, out of a copy that
-    /// holds the leader's records: the leader has the epoch of its last record up to there, too.
+    /// Restarts the log after the records in tiered storage: at the leader's local log start offset, or at the end of
+    /// the remote log (`follower.fetch.last.tiered.offset.enable`). The log state at that offset comes from a remote
+    /// segment that matches the leader's log, meaning that the epoch of its last record extends that far on the leader
+    /// too.
     pub(super) async fn begin_after_tiers(
         &self,
         key: Key,
@@ -126,18 +130,19 @@ impl Fetcher {
             tracing::info!(partition = %partition.tp, %log_start, from = %end, "the replica's local log starts after the records in tiered storage");
             return Ok(());
         }
-        // This node may not have read yet which copies there are.
+        // This node may not have read the remote log metadata yet.
         Err(None)
     }
 
-    /// Writes a checkpoint of the partition's log dir. That of the recovery points has to precede a cut.
+    /// Writes a checkpoint file of the partition's log directory. The recovery point checkpoint must precede a
+    /// truncation.
     fn checkpoint(&self, partition: &Partition, name: &str) -> Result<(), Refusal> {
         checkpoint(&self.deps.manager, partition.dir(), name).map_err(|error| {
             Refusal::new(ErrorCode::KafkaStorageError, format!("failed to write a checkpoint: {error}"))
         })
     }
 
-    /// Where an epoch ended in the leader's log; -1 when the leader does not have it.
+    /// Returns the end offset of an epoch in the leader's log, or -1 if the leader does not have it.
     async fn epoch_end(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Option<Refusal>> {
         let address = self.deps.context.address_of(self.leader).ok_or(None)?;
         let asked = OffsetForLeaderPartition {
@@ -165,7 +170,7 @@ impl Fetcher {
         end.await.ok().flatten().ok_or(None)
     }
 
-    /// The first or the last offset of the leader's log.
+    /// Looks up an offset in the leader's log with ListOffsets.
     async fn list(&self, partition: &Partition, timestamp: i64) -> Result<Offset, Option<Refusal>> {
         let address = self.deps.context.address_of(self.leader).ok_or(None)?;
         let asked = ListOffsetsPartition {

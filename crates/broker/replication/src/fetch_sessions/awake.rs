@@ -1,28 +1,29 @@
-//! The partitions of a follower's session that its fetches look at.
+//! Tracks the active partitions of a follower's fetch session.
 //!
-//! Most partitions of a large cluster get no records for long. Such a partition *rests*: no fetch looks at it until it
-//! is woken. So a fetch costs as much as has changed, and not as much as the follower copies. Each partition is also
-//! woken in turn by a sweep, because the leader keeps a follower in the ISR only while it sees its fetches.
+//! Most partitions in a large cluster receive no records for long periods. Such a partition is *idle*: fetches skip it
+//! until it is woken. The cost of a fetch therefore depends on what has changed, not on how many partitions the
+//! follower replicates. A sweep also wakes each partition in turn, because the leader keeps a follower in the ISR only
+//! while it sees its fetches.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 use types::Monotonic;
 
-/// Partitions are named by their positions in the session.
+/// The active partitions, identified by their positions in the session.
 pub(super) struct Awake {
     positions: BTreeSet<usize>,
-    /// Woken since a fetch last took its partitions.
+    /// The positions woken since a fetch last took its partitions.
     woken: Vec<usize>,
-    /// Partitions in the session.
+    /// The number of partitions in the session.
     len: usize,
-    /// The sweep passes all partitions once in this time, or in twice as much at most.
+    /// The time in which the sweep visits every partition. It may take up to twice as long.
     period: Duration,
-    /// The sweep's next partition, and when it last moved.
+    /// The sweep's next position, and when it last advanced.
     sweep: (usize, Monotonic),
 }
 
 impl Awake {
-    /// All `len` partitions are awake.
+    /// Creates a set with all `len` partitions active.
     pub(super) fn new(len: usize, now: Monotonic, period: Duration) -> Self {
         Self { positions: (0..len).collect(), woken: Vec::new(), len, period, sweep: (0, now) }
     }
@@ -31,7 +32,7 @@ impl Awake {
         self.positions.remove(&at);
     }
 
-    /// `at` may be the position of a partition that was just added.
+    /// Activates position `at`, which may belong to a newly added partition.
     pub(super) fn wake(&mut self, at: usize) {
         self.len = self.len.max(at + 1);
         if self.positions.insert(at) {
@@ -39,7 +40,7 @@ impl Awake {
         }
     }
 
-    /// The partitions of a fetch that begins, from `start` on and round.
+    /// Returns the positions for a new fetch, starting at `start` and wrapping around.
     pub(super) fn begin(&mut self, now: Monotonic, start: usize) -> impl Iterator<Item = usize> {
         let (next, moved) = self.sweep;
         let due = now.since(moved).as_nanos() * self.len as u128 / self.period.as_nanos().max(1);
@@ -53,7 +54,7 @@ impl Awake {
         self.positions.range(start..).chain(self.positions.range(..start)).copied()
     }
 
-    /// The partitions that were woken while a fetch waits.
+    /// Takes the positions woken while a fetch was waiting.
     pub(super) fn take_woken(&mut self) -> Vec<usize> {
         std::mem::take(&mut self.woken)
     }

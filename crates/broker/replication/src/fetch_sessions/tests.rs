@@ -36,7 +36,7 @@ fn opened(sessions: &mut FetchSessions, partitions: &[i32]) -> i32 {
 }
 
 #[test]
-fn only_what_changed_is_answered() {
+fn incremental_response_contains_only_changed_partitions() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = opened(&mut sessions, &[0, 1, 2]);
     let (kind, all) = sessions.begin(Monotonic(0), request(id, 1, &[])).unwrap();
@@ -45,9 +45,9 @@ fn only_what_changed_is_answered() {
     assert_eq!(sessions.answer(kind, &[(key(0), quiet(0)), (key(1), quiet(5)), (key(2), busy)]), [false, true, true]);
 }
 
-/// A follower's high watermark stayed too low until the next record came: found by the simulator.
+/// Regression test from the simulator: a follower's high watermark stayed too low until the next record arrived.
 #[test]
-fn a_partition_that_is_asked_for_in_a_new_epoch_is_answered_though_nothing_has_changed() {
+fn unchanged_partition_is_included_after_leader_epoch_change() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = opened(&mut sessions, &[0, 1]);
     let mut next = request(id, 1, &[0, 1]);
@@ -71,7 +71,7 @@ fn partitions_are_added_changed_and_forgotten() {
 }
 
 #[test]
-fn epochs_ids_and_topic_naming_are_checked() {
+fn session_epoch_id_and_topic_id_usage_are_validated() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = opened(&mut sessions, &[0]);
     let code = |sessions: &mut FetchSessions, request| sessions.begin(Monotonic(0), request).unwrap_err();
@@ -111,15 +111,15 @@ fn s48_sessions_are_bounded_in_partitions_too() {
     let mut sessions = FetchSessions { held_max: 10, ..FetchSessions::new(100, SeededRng::new(1)) };
     let id = opened(&mut sessions, &[0, 1, 2, 3]);
     opened(&mut sessions, &[0, 1, 2, 3, 4]);
-    // Two more do not fit: the client is served, but not remembered.
+    // Two more partitions do not fit: the client is served without a session.
     let begun = sessions.begin(Monotonic(0), request(0, 0, &[5, 6])).unwrap();
     assert_eq!((begun.0, begun.1.len()), (FetchKind::Sessionless, 2));
-    // A session may grow while there is room, and one that wants more has to begin anew.
+    // A session may grow while there is room. Beyond that, the client has to start over.
     assert!(sessions.begin(Monotonic(0), request(id, 1, &[7])).is_ok());
     assert!(sessions.begin(Monotonic(0), request(id, 2, &[0, 1, 2, 3, 7])).is_ok());
     assert_eq!(sessions.begin(Monotonic(0), request(id, 3, &[8])).unwrap_err(), ErrorCode::FetchSessionIdNotFound);
     assert_eq!((sessions.len(), sessions.held), (1, 5));
-    // A session that closes, forgets partitions or is evicted makes room.
+    // Closing a session, removing its partitions or evicting it frees capacity.
     let other = opened(&mut sessions, &[0, 1, 2, 3, 4]);
     let mut forgetful = request(other, 1, &[]);
     forgetful.forgotten = vec![key(0), key(1)];
@@ -136,7 +136,7 @@ fn indexes(partitions: &[(PartitionKey, PartitionRequest)]) -> Vec<i32> {
 }
 
 #[test]
-fn a_resting_partition_is_left_out_until_it_is_woken_or_named() {
+fn idle_partition_is_skipped_until_woken_or_requested() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));
     let id = opened(&mut sessions, &[0, 1, 2, 3]);
     sessions.rest(id, [0, 1, 2].map(key).iter(), Monotonic(0), Duration::from_secs(5));
@@ -150,9 +150,9 @@ fn a_resting_partition_is_left_out_until_it_is_woken_or_named() {
     assert_eq!(indexes(&sessions.begin(Monotonic(0), fewer).unwrap().1), [1, 2, 3, 4]);
 }
 
-/// Else the leader would take a follower out of the ISR of a partition that only gets no records.
+/// Otherwise the leader would remove a follower from the ISR just because the partition receives no records.
 #[test]
-fn every_resting_partition_is_swept_within_two_periods() {
+fn every_idle_partition_is_swept_within_two_periods() {
     const PERIOD_MS: i64 = 1_000;
     for (partitions, step_ms) in [(1, 10), (7, 1), (7, 280), (1_000, 3), (1_000, 500)] {
         let all: Vec<i32> = (0..partitions).collect();

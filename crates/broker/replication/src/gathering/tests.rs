@@ -9,7 +9,7 @@ fn at(micros: u64) -> Monotonic {
 }
 
 #[test]
-fn a_hold_ends_when_as_many_requests_wait_as_before_the_commit() {
+fn delay_ends_when_as_many_requests_wait_as_before_commit() {
     let mut gathering = Gathering::new(at(0));
     assert_eq!(gathering.on_commit(at(ROUND_US), 5, 0), Some(at(3 * ROUND_US)));
     assert!(!gathering.release(at(ROUND_US + 100), 4) && gathering.holds());
@@ -19,13 +19,13 @@ fn a_hold_ends_when_as_many_requests_wait_as_before_the_commit() {
 }
 
 #[test]
-fn a_producer_with_one_request_at_a_time_is_never_held() {
+fn producer_with_one_request_in_flight_is_never_delayed() {
     let mut gathering = Gathering::new(at(0));
     assert!((1..100).all(|round| gathering.on_commit(at(round * ROUND_US), 1, 0).is_none()));
 }
 
 #[test]
-fn a_hold_is_bounded_and_a_rest_is_no_round() {
+fn delay_is_bounded_and_excludes_idle_time() {
     let mut slow = Gathering::new(at(0));
     assert_eq!(slow.on_commit(at(1_000_000), 2, 0), Some(at(1_000_000).plus(HOLD_MAX)));
     let mut rested = Gathering::new(at(0));
@@ -33,17 +33,17 @@ fn a_hold_is_bounded_and_a_rest_is_no_round() {
     assert_eq!(rested.on_commit(at(1_000_100), 2, 0), Some(at(1_000_300)));
 }
 
-/// With two rounds for every producer, one with 64 requests in flight was never gathered: its first request had a sync
-/// of its own, and the other 63 the next.
+/// With a limit of two rounds for every producer, one with 64 requests in flight was never batched: its first request
+/// had its own sync, and the other 63 shared the next.
 #[test]
-fn a_deep_pipeline_gets_more_time_unless_requests_go_on_coming_during_its_round() {
+fn deep_pipeline_gets_longer_delay_unless_requests_keep_arriving() {
     let hold = |waited, left| Gathering::new(at(0)).on_commit(at(100), waited, left);
     assert_eq!([hold(64, 0), hold(64, 1)], [Some(at(900)); 2]);
     assert_eq!([hold(64, 8), hold(5, 0)], [Some(at(300)); 2]);
 }
 
 #[test]
-fn only_a_miss_that_has_delayed_a_request_lengthens_the_next_pause() {
+fn only_miss_that_delayed_a_request_lengthens_next_pause() {
     let holds_in_twenty_rounds = |waiting| {
         let mut gathering = Gathering::new(at(0));
         let misses = |round: &u64| {
@@ -55,9 +55,9 @@ fn only_a_miss_that_has_delayed_a_request_lengthens_the_next_pause() {
     assert_eq!([0, 1].map(holds_in_twenty_rounds), [10, 3]);
 }
 
-/// A producer that lost its processor a few times was not gathered for hundreds of rounds.
+/// Regression test: a producer that was descheduled a few times was not batched for hundreds of rounds.
 #[test]
-fn a_deep_pipeline_that_was_only_late_is_gathered_again_at_once() {
+fn late_deep_pipeline_is_batched_again_immediately() {
     let mut gathering = Gathering::new(at(0));
     let mut until = gathering.on_commit(at(100), 64, 0).expect("a hold");
     for _ in 0..5 {
@@ -67,7 +67,7 @@ fn a_deep_pipeline_that_was_only_late_is_gathered_again_at_once() {
 }
 
 #[test]
-fn a_pause_ends_when_a_pipeline_that_was_given_up_shows_its_depth_twice() {
+fn pause_ends_when_pipeline_reaches_its_depth_twice() {
     let mut gathering = Gathering::new(at(0));
     let mut until = gathering.on_commit(at(100), 64, 0).expect("a hold");
     for _ in 0..2 {
@@ -79,7 +79,7 @@ fn a_pause_ends_when_a_pipeline_that_was_given_up_shows_its_depth_twice() {
 }
 
 #[test]
-fn bursts_of_different_sizes_are_soon_left_alone() {
+fn batching_backs_off_for_bursts_of_varying_size() {
     let (mut rng, mut gathering) = (SeededRng::new(1), Gathering::new(at(0)));
     let (rounds, mut burst, mut misses) = (50_000, 64, 0);
     for round in 1..=rounds {
@@ -92,9 +92,9 @@ fn bursts_of_different_sizes_are_soon_left_alone() {
     assert!(misses > 0 && misses < rounds / 200, "{misses} misses");
 }
 
-/// In small groups a slow producer looks like one that does not wait for answers.
+/// In small groups, a slow producer looks like one that does not wait for responses.
 #[test]
-fn a_deep_pipeline_keeps_its_time_after_one_miss_but_not_after_two() {
+fn deep_pipeline_keeps_long_delay_after_one_miss_but_not_two() {
     let mut gathering = Gathering::new(at(0));
     let mut until = gathering.on_commit(at(100), 64, 0).expect("a hold");
     let mut hold_after_a_miss = || {
@@ -111,7 +111,8 @@ fn a_deep_pipeline_keeps_its_time_after_one_miss_but_not_after_two() {
     assert_eq!([hold_after_a_miss(), hold_after_a_miss()], [800, 200]);
 }
 
-/// Requests come at random times, `per_round` on average, whatever is answered. Returns the rounds and the holds.
+/// Simulates open-loop load: requests arrive at random times, `per_round` on average, regardless of responses. Returns
+/// the number of rounds and of delays.
 fn open_load(per_round: u64) -> (u64, u64) {
     let (mut rng, mut gathering) = (SeededRng::new(per_round), Gathering::new(at(0)));
     let mut comes = || usize::from(rng.next_u64() % 100 < per_round);
@@ -129,9 +130,9 @@ fn open_load(per_round: u64) -> (u64, u64) {
     (rounds, holds)
 }
 
-/// A hold only delays such requests, so it has to stay out of their 99th percentile.
+/// Batching only adds latency for such requests, so it must stay out of their 99th percentile.
 #[test]
-fn requests_that_do_not_wait_for_answers_are_seldom_held() {
+fn open_loop_requests_are_rarely_delayed() {
     for per_round in [1, 2, 5, 20, 80] {
         let (rounds, holds) = open_load(per_round);
         assert!(holds > 0 && holds < rounds / 200, "{holds} holds with {per_round} requests a round");

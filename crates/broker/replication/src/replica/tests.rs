@@ -5,7 +5,7 @@ use types::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset};
 
 const LAG_MAX_MS: i64 = 30_000;
 
-/// Node 1 leads, with these replicas in sync out of three.
+/// Returns a state in which node 1 leads three replicas, with the given ISR.
 fn decision(partition_epoch: i32, isr: &[i32]) -> Decision {
     Decision {
         leader: NodeId(1),
@@ -16,7 +16,7 @@ fn decision(partition_epoch: i32, isr: &[i32]) -> Decision {
     }
 }
 
-/// The only replica, which leads in epoch 3.
+/// Returns a sole replica that leads in epoch 3.
 fn alone(fsync: bool) -> Replica {
     let mut replica = Replica::new(NodeId(1), fsync, Offset(10), Offset(0));
     let only = vec![NodeId(1)];
@@ -43,7 +43,7 @@ fn follower(node: i32) -> Follower {
 }
 
 #[test]
-fn r12_only_durable_records_are_visible_under_fsync() {
+fn only_durable_records_are_visible_with_fsync() {
     let mut replica = alone(true);
     assert!(!replica.on_appended(Offset(20)));
     assert_eq!(replica.high_watermark(), Offset(10));
@@ -53,7 +53,7 @@ fn r12_only_durable_records_are_visible_under_fsync() {
 }
 
 #[test]
-fn page_cache_records_are_visible_without_it() {
+fn pagecache_records_are_visible_before_sync() {
     let mut replica = alone(false);
     assert!(replica.on_appended(Offset(20)));
     assert_eq!(replica.high_watermark(), Offset(20));
@@ -61,7 +61,7 @@ fn page_cache_records_are_visible_without_it() {
 }
 
 #[test]
-fn the_high_watermark_stays_when_durability_changes_and_goes_on_by_the_new_rule() {
+fn high_watermark_never_decreases_on_durability_change() {
     let mut replica = alone(false);
     replica.on_appended(Offset(20));
     assert!(!replica.awaits_sync());
@@ -75,7 +75,7 @@ fn the_high_watermark_stays_when_durability_changes_and_goes_on_by_the_new_rule(
 }
 
 #[test]
-fn r05_epochs_are_checked() {
+fn leader_epoch_is_validated() {
     let mut replica = leader(&[1, 2, 3]);
     let code = |replica: &Replica, epoch| replica.check(LeaderEpoch(epoch)).map_err(|refusal| refusal.code);
     assert_eq!(code(&replica, 3), Err(ErrorCode::FencedLeaderEpoch));
@@ -88,7 +88,7 @@ fn r05_epochs_are_checked() {
 }
 
 #[test]
-fn no_more_replicas_in_sync_are_asked_for_than_there_are() {
+fn min_isr_is_capped_at_replication_factor() {
     let mut replica = alone(true);
     replica.reconfigure(true, 3);
     assert_eq!(replica.check_in_sync(), Ok(()));
@@ -97,7 +97,7 @@ fn no_more_replicas_in_sync_are_asked_for_than_there_are() {
 }
 
 #[test]
-fn a_record_is_committed_when_all_in_sync_have_it_on_disk() {
+fn record_is_committed_when_whole_isr_has_it_on_disk() {
     let mut replica = leader(&[1, 2, 3]);
     assert_eq!(replica.high_watermark(), Offset(7), "what the followers have is not known yet");
     assert!(!replica.on_appended(Offset(20)));
@@ -109,7 +109,7 @@ fn a_record_is_committed_when_all_in_sync_have_it_on_disk() {
 }
 
 #[test]
-fn with_too_few_in_sync_nothing_more_is_committed() {
+fn high_watermark_does_not_advance_under_min_isr() {
     let mut replica = leader(&[1]);
     replica.on_appended(Offset(20));
     assert!(!replica.on_durable(Offset(20)));
@@ -117,7 +117,7 @@ fn with_too_few_in_sync_nothing_more_is_committed() {
 }
 
 #[test]
-fn who_lags_goes_and_who_has_all_comes_one_change_at_a_time() {
+fn isr_shrinks_and_expands_one_proposal_at_a_time() {
     let mut replica = leader(&[1, 2]);
     replica.on_appended(Offset(20));
     replica.on_durable(Offset(20));
@@ -141,9 +141,9 @@ fn who_lags_goes_and_who_has_all_comes_one_change_at_a_time() {
     assert_eq!(wish.followers, [follower(2)]);
 }
 
-/// Records that DeleteRecords has removed would be there again when a replica leads that still has them.
+/// Records removed by DeleteRecords would reappear if a replica that still has them became the leader.
 #[test]
-fn deleted_records_are_gone_from_all_in_sync_and_none_joins_with_them() {
+fn log_start_offset_gates_low_watermark_and_isr_expansion() {
     let mut replica = leader(&[1, 2]);
     for node in [2, 3] {
         replica.on_fetched(at(1), follower(node), Offset(20));
@@ -161,7 +161,7 @@ fn deleted_records_are_gone_from_all_in_sync_and_none_joins_with_them() {
 }
 
 #[test]
-fn a_follower_learns_what_is_committed_and_never_more_than_it_has() {
+fn follower_high_watermark_is_capped_at_its_log_end() {
     let mut replica = Replica::new(NodeId(2), true, Offset(10), Offset(3));
     replica.follow(at(0), &decision(1, &[1, 2]));
     assert!(replica.on_answered(Offset(5)) && replica.on_answered(Offset(12)));
@@ -175,9 +175,9 @@ fn a_follower_learns_what_is_committed_and_never_more_than_it_has() {
     assert_eq!((replica.fetch_from(), replica.high_watermark()), (Offset(11), Offset(10)));
 }
 
-/// A consumer may read from a follower only what that one has, and only where it is in sync (KIP-392).
+/// A consumer may read from a follower only if that follower is in sync and has the record (KIP-392).
 #[test]
-fn a_consumer_is_sent_to_replicas_in_sync_that_have_its_record() {
+fn read_replica_must_be_in_sync_and_have_the_record() {
     let mut replica = leader(&[1, 2]);
     for node in [2, 3] {
         replica.on_fetched(at(1), follower(node), Offset(9));
@@ -190,7 +190,7 @@ fn a_consumer_is_sent_to_replicas_in_sync_that_have_its_record() {
 }
 
 #[test]
-fn r12_a_follower_asks_beyond_its_disk_only_below_the_high_watermark_of_the_same_epoch() {
+fn follower_fetches_past_durable_end_only_while_catching_up() {
     let mut replica = Replica::new(NodeId(2), true, Offset(10), Offset(10));
     assert!(replica.follow(at(0), &decision(1, &[1, 3])));
     replica.on_appended(Offset(20));
@@ -208,7 +208,7 @@ fn r12_a_follower_asks_beyond_its_disk_only_below_the_high_watermark_of_the_same
 }
 
 #[test]
-fn a_follower_is_settled_only_in_sync_and_with_everything_committed() {
+fn follower_is_settled_only_if_in_sync_and_fully_committed() {
     let mut replica = leader(&[1, 2]);
     replica.on_fetched(at(0), follower(3), Offset(10));
     assert!(!replica.is_settled(NodeId(2)), "it has not fetched");
@@ -221,10 +221,10 @@ fn a_follower_is_settled_only_in_sync_and_with_everything_committed() {
     assert!(replica.is_settled(NodeId(2)));
 }
 
-/// With too few in sync nothing more was committed, so the dead follower had everything for good, and the partition
-/// stood still until that node came back: found with real processes.
+/// Regression test, found with real processes. Under min ISR nothing more was committed, so the dead follower stayed
+/// caught up forever and the partition stalled until that node came back.
 #[test]
-fn a_dead_follower_that_had_everything_keeps_no_other_one_out() {
+fn dead_caught_up_follower_does_not_block_isr_expansion() {
     let mut replica = leader(&[1]);
     replica.on_fetched(at(1), follower(2), Offset(10));
     replica.on_fetched(at(1), follower(3), Offset(10));

@@ -13,13 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use types::{Monotonic, Timestamp};
 
-/// How long bytes stay in a write-ahead file at most: what a start after a crash reads again.
+/// The maximum time data stays in a write-ahead file, which bounds what crash recovery rereads.
 const RETIRE_INTERVAL_MS: i64 = 5_000;
 
-/// How often memory that was free for a while is given back. The allocator does so only while it is asked for more.
+/// How often long-unused memory is returned to the operating system. The allocator does this on its own only while it
+/// is allocating.
 const RELEASE_INTERVAL_MS: i64 = 2_000;
 
-/// Removes the deleted segments and topics whose time has come, while `goes_on` says so.
+/// Removes the deleted segments and topics that are due, for as long as `goes_on` returns true.
 pub(crate) fn remove_due(broker: &Broker, goes_on: &dyn Fn() -> bool) {
     for handle in broker.manager.log_dirs.iter().filter(|handle| !handle.is_offline()) {
         handle.deletions.remove_due(&handle.dir, !handle.room.is_full(), goes_on);
@@ -29,14 +30,14 @@ pub(crate) fn remove_due(broker: &Broker, goes_on: &dyn Fn() -> bool) {
 /// The state of the housekeeping thread.
 pub(crate) struct Background {
     broker: Arc<Broker>,
-    /// The broker has not been unfenced yet.
+    /// Whether the broker has yet to be unfenced.
     is_starting: bool,
     retention: Interval,
     high_watermarks: Interval,
     recovery_points: Interval,
     retiring: Interval,
     releasing: Interval,
-    /// How often a leader looks for followers that lag behind.
+    /// The interval at which a leader checks for out-of-sync followers.
     lagging: Interval,
 }
 
@@ -56,7 +57,7 @@ impl Background {
         }
     }
 
-    /// Does what is due.
+    /// Runs the tasks that are due.
     pub(crate) fn tick(&mut self, now: Monotonic, wall: Timestamp) {
         if self.is_starting && self.broker.context.stage.load(Ordering::Acquire) == stage::SERVING {
             self.finish_start();
@@ -102,7 +103,7 @@ impl Background {
         }
     }
 
-    /// Followers that were not caught up for too long are no longer waited for.
+    /// Proposes removing from the ISR the followers that have lagged for too long.
     fn look_for_laggards(&self, now: Monotonic) {
         let lag_max_ms = self.broker.context.config.number("replica.lag.time.max.ms");
         for (key, partition) in self.broker.manager.partitions.with_keys() {

@@ -1,4 +1,4 @@
-//! Puts a node together: quorum, partitions, coordinators, listeners, and the broker's registration.
+//! Assembles a node: quorum, partitions, coordinators, listeners and the broker's registration.
 
 mod subscriber;
 
@@ -48,18 +48,19 @@ use types::{BrokerEpoch, Clock, ConfigError, NodeId, SeededRng, Uuid};
 /// Listeners with the addresses that they are bound to.
 pub(super) type Addresses = Vec<(Listener, SocketAddr)>;
 
-/// A node without its threads: nothing happens in it until somebody runs its parts.
+/// A node without its threads. Nothing happens until the caller runs its components.
 pub(super) struct Built {
     pub(super) broker: Arc<Broker>,
     pub(super) addresses: Addresses,
-    /// Bound but not listening yet, in the order of the addresses; none where the node's owner hands it its frames.
+    /// The sockets, bound but not yet listening, in the order of `addresses`. Empty if the node's owner passes it
+    /// frames directly.
     pub(super) sockets: Vec<network::Listener>,
     pub(super) registration: Registration,
-    /// Whether other nodes may be in the quorum: then the broker is neither registered nor does it serve yet.
+    /// Whether the quorum may have other nodes. If so, the broker is not yet registered or serving.
     pub(super) is_cluster: bool,
 }
 
-/// Puts the node together. When this returns, the broker of a quorum's only voter is registered and unfenced.
+/// Assembles the node. If it is the quorum's only voter, its broker is registered and unfenced when this returns.
 pub(super) fn build(
     config: NodeConfig,
     environment: &Environment,
@@ -69,13 +70,15 @@ pub(super) fn build(
     let dirs = Dirs::open(&config, environment, &mut rng)?;
     let handles = Arc::clone(&dirs.handles);
     let built = assemble(&Arc::new(config), environment, progress, dirs, &mut rng);
-    // The metadata log may wait for a commit that nobody makes now. It would hold the log dirs for ever.
+    // The metadata log may be waiting for a commit that will never run, and would keep the log directories locked
+    // forever.
     let built = built.inspect_err(|_| handles.iter().for_each(LogDirHandle::abandon))?;
     progress.conclude();
     Ok(built)
 }
 
-/// The partitions that were found in the log dirs. They fail with the dir that they are in.
+/// Creates the partition set from the directories found at startup. Partitions go offline when their log directory
+/// does.
 fn partitions(
     config: &Arc<NodeConfig>,
     environment: &Environment,
@@ -98,7 +101,7 @@ fn partitions(
     partitions
 }
 
-/// The ways for clients to show who they are, and the object store.
+/// Sets up client authentication and tiered storage.
 fn outside(
     config: &Arc<NodeConfig>,
     environment: &Environment,
@@ -175,7 +178,7 @@ fn assemble(
     Ok(Built { broker, addresses, sockets, registration, is_cluster })
 }
 
-/// Reads the metadata log, and checks that the configuration fits it.
+/// Loads the metadata log and checks that the configuration is consistent with it.
 fn load_metadata(
     config: &Arc<NodeConfig>,
     environment: &Environment,
@@ -189,7 +192,7 @@ fn load_metadata(
     Ok(loaded)
 }
 
-/// Takes part in the cluster, or is one alone.
+/// Joins the cluster, or starts as a single-node cluster.
 fn begin(
     config: &NodeConfig,
     quorum: &Arc<MetadataQuorum>,
@@ -204,7 +207,7 @@ fn begin(
     Ok(())
 }
 
-/// The way to the active controller, on this node or another.
+/// Creates the link to the active controller, on this node or another.
 fn link(
     quorum: &Arc<MetadataQuorum>,
     clock: &Arc<dyn Clock>,
@@ -229,7 +232,7 @@ struct CoordinatorParts {
 }
 
 impl CoordinatorParts {
-    /// Joins the parts with the subsystems that are built after them.
+    /// Connects the coordinators to the subsystems that are built after them.
     fn connect(self, manager: &Arc<ReplicaManager>, rights: Arc<Authorization>) -> Arc<Coordinators> {
         Arc::new(Coordinators {
             context: Arc::clone(&manager.context),
@@ -268,7 +271,7 @@ impl CoordinatorParts {
     }
 }
 
-/// The log dir of the metadata, and the rest that its quorum needs.
+/// Returns the quorum's dependencies: the metadata log directory, the clock and the connections.
 fn around_metadata(
     config: &NodeConfig,
     handles: &[LogDirHandle],
@@ -331,7 +334,7 @@ fn controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) -> Con
     Controller::new(settings, SeededRng::new(rng.next_u64()))
 }
 
-/// Takes the lead of a quorum that has no other voter.
+/// Becomes the leader of a quorum that has no other voter.
 fn begin_alone(
     config: &NodeConfig,
     quorum: &MetadataQuorum,
@@ -343,8 +346,8 @@ fn begin_alone(
     assign_directories(config, quorum, partitions, controller)
 }
 
-/// Tells the controller where the partitions were found. Before the registration, which says which log dirs there are
-/// now: of a partition that may be in another one this is the last start that knows so.
+/// Reports to the controller where the partitions were found. This must precede the registration, which replaces the
+/// list of log directories: this is the last startup that knows that a partition may be in a missing one.
 fn assign_directories(
     config: &NodeConfig,
     quorum: &MetadataQuorum,
@@ -385,7 +388,7 @@ fn bind(
 ) -> Result<(Addresses, Vec<network::Listener>), StartError> {
     let idle_ms = config.number("connections.max.idle.ms");
     let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
-    // Answers on their way out may take as much as requests on their way in.
+    // Outgoing responses may use as much memory as incoming requests.
     let reply_memory = network::ReplyMemory::new(config.request_memory_bytes);
     for listener in &config.listeners {
         let mut options = ListenerOptions::new(&listener.name, Arc::clone(quotas));
@@ -407,7 +410,7 @@ fn bind(
     Ok((addresses, sockets))
 }
 
-/// Opens a listener's socket, if there are sockets, and says which address it has.
+/// Opens a listener's socket, if sockets are in use, and returns its address.
 fn open(
     bind: &Endpoint,
     network: Network,
@@ -431,7 +434,7 @@ fn resolve(bind: &Endpoint) -> std::io::Result<SocketAddr> {
 
 fn host_of(listener: &Listener, bound: SocketAddr) -> String {
     match listener.advertised.host.as_str() {
-        // Kafka asks the system for its name here; the address that it is bound to is what surely reaches it.
+        // Kafka uses the system's hostname here. The bound address is preferred because it is known to reach the node.
         "" if bound.ip().is_unspecified() => hostname(),
         "" => bound.ip().to_string(),
         host => host.to_owned(),
@@ -447,7 +450,7 @@ fn port_of(listener: &Listener, bound: SocketAddr) -> u16 {
     if listener.advertised.port == 0 { bound.port() } else { listener.advertised.port }
 }
 
-/// The registration that this node sends to the controller.
+/// Builds the registration that this node sends to the controller.
 fn registration(config: &NodeConfig, dirs: &Dirs, addresses: &Addresses, incarnation_id: Uuid) -> Registration {
     let broker = config.roles.broker.then(|| BrokerRegistrationRequest {
         broker_id: config.node_id,
@@ -488,7 +491,7 @@ fn registration(config: &NodeConfig, dirs: &Dirs, addresses: &Addresses, incarna
     Registration { broker, controller }
 }
 
-/// Registers the broker and the controller of the quorum's only voter, and unfences the broker, all with one sync.
+/// Registers the broker and controller of a sole voter and unfences the broker, all with one sync.
 fn register(controller: &ControllerLink, registration: &Registration) -> Result<BrokerEpoch, StartError> {
     let Some(request) = &registration.broker else {
         registration.controller.as_ref().map(|request| controller.ask_and_sync(0, request)).transpose()?;
@@ -501,7 +504,7 @@ fn register(controller: &ControllerLink, registration: &Registration) -> Result<
     let heartbeat = BrokerHeartbeatRequest {
         broker_id: request.broker_id,
         broker_epoch,
-        // Published before anything is served.
+        // The registration is published before anything is served.
         current_metadata_offset: broker_epoch,
         ..BrokerHeartbeatRequest::default()
     };
@@ -509,7 +512,7 @@ fn register(controller: &ControllerLink, registration: &Registration) -> Result<
     Ok(BrokerEpoch(broker_epoch))
 }
 
-/// The registration that the node's controller sends for itself.
+/// Builds the registration request for this node's controller.
 fn controller_registration(
     controller_id: i32,
     incarnation_id: Uuid,

@@ -1,4 +1,4 @@
-//! The log dirs of a starting node: locked, checked against each other, with what was found in them.
+//! Opens the log directories at startup: locks them, checks them against each other and lists their contents.
 
 use super::{StartError, without_logs};
 use crate::node::environment::Environment;
@@ -12,22 +12,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{BrokerEpoch, Offset, SeededRng, TopicPartition, Uuid};
 
-/// Lines about segments of one dir that something could not be put back to.
+/// The maximum number of log lines per directory about segments that write-ahead records could not be restored to.
 const PASSED_BY_LINES_MAX: usize = 10;
 
-/// The log dirs of a node, locked, and what was found in them.
+/// A node's locked log directories and their contents.
 pub(super) struct Dirs {
     pub(super) handles: Arc<Vec<LogDirHandle>>,
     pub(super) found: Folders,
     pub(super) cluster_id: String,
     pub(super) metadata: raft_runtime::Found,
-    /// The epoch with which the broker stopped cleanly, as all of its log dirs say; -1 for none.
+    /// The broker epoch of the last clean shutdown, if all log directories agree on it; otherwise -1.
     pub(super) last_epoch: BrokerEpoch,
 }
 
 impl Dirs {
-    /// Opens all of the node's log dirs. One that fails is offline from the start, as one that fails later; without the
-    /// metadata dir there is no node, and none without a dir for logs.
+    /// Opens all of the node's log directories. One that fails to open is offline from the start. Startup fails if the
+    /// metadata directory fails or no directory is left for logs.
     pub(super) fn open(
         config: &NodeConfig,
         environment: &Environment,
@@ -125,7 +125,7 @@ impl Dirs {
         for name in &state.unknown {
             tracing::warn!(folder = name, dir = %dir.path().display(), "a folder that is no partition's is left alone");
         }
-        // A crash may have come between the end of a topic and the next checkpoint.
+        // A crash may have occurred between a topic's deletion and the next checkpoint.
         let live: BTreeSet<&TopicPartition> = live(state).collect();
         handle.note_compacted(state.compacted.0.keys());
         let all = [&state.recovery_points, &state.high_watermarks, &state.log_starts, &state.compacted];
@@ -134,12 +134,12 @@ impl Dirs {
     }
 }
 
-/// Whether a folder's name is what its partition's folder is called.
+/// Returns whether `name` is the canonical directory name of the partition.
 fn is_canonical(name: &str, tp: &TopicPartition) -> bool {
     *name == tp.to_string()
 }
 
-/// The partitions that have a folder in a log dir.
+/// Returns the partitions that have a directory in a log directory.
 fn live(state: &LogDirState) -> impl Iterator<Item = &TopicPartition> {
     state.partitions.iter().filter_map(|(name, folder)| match folder {
         PartitionDir::Live(tp) => is_canonical(name, tp).then_some(tp),
@@ -147,7 +147,8 @@ fn live(state: &LogDirState) -> impl Iterator<Item = &TopicPartition> {
     })
 }
 
-/// Two log dirs with one id, which the metadata could not tell apart: the second was made as a copy, or mounted twice.
+/// Fails if two log directories have the same ID, since the metadata could not tell them apart. This happens if one was
+/// copied or mounted twice.
 fn refuse_copied_dirs<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<(), StartError> {
     let mut seen: BTreeMap<Uuid, &Path> = BTreeMap::new();
     for dir in dirs {
@@ -165,8 +166,9 @@ fn refuse_copied_dirs<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<(), 
     Ok(())
 }
 
-/// Two folders of one partition of one topic: no one can say which of them holds what was confirmed, so none is opened.
-/// Of different topics one is an older topic's, which is put aside when the metadata is known.
+/// Fails if a partition has two directories with the same topic ID, since it is unknown which one holds the
+/// acknowledged records. With different topic IDs, one belongs to an older topic and is renamed as a stray once the
+/// metadata is known.
 fn refuse_copies<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> Result<(), StartError> {
     let mut folders: BTreeMap<&TopicPartition, Vec<&LogDir>> = BTreeMap::new();
     for (dir, state) in dirs {
@@ -176,11 +178,11 @@ fn refuse_copies<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> R
         let mut seen: BTreeMap<Option<Uuid>, PathBuf> = BTreeMap::new();
         for dir in dirs {
             let path = dir.path().join(tp.to_string());
-            // Both have all records: a crash came while the partition moved from one to the other.
+            // Both directories have all records: the node crashed while the partition was moving between them.
             if partition_log::is_moved(dir.disk().as_ref(), &path).unwrap_or(false) {
                 continue;
             }
-            // A folder that cannot be read is reported when its log is opened.
+            // An unreadable directory is reported when its log is opened.
             let Ok(id) = partition_log::topic_id(dir.disk().as_ref(), &path) else { continue };
             if let Some(other) = seen.insert(id, path.clone()) {
                 let why = format!(
@@ -197,10 +199,10 @@ fn refuse_copies<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> R
     Ok(())
 }
 
-/// Tells a fault of a log dir from what the node cannot start with.
+/// Distinguishes a log directory failure from an error that prevents startup.
 trait OrFault<T> {
-    /// The fault of a dir, as a value; anything is an error that keeps the node from starting when the metadata is
-    /// there.
+    /// Returns a directory failure as the inner `Err`. Any error in the metadata directory is returned as the outer
+    /// `Err`, which prevents startup.
     fn or_fault(self, is_metadata_dir: bool) -> Result<Result<T, DiskError>, LogError>;
 }
 
@@ -214,14 +216,14 @@ impl<T> OrFault<T> for Result<T, LogError> {
     }
 }
 
-/// The epoch with which the broker stopped cleanly; none when a log dir is not there, or says otherwise.
+/// Returns the broker epoch of the last clean shutdown, or none if a log directory is missing or disagrees.
 fn last_epoch(opened: &[Result<(LogDir, LogDirState), DiskError>]) -> BrokerEpoch {
     let mut epochs = opened.iter().map(|dir| dir.as_ref().ok()?.1.clean.map(|clean| clean.broker_epoch));
     let first = epochs.next().flatten();
     first.filter(|epoch| epochs.all(|other| other == Some(*epoch))).map_or(BrokerEpoch::NONE, BrokerEpoch)
 }
 
-/// The cluster that all of the dirs belong to.
+/// Returns the cluster ID, checking that all directories belong to the same cluster and to this node.
 fn cluster_id<'d>(config: &NodeConfig, dirs: impl Iterator<Item = &'d LogDir>) -> Result<String, StartError> {
     let mut cluster_id = String::new();
     for dir in dirs {
@@ -239,17 +241,17 @@ fn cluster_id<'d>(config: &NodeConfig, dirs: impl Iterator<Item = &'d LogDir>) -
     Ok(cluster_id)
 }
 
-/// Readies a dir for use, before any of its logs is opened.
+/// Prepares a log directory for use, before any of its logs is opened.
 fn ready(dir: &mut LogDir, state: &LogDirState, rng: &mut SeededRng) -> Result<(), LogError> {
     if dir.meta().directory_id.is_none() {
         dir.set_directory_id(Uuid::random(rng))?;
     }
-    // R20: from here on a crash needs recovery, also one while recovering.
+    // From here on a crash requires recovery, including a crash during recovery.
     dir.mark_in_use()?;
     take_back(dir, state.clean.is_some())
 }
 
-/// Copies the records that only a dir's write-ahead file holds into their segments.
+/// Restores the records that exist only in a directory's write-ahead file to their segments.
 fn take_back(dir: &LogDir, clean: bool) -> Result<(), LogError> {
     let shown = dir.path().display();
     if clean {

@@ -1,5 +1,4 @@
-//! The outside world that a node is handed instead of reaching for it: the clock, the disk, the network, threads for
-//! its start, and a source of seeds.
+//! A node's injected dependencies: the clock, the disk, the network, startup threads and a random seed.
 
 use network::Peers;
 use node_context::PeerConnections;
@@ -11,43 +10,43 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use types::{Clock, Monotonic, Timestamp};
 
-/// The outside of a node.
+/// The external dependencies of a node.
 #[derive(Clone, Debug)]
 pub struct Environment {
-    /// Where it reads the time.
+    /// The source of time.
     pub clock: Arc<dyn Clock>,
-    /// Where its files are.
+    /// The file system.
     pub disk: Arc<dyn Disk>,
-    /// How its clients reach it.
+    /// How clients reach the node.
     pub network: Network,
-    /// How it reaches the other nodes of its cluster; over sockets of its own when there is none.
+    /// The connections to other nodes. If `None`, the node opens its own sockets.
     pub lanes: Option<PeerConnections>,
-    /// The outside of its tiered storage; what its file names when there is none.
+    /// The tiered storage dependencies. If `None`, they come from the node's config.
     pub tiers: Option<TiersOutside>,
-    /// Threads that open its logs at start.
+    /// The threads that open logs at startup.
     pub workers: Arc<dyn Workers>,
-    /// Where its randomness begins.
+    /// The seed for all of the node's randomness.
     pub seed: u64,
-    /// Bytes of each half of a log dir's write-ahead file.
+    /// The size in bytes of each half of a log directory's write-ahead file.
     pub write_ahead_bytes: u64,
-    /// Measures of safety that it leaves out: none, but in negative controls.
+    /// The safety checks to skip. None are skipped except in negative-control tests.
     pub disabled_checks: DisabledSafetyChecks,
-    /// Gives memory that is free in this process back to the system. Memory that the calling thread has freed is given
-    /// back at once when `all` is true, else only when it was free for a while. Called after work that needs much for a
-    /// short time.
+    /// Returns the process's free memory to the operating system. If `all` is true, memory freed by the calling thread
+    /// is returned immediately; otherwise only once it has been free for a while. Called after work with a high
+    /// temporary memory use.
     pub release_memory: fn(all: bool),
 }
 
-/// The outside of a node's tiered storage.
+/// The external dependencies of tiered storage.
 #[derive(Clone, Debug)]
 pub struct TiersOutside {
-    /// The store.
+    /// The object store.
     pub objects: Arc<dyn ObjectStore>,
-    /// The way of the node's client to its own cluster.
+    /// The transport that the node's client uses to reach its own cluster.
     pub peers: Arc<dyn Peers>,
 }
 
-/// Workers that are none: the caller does one piece after another, so that each run is like the last.
+/// Runs all tasks sequentially on the calling thread, for deterministic tests.
 #[derive(Clone, Copy, Debug)]
 pub struct SequentialExecutor;
 
@@ -57,7 +56,7 @@ impl Workers for SequentialExecutor {
     }
 }
 
-/// A thread a piece, for as long as the work takes.
+/// Runs each task on its own short-lived thread.
 #[derive(Clone, Copy, Debug)]
 struct Threads;
 
@@ -81,14 +80,14 @@ impl Workers for Threads {
 /// How clients reach a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Network {
-    /// Over sockets of the system.
+    /// Over operating system sockets.
     Sockets,
-    /// Its owner hands it frames; its addresses are those of its configuration.
+    /// The node's owner passes it frames directly. Its addresses are those in its configuration.
     Frames,
 }
 
 impl Environment {
-    /// The real clock, the real disk, and a seed of this moment and process.
+    /// Returns an environment with the real clock and disk, seeded from the current time and process ID.
     #[must_use]
     pub fn real() -> Self {
         let clock = RealClock::start();

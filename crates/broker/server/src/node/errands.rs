@@ -1,19 +1,20 @@
-//! The node's pending requests to the controller. The heartbeat thread polls them at each of its
-//! ticks, so that they need no thread and no event loop, and a simulated node has them too.
+//! The node's pending requests to the controller. The heartbeat thread polls them on every tick, so they need no thread
+//! or event loop and also work in a simulated node.
 //!
-//! They hold the node, so it must not hold them: else a node that has ended would keep its log dirs.
+//! They hold a reference to the node, so the node must not own them. Otherwise a stopped node would keep its log
+//! directories locked.
 
 use std::pin::Pin;
 use std::task::{Context, Waker};
 
 type Errand = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The requests that are under way. Each ends by a timeout of its own.
+/// The requests in flight. Each has its own timeout.
 #[derive(Default)]
 pub(crate) struct Errands(Vec<Errand>);
 
 impl Errands {
-    /// Begins one at once.
+    /// Starts a request immediately.
     pub(crate) fn add(&mut self, errand: impl Future<Output = ()> + Send + 'static) {
         let mut errand: Errand = Box::pin(errand);
         if errand.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
@@ -21,7 +22,7 @@ impl Errands {
         }
     }
 
-    /// Goes on with all of them.
+    /// Polls all pending requests.
     pub(crate) fn go_on(&mut self) {
         self.0.retain_mut(|errand| errand.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     }

@@ -30,7 +30,7 @@ pub(super) struct Heartbeat {
     broker: Arc<Broker>,
     lifecycle: Lifecycle,
     requests: Errands,
-    /// Has a second owner while AssignReplicasToDirs requests are in flight.
+    /// A token that has a second owner while AssignReplicasToDirs requests are in flight.
     assigning: Arc<()>,
     watches: Watches,
     controller_tasks: [(Interval, ControllerTask); 4],
@@ -59,9 +59,9 @@ impl Heartbeat {
         }
     }
 
-    /// Does the work that is due.
+    /// Runs the tasks that are due.
     pub(super) fn tick(&mut self, now: Monotonic) {
-        // Before the heartbeat, which may report that the log dir of a new partition has failed.
+        // Do this before the heartbeat, which may report that a new partition's log directory has failed.
         self.assign_replicas();
         self.requests.go_on();
         self.lifecycle.step(now, &self.broker.manager.offline_dirs(), &mut self.requests);

@@ -1,7 +1,11 @@
-//! The life of a broker as its controller sees it: registered, caught up with the metadata, serving, leaving.
+//! The broker lifecycle as seen by the controller: registered, caught up with the metadata, serving, shutting down.
 //!
-//! One step looks at what the controller has answered and says the next thing; nothing waits in it. The only voter of
-//! its quorum is registered when it starts, and begins as serving.
+//! Each step handles the controller's response and sends the next request, without blocking. A quorum's only voter is
+//! registered during startup and begins in the serving stage. Stage transitions:
+//!
+//! - Starting to serving: a heartbeat response reports that the broker is unfenced.
+//! - Serving to leaving: controlled shutdown starts.
+//! - Leaving to free: a heartbeat response allows the broker to shut down.
 
 mod listing;
 mod patience;
@@ -24,47 +28,47 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use types::{ErrorCode, Monotonic, Refusal, Uuid};
 
-/// The version of BrokerRegistration with the epoch of the last clean stop.
+/// The BrokerRegistration version that includes the epoch of the last clean shutdown.
 pub(super) const REGISTRATION_VERSION: i16 = 4;
-/// The version of BrokerHeartbeat with cordoned log dirs.
+/// The BrokerHeartbeat version that includes cordoned log directories.
 pub(crate) const HEARTBEAT_VERSION: i16 = 2;
-/// How long the controller may take for an answer.
+/// The timeout for requests to the controller.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two attempts to register, and two looks whether the broker may serve, ms.
+/// The interval between registration attempts, and between heartbeats while the broker is fenced, in ms.
 const RETRY_MS: i64 = 50;
 
-/// The requests by which a node registers.
+/// A node's registration requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Registration {
-    /// None of a controller alone.
+    /// The broker registration; `None` on a controller-only node.
     pub(crate) broker: Option<BrokerRegistrationRequest<'static>>,
-    /// None of a broker alone.
+    /// The controller registration; `None` on a broker-only node.
     pub(crate) controller: Option<ControllerRegistrationRequest<'static>>,
 }
 
 enum Stage {
-    /// The controller has not heard of this start of the broker.
+    /// This incarnation of the broker is not registered yet.
     New,
     Registering(oneshot::Receiver<Result<Option<BrokerRegistrationResponse>, Refusal>>),
-    /// Says again and again that it lives.
+    /// Registered, and sending periodic heartbeats.
     Known,
     Beating(oneshot::Receiver<Result<BrokerHeartbeatResponse, Refusal>>),
-    /// A controller alone has said how it is reached. It has no session.
+    /// A controller-only node has registered its endpoints. It has no session.
     Told,
 }
 
-/// A broker's life.
+/// The broker lifecycle state machine.
 pub(crate) struct Lifecycle {
     broker: Arc<Broker>,
     registration: Registration,
     stage: Stage,
     next: Monotonic,
     interval_ms: i64,
-    /// Offline log dirs that the last heartbeat told of.
+    /// The number of offline log directories reported in the last heartbeat.
     told_offline: usize,
-    /// Up to where the metadata was known at the last heartbeat.
+    /// The metadata offset reported in the last heartbeat.
     told_offset: i64,
-    /// Why the last registration or heartbeat has failed, if it has.
+    /// The error of the last registration or heartbeat, if it failed.
     failure: Option<Refusal>,
     patience: Patience,
     listing: Listing,
@@ -74,7 +78,7 @@ pub(crate) struct Lifecycle {
 }
 
 impl Lifecycle {
-    /// Of a broker that is registered already when its epoch is known.
+    /// Creates the lifecycle. The broker counts as already registered if its epoch is known.
     pub(super) fn new(broker: Arc<Broker>, registration: Registration, listeners: PendingListeners) -> Self {
         let is_known = broker.context.epoch.load(Ordering::Acquire) >= 0;
         Self {
@@ -93,12 +97,12 @@ impl Lifecycle {
         }
     }
 
-    /// Looks at what was answered, and says what is due.
+    /// Handles any response that has arrived and sends the requests that are due.
     pub(crate) fn step(&mut self, now: Monotonic, offline: &[Uuid], errands: &mut Errands) {
         let reached = self.broker.context.stage.load(Ordering::Acquire);
         if reached == stage::FREE {
-            // The broker is fenced. Another heartbeat would let it serve again, and leave others waiting for it until
-            // its session is over.
+            // The broker is fenced. Another heartbeat would unfence it and leave other nodes waiting for it until its
+            // session expires.
             return;
         }
         self.report_failure(now, reached == stage::STARTING);
@@ -119,7 +123,7 @@ impl Lifecycle {
                 Err(oneshot::error::TryRecvError::Closed) => self.stage = Stage::Known,
             },
             Stage::New if now >= self.next => self.register(now, errands),
-            // At once when a log dir has failed, as Kafka does, so that clients look for another leader.
+            // Report a failed log directory immediately, as Kafka does, so that clients find another leader.
             Stage::Known if now >= self.next || offline.len() != self.told_offline || is_leaving || is_awaited => {
                 self.beat(now, offline, is_leaving, errands);
             }
@@ -149,7 +153,7 @@ impl Lifecycle {
         }
     }
 
-    /// Warns when the node has been without its controller for a while, and halts a start that is refused for good.
+    /// Warns when the node has had no controller for a while, and halts a startup that is permanently rejected.
     fn report_failure(&mut self, now: Monotonic, is_starting: bool) {
         let Some(failure) = self.broker.context.quorum.why_leaderless().or_else(|| self.failure.clone()) else {
             self.patience = Patience::default();
@@ -165,7 +169,8 @@ impl Lifecycle {
         }
     }
 
-    /// The cause and fix of a failed registration or heartbeat. Their responses have a code and no message.
+    /// Describes the cause and fix of a failed registration or heartbeat, whose responses have an error code but no
+    /// message.
     fn explain(&self, code: ErrorCode, refusal: Option<&Refusal>) -> Option<Refusal> {
         let why = match (code, refusal) {
             (ErrorCode::None, _) => return None,
@@ -185,7 +190,8 @@ impl Lifecycle {
         Some(Refusal::new(code, why))
     }
 
-    /// Whether another broker that stops waits until this one has heard who leads its partitions.
+    /// Returns whether another broker in controlled shutdown is waiting for this one to confirm that it has seen the
+    /// new leaders.
     fn is_awaited(&self) -> bool {
         let image = self.broker.context.quorum.borrowed_image();
         let leaves = |other: &BrokerRegistration| {
@@ -198,7 +204,7 @@ impl Lifecycle {
         let (sender, receiver) = oneshot::channel();
         let (broker, request) = (Arc::clone(&self.broker), self.registration.clone());
         errands.add(async move {
-            // The quorum's nodes say how they are reached, too. Each asks again until it is heard.
+            // Controllers also register their endpoints. Each retries until it succeeds.
             let controller = match &request.controller {
                 Some(request) => register_controller(&broker, request).await,
                 None => Ok(()),
@@ -234,7 +240,7 @@ impl Lifecycle {
                 self.broker.context.epoch.store(response.broker_epoch, Ordering::Release);
                 self.stage = Stage::Known;
             }
-            // No controller yet, or one that still waits for an earlier start of this broker.
+            // There is no controller yet, or it still has a session for a previous incarnation of this broker.
             (_, ErrorCode::NotController | ErrorCode::DuplicateBrokerRegistration | ErrorCode::RequestTimedOut) => {
                 self.stage = Stage::New;
             }
@@ -281,7 +287,7 @@ impl Lifecycle {
                     self.serve();
                 }
             }
-            // The controller has forgotten this broker, or knows another start of it.
+            // The controller has no registration for this broker, or has one for another incarnation.
             (_, ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) => {
                 tracing::warn!(?code, "the controller does not know this broker: it registers again");
                 self.stage = Stage::New;

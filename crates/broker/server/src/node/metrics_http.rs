@@ -1,4 +1,4 @@
-//! The optional metrics listener (`thalweg.metrics.listen`). No request changes anything (S49).
+//! The optional metrics and health listener (`thalweg.metrics.listen`). All requests are read-only (S49).
 //!
 //! | path | 503 when |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | `/healthz/services` | a service process is down |
 //! | `/readyz` | the node does not serve clients |
 //!
-//! It has its own thread and starts before the broker, because recovery after a crash can take long.
+//! It has its own thread and starts before the broker, because crash recovery can take a long time.
 
 use super::{StartError, scrape};
 use apis::Broker;
@@ -21,7 +21,7 @@ use telemetry::ServiceStatus;
 const CONNECTIONS_MAX: usize = 64;
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 16;
 
-/// The node that the listener reports on: its progress while it starts, and then its broker.
+/// The node that the listener reports on: recovery progress during startup, and the broker afterward.
 pub(crate) struct Observed {
     progress: Arc<RecoveryProgress>,
     pub(crate) broker: OnceLock<Arc<Broker>>,
@@ -100,7 +100,7 @@ mod tests {
     use tokio::net::TcpStream;
 
     #[tokio::test]
-    async fn s49_silent_connections_keep_no_probe_waiting() {
+    async fn s49_idle_connections_do_not_block_health_probes() {
         let (clock, metrics) = (crate::Environment::real().clock, Arc::default());
         let observed = Observed::new(Arc::new(RecoveryProgress::new(clock, metrics)));
         let service = start("127.0.0.1:0", Arc::new(observed)).expect("loopback").expect("a listener");
@@ -113,7 +113,7 @@ mod tests {
         let mut response = String::new();
         probe.read_to_string(&mut response).await.expect("gets a response");
         assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
-        // The newest silent connection is still open, so the probe did not wait for the others to time out.
+        // The newest idle connection is still open, so the probe did not wait for the others to time out.
         let last = silent.last().expect("many").try_read(&mut [0]);
         assert_eq!(last.map_err(|error| error.kind()), Err(std::io::ErrorKind::WouldBlock));
         assert_eq!(silent[0].read(&mut [0]).await.ok().unwrap_or(0), 0, "the oldest was closed");

@@ -1,11 +1,11 @@
-//! Threads that many nodes never have work for. Housekeeping starts each once there is some, so that neither a start
-//! nor a node at rest pays for it.
+//! Threads that many nodes never need. Housekeeping starts each one when it first has work, so they cost nothing at
+//! startup or on an idle node.
 
 use apis::Broker;
 use parking_lot::Mutex;
 use std::thread::JoinHandle;
 
-/// Says whether a thread has work. It is asked at every tick of housekeeping, so it has to be cheap.
+/// Returns whether a thread has work. Called on every housekeeping tick, so it must be cheap.
 type IsNeeded = Box<dyn FnMut(&Broker) -> bool + Send>;
 
 enum State {
@@ -15,7 +15,7 @@ enum State {
         body: Box<dyn FnOnce() + Send>,
     },
     Running(JoinHandle<()>),
-    /// It was joined, or never will be started.
+    /// The thread was joined, or will never be started.
     Over,
 }
 
@@ -31,7 +31,7 @@ impl OnDemand {
         OnDemand(Mutex::new(State::Unneeded { name, is_needed: Box::new(is_needed), body: Box::new(body) }))
     }
 
-    /// Starts the thread if it is needed by now. The node halts if the system refuses it.
+    /// Starts the thread if it is now needed. Halts the node if the thread cannot be spawned.
     pub(super) fn look(&self, broker: &Broker) {
         let mut state = self.0.lock();
         let State::Unneeded { is_needed, .. } = &mut *state else { return };
@@ -45,7 +45,7 @@ impl OnDemand {
         }
     }
 
-    /// Waits for the thread, which must have been told to end. One that does not run yet never will.
+    /// Joins the thread, which must already have been told to stop. A thread that has not started never will.
     pub(super) fn join(&self) {
         let state = std::mem::replace(&mut *self.0.lock(), State::Over);
         if let State::Running(thread) = state {

@@ -1,9 +1,9 @@
-//! Opens the listeners for clients when the broker is ready for them.
+//! Opens the client listeners when the broker is ready.
 //!
-//! A starting broker refuses connections, as Kafka does. Some clients take a connection that is accepted and then
-//! closed for a TLS mismatch, and do not retry. The listeners open in two steps:
+//! A starting broker refuses connections, as Kafka does. Some clients interpret a connection that is accepted and then
+//! closed as a TLS mismatch, and do not retry. The listeners open in two steps:
 //!
-//! 1. They listen just before the heartbeat that can unfence the broker, because the controller takes a refused
+//! 1. They listen just before the heartbeat that can unfence the broker, because the controller interprets a refused
 //!    connection to an unfenced broker as a sign that its process has exited.
 //! 2. They accept once the broker is unfenced.
 
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 /// The listeners that are not open yet.
 #[derive(Default)]
 pub(super) struct PendingListeners {
-    /// Each with its name and address.
+    /// The name, address and opener of each reserved listener.
     reserved: Vec<(String, String, Opener)>,
     accepting: watch::Sender<bool>,
 }
@@ -40,7 +40,7 @@ impl PendingListeners {
             .try_for_each(|(name, address, opener)| opener.listen().map_err(|error| bind_error(&name, &address, error)))
     }
 
-    /// Starts listening if necessary, and accepting.
+    /// Starts accepting connections, listening first if necessary.
     pub(super) fn accept(&mut self) -> Result<(), StartError> {
         self.listen()?;
         self.accepting.send_replace(true);

@@ -1,17 +1,17 @@
-//! The priority of the node's threads.
+//! Scheduling priority of the node's background threads.
 #![expect(unsafe_code, reason = "a system call that no safe crate offers")]
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// How much a thread gives way to others, as `nice` says it. It still gets a fair part of a busy core, for it may hold
-/// what others wait for.
+/// Nice value of background threads. They still get a fair share of a busy core, because they may hold locks that
+/// others wait for.
 const GIVES_WAY: i32 = 5;
-/// How long such a thread would run in one go. Linux (since 6.12) lets a thread that wakes up go first if it asks for
-/// shorter turns, as all others do by default.
+/// Time slice requested by background threads. Since Linux 6.12, a waking thread with a shorter slice runs first, and
+/// all other threads have a shorter slice by default.
 const TURN: Duration = Duration::from_millis(20);
 
-/// `struct sched_attr` of the kernel, as it was at first.
+/// The original version of the kernel's `struct sched_attr`.
 #[repr(C)]
 #[derive(Default)]
 struct Attributes {
@@ -20,32 +20,32 @@ struct Attributes {
     flags: u64,
     nice: i32,
     priority: u32,
-    /// Of an ordinary thread: how long its turns are, in nanoseconds.
+    /// For a normal thread, the time slice in nanoseconds.
     runtime: u64,
     deadline: u64,
     period: u64,
 }
 
-/// Tells the kernel how to treat the calling thread; false where it, or a sandbox, refuses.
+/// Sets the calling thread's scheduling attributes. Returns false if the kernel or a sandbox rejects the call.
 fn set(attributes: Attributes) -> bool {
     let attributes = Attributes { size: size_of::<Attributes>() as u32, ..attributes };
-    // SAFETY: the pointer is to a live value of the layout that the kernel documents, with its size in it; the kernel
-    // keeps nothing of it. 0 is the calling thread.
+    // SAFETY: the pointer refers to a live value with the layout that the kernel documents and with its size field set.
+    // The kernel does not retain it. PID 0 is the calling thread.
     unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0_u32) == 0 }
 }
 
-/// Lets the threads that serve clients go before the calling one.
+/// Lowers the calling thread's priority below that of the threads that serve clients.
 pub(crate) fn give_way() {
-    // The whole process may have been started to give way by more.
+    // The whole process may have been started with a higher nice value.
     let nice = rustix::process::getpriority_process(None).map_or(GIVES_WAY, |nice| nice.max(GIVES_WAY));
     if !set(Attributes { nice, runtime: TURN.as_nanos() as u64, ..Attributes::default() }) {
-        // Where the older call is refused, too, all threads count alike.
+        // If the older call is rejected too, all threads keep the same priority.
         let _ = rustix::process::setpriority_process(None, nice);
     }
 }
 
-/// Lets the calling thread run only while no other wants the core, or else as [`give_way`] says. It must hold nothing
-/// meanwhile that others wait for.
+/// If `only` is set, runs the calling thread only when the core is otherwise idle (`SCHED_IDLE`). Otherwise restores
+/// the priority of [`give_way`]. At idle priority, the thread must not hold anything that others wait for.
 pub(super) fn in_spare_time(only: bool) {
     if !may_return() {
         return;
@@ -54,12 +54,12 @@ pub(super) fn in_spare_time(only: bool) {
 }
 
 fn only_in_spare_time() {
-    // A refusal leaves it as it is.
+    // On failure the priority is unchanged.
     let _ = set(Attributes { policy: libc::SCHED_IDLE as u32, ..Attributes::default() });
 }
 
-/// Whether a thread that went there may come back: without rights it needs a limit, `RLIMIT_NICE`. A thread that ends
-/// at once finds out.
+/// Returns whether a thread can leave `SCHED_IDLE` again, which needs privileges or a sufficient `RLIMIT_NICE`. Tested
+/// once on a throwaway thread.
 #[expect(clippy::disallowed_methods, reason = "a thread that ends at once, for what it does may not be undone")]
 fn may_return() -> bool {
     static MAY: OnceLock<bool> = OnceLock::new();
@@ -77,17 +77,17 @@ mod tests {
     use super::in_spare_time;
     use super::may_return;
 
-    /// The policy of the calling thread by the kernel's number, and its nice value.
+    /// Returns the calling thread's scheduling policy number and nice value.
     fn of_itself() -> (u32, i32) {
         let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
-        // After the name, which may hold anything: the fields from the third on.
+        // Skip past the thread name, which may contain anything. The rest starts at field 3.
         let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
         (fields[41 - 3].parse().unwrap(), fields[19 - 3].parse().unwrap())
     }
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "a thread of its own, since its priority changes")]
-    fn a_thread_gives_way_and_comes_back_from_its_spare_time() {
+    fn thread_lowers_priority_and_returns_from_idle_policy() {
         let seen = std::thread::spawn(|| {
             let start = of_itself();
             give_way();

@@ -1,5 +1,5 @@
-//! The text of `/metrics` for a node that runs: its own metrics, and those with the names that dashboards for Kafka
-//! know. All is looked up when somebody asks; nothing is kept for it but counts.
+//! Renders `/metrics` for a running node: Thalweg's own metrics, and those with the names that Kafka dashboards expect.
+//! Only counters are maintained continuously; everything else is computed at scrape time.
 
 mod groups;
 mod process;
@@ -11,12 +11,12 @@ use std::sync::Arc;
 use telemetry::{Counter, Exposition, Gauge, Metrics, ServiceStatus, TopicTraffic};
 use types::NodeId;
 
-/// Metrics as text.
+/// Renders the metrics as text.
 pub(crate) fn render(metrics: &Metrics) -> String {
     metrics.render(&|key| protocol::ApiKey::from_code(key).map(protocol::ApiKey::name))
 }
 
-/// All metrics as text. Other nodes may be asked what groups have left in their partitions.
+/// Renders all metrics as text. Computing group lag may send requests to other nodes.
 pub(crate) async fn text(broker: &Arc<Broker>, services: &[ServiceStatus]) -> String {
     measure(broker);
     let image = broker.context.image();
@@ -41,7 +41,7 @@ fn set(gauge: &Gauge, value: impl TryInto<i64>) {
     gauge.set(value.try_into().unwrap_or(i64::MAX));
 }
 
-/// Brings the node's own metrics up to date.
+/// Updates the node's gauges.
 fn measure(broker: &Broker) {
     let (metrics, partitions) = (&broker.context.metrics, broker.manager.partitions.all());
     set(&metrics.partitions, partitions.len());
@@ -63,7 +63,7 @@ fn measure(broker: &Broker) {
     set(&metrics.requests_waiting, broker.request_memory.waiting());
 }
 
-/// Counts leaders and replicas: those of this node, and where the active controller is those of the cluster.
+/// Counts this node's leaders and replicas. On the active controller, also updates the cluster-wide counts.
 fn measure_replicas(broker: &Broker) {
     let (replicas, image) = (&broker.context.metrics.replicas, broker.context.image());
     let is_active = broker.context.controller.is_here();
@@ -94,7 +94,7 @@ fn measure_replicas(broker: &Broker) {
     replicas.active_controller.set(i64::from(is_active));
 }
 
-/// The node, and where the active controller is the cluster.
+/// Writes node metrics, and cluster metrics if this node is the active controller.
 fn of_node(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
     let (metrics, replicas) = (&broker.context.metrics, &broker.context.metrics.replicas);
     let is_active = replicas.active_controller.get() == 1;
@@ -116,8 +116,7 @@ fn of_node(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
     }
 }
 
-/// Counts of the records that clients write and read, of all topics and by topic. The sum counts topics that are
-/// deleted by now, too, where there is a count of all.
+/// Writes produce and fetch counters, in total and per topic. The totals include topics that have since been deleted.
 fn of_traffic(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
     let topics =
         image.topics().iter().filter_map(|topic| Some((topic.name(), broker.manager.partitions.traffic(topic.id())?)));
@@ -142,7 +141,7 @@ fn of_traffic(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
 struct Led<'i> {
     topic: &'i str,
     index: i32,
-    /// How many partitions the topic has.
+    /// The topic's partition count.
     siblings: usize,
     high_watermark: i64,
     log_start: i64,
@@ -154,12 +153,12 @@ struct Led<'i> {
     bytes: u64,
 }
 
-/// The partitions that this node leads, in order of topic and index.
+/// Returns the partitions that this node leads, sorted by topic and index.
 fn led<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<Led<'i>> {
     let mut led = Vec::new();
     for topic in image.topics().iter() {
         for (index, registration) in topic.partitions_from(0).filter(|(_, one)| one.leader == broker.context.node_id) {
-            // A partition whose log cannot be opened gets another leader soon.
+            // A partition whose log cannot be opened will soon get another leader.
             let Some(partition) = broker.manager.partitions.get(topic.id(), index) else { continue };
             let view = partition.view(topic.id());
             led.push(Led {

@@ -1,5 +1,4 @@
-//! The state of a node in a few lines, for a person who reads its log: SIGQUIT asks for it, as it asks a JVM for its
-//! threads.
+//! A short summary of a node's state, logged on SIGQUIT like a JVM thread dump.
 
 use super::Node;
 use apis::Broker;
@@ -9,11 +8,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-/// The threads of this process, as Linux lists them.
+/// The directory in which Linux lists this process's threads.
 const THREADS: &str = "/proc/self/task";
 
 impl Node {
-    /// The node's state now, one subject a line. Waits for no request and no disk.
+    /// Returns the node's current state, one subject per line. Does not block on requests or disk I/O.
     #[must_use]
     pub fn state(&self) -> Vec<String> {
         let broker = &*self.broker;
@@ -89,11 +88,11 @@ fn groups(broker: &Broker) -> String {
     format!("groups: classic {classic}; consumer {consumer}; streams {streams}; committed offsets {}", census.offsets)
 }
 
-/// Each thread with Linux's letter for what it does: R runs, S waits, D waits for a disk.
+/// Lists each thread with its Linux state: R (running), S (sleeping) or D (waiting for disk).
 fn threads(folder: &Path) -> String {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
-        // A thread that has just ended is not there any more.
+        // The thread may have just exited.
         let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
         all.extend(thread(&stat));
     }
@@ -101,7 +100,7 @@ fn threads(folder: &Path) -> String {
     format!("threads: {}", if all.is_empty() { "not available on this system".to_owned() } else { all.join(", ") })
 }
 
-/// `17 (loop-0) S 1 ..` as `loop-0 S`.
+/// Formats `17 (loop-0) S 1 ..` as `loop-0 S`.
 fn thread(stat: &str) -> Option<String> {
     let (_, rest) = stat.split_once('(')?;
     let (name, rest) = rest.rsplit_once(") ")?;
@@ -111,7 +110,7 @@ fn thread(stat: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_thread_is_told_by_its_name_and_state() {
+    fn parses_thread_name_and_state() {
         assert_eq!(super::thread("17 (loop-0) S 1 17 0").as_deref(), Some("loop-0 S"));
         assert_eq!(super::thread("17 (a) b (c) R 1").as_deref(), Some("a) b (c R"));
         assert_eq!(super::thread(""), None);

@@ -1,8 +1,8 @@
-//! A node without threads, for the simulator: the same parts as a [`Node`](super::Node)'s, run by their owner in any
-//! order.
+//! A node without threads, for the simulator. It has the same components as a [`Node`](super::Node), and its owner
+//! steps them in any order.
 //!
-//! Each method is what one thread of a node does in one turn. Nothing here knows of a simulation, and nothing decides:
-//! the order of the turns is the caller's. Timeouts are tokio's, so futures have to be polled within a runtime.
+//! Each method performs one iteration of one of a node's threads. This module knows nothing about the simulation and
+//! makes no scheduling decisions. Timeouts use tokio, so futures must be polled within a runtime.
 
 use super::build::{Addresses, Built, build};
 use super::{StartError, close, failed, fence, has_successor};
@@ -37,7 +37,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use tokio::task::LocalSet;
 use types::{Monotonic, Uuid};
 
-/// A node whose owner runs it.
+/// A node that is stepped manually by its owner.
 pub struct SteppedNode {
     broker: Arc<Broker>,
     addresses: Addresses,
@@ -46,18 +46,18 @@ pub struct SteppedNode {
     tasks: Rc<Tasks>,
     heartbeat: Heartbeat,
     background: Background,
-    /// The round under way of each log dir.
+    /// The group commit in progress for each log directory.
     rounds: Vec<Option<Round>>,
     connections: u64,
 }
 
-/// The tasks that a node's event loops run beside their connections.
+/// The tasks that a node's event loops run in addition to connections.
 struct Tasks {
     set: RefCell<LocalSet>,
     woken: Arc<Woken>,
 }
 
-/// Set when a task can go on.
+/// Set when a task is ready to be polled.
 struct Woken(AtomicBool);
 
 impl Wake for Woken {
@@ -72,7 +72,7 @@ impl Tasks {
     }
 }
 
-/// A connection to a [`SteppedNode`], one frame at a time.
+/// A connection to a [`SteppedNode`] that handles one frame at a time.
 pub struct SteppedConnection {
     tasks: Rc<Tasks>,
     service: Rc<NodeService>,
@@ -80,7 +80,7 @@ pub struct SteppedConnection {
 }
 
 impl SteppedNode {
-    /// Puts a node together, as [`Node::start`](super::Node::start) does.
+    /// Builds a node, as [`Node::start`](super::Node::start) does.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -117,16 +117,16 @@ impl SteppedNode {
         })
     }
 
-    /// A new connection from `remote`, on the first listener for clients.
+    /// Opens a connection from `remote` on the first client listener.
     ///
     /// # Panics
-    /// If the node is no broker.
+    /// Panics if the node is not a broker.
     pub fn connect(&mut self, remote: SocketAddr) -> SteppedConnection {
         let for_clients = self.addresses.iter().position(|(listener, _)| !listener.is_controller);
         self.connect_to(for_clients.expect("a broker has a listener for clients"), remote)
     }
 
-    /// A new connection from `remote` on the listener of this port; `None` when there is no such listener.
+    /// Opens a connection from `remote` on the listener with this port. Returns `None` if there is no such listener.
     pub fn connect_at(&mut self, port: u16, remote: SocketAddr) -> Option<SteppedConnection> {
         let listener = self.addresses.iter().position(|(_, address)| address.port() == port)?;
         Some(self.connect_to(listener, remote))
@@ -148,13 +148,12 @@ impl SteppedNode {
         SteppedConnection { tasks: Rc::clone(&self.tasks), service: Rc::clone(&self.service), cx }
     }
 
-    /// Takes a turn of the metadata quorum, of which other nodes may be voters.
+    /// Runs one iteration of the metadata quorum, which may have other nodes as voters.
     pub fn take_quorum_turn(&mut self) {
         let _next: Option<Monotonic> = self.broker.context.quorum.turn();
     }
 
-    /// Goes on with the copying of replicas, and with whatever else waits beside the connections; false when nothing of
-    /// it can go on.
+    /// Polls the replica fetchers and other background tasks. Returns false if none was ready.
     pub fn run_tasks(&mut self) -> bool {
         if !self.tasks.woken.0.swap(false, Ordering::AcqRel) {
             return false;
@@ -164,20 +163,20 @@ impl SteppedNode {
         true
     }
 
-    /// The state of the metadata quorum, as this node knows it.
+    /// Returns this node's view of the metadata quorum.
     #[must_use]
     pub fn quorum(&self) -> raft_runtime::Status {
         self.broker.context.quorum.status()
     }
 
-    /// The newest metadata that this node has published.
+    /// Returns the latest metadata image that this node has published.
     #[must_use]
     pub fn metadata(&self) -> Arc<MetadataImage> {
         self.broker.context.image()
     }
 
-    /// The partition that the coordinator of a group or, if `is_transactional`, of a transactional id has its log in,
-    /// by the metadata that this node has published.
+    /// Returns the coordinator partition for a group ID, or for a transactional ID if `is_transactional`, according to
+    /// this node's published metadata.
     #[must_use]
     pub fn coordinated_in(&self, is_transactional: bool, key: &str) -> Option<(Uuid, i32)> {
         let image = self.broker.context.image();
@@ -188,13 +187,13 @@ impl SteppedNode {
         Some((image.topics().by_name(topic)?.id(), shard.ok()?))
     }
 
-    /// Whether the controller lets it serve clients.
+    /// Returns whether the controller allows this node to serve clients.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.broker.context.is_ready()
     }
 
-    /// Whether its published metadata name this start of the node, in each of its roles.
+    /// Returns whether the published metadata has this incarnation of the node registered in each of its roles.
     #[must_use]
     pub fn is_registered(&self) -> bool {
         let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
@@ -204,34 +203,34 @@ impl SteppedNode {
                 == controller.as_ref().map(|own| own.incarnation_id)
     }
 
-    /// Asks the controller to give this node's partitions to others: how one of several nodes begins to stop. It serves
-    /// until [`SteppedNode::may_stop`].
+    /// Starts a controlled shutdown by asking the controller to move this node's leaderships. The node keeps serving
+    /// until [`SteppedNode::may_stop`] returns true.
     pub fn leave(&mut self) {
         let stage = &self.broker.context.stage;
         let _not_serving = stage.compare_exchange(stage::SERVING, stage::LEAVING, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// Whether others lead what this node has led.
+    /// Returns whether the controlled shutdown has moved all leaderships away.
     #[must_use]
     pub fn may_stop(&self) -> bool {
         !self.broker.context.config.roles.broker || self.broker.context.stage.load(Ordering::Acquire) != stage::LEAVING
     }
 
-    /// Leaves the lead of the quorum to another voter, if this node has it and there is one.
+    /// Resigns quorum leadership, if this node is the leader and there is a successor.
     pub fn resign(&mut self) {
         if has_successor(&self.broker) {
             self.broker.context.quorum.resign();
         }
     }
 
-    /// How many log dirs there are, each with a committer.
+    /// Returns the number of log directories. Each has its own committer.
     #[must_use]
     pub fn log_dirs(&self) -> usize {
         self.rounds.len()
     }
 
-    /// The first third of a committer's round: asks its members what they have written. True when there is a round now;
-    /// it was begun before if it is not finished.
+    /// Runs step 1 of a group commit: collects the members' pending writes. Returns true if a commit is in progress,
+    /// including an unfinished earlier one.
     pub fn begin_commit(&mut self, dir: usize) -> bool {
         if self.rounds[dir].is_none() {
             self.rounds[dir] = self.broker.manager.log_dirs[dir].committer.begin();
@@ -239,7 +238,7 @@ impl SteppedNode {
         self.rounds[dir].is_some()
     }
 
-    /// The second third: makes what the members said durable.
+    /// Runs step 2 of a group commit: makes the collected writes durable.
     pub fn sync_commit(&mut self, dir: usize) {
         if let Some(round) = &mut self.rounds[dir] {
             let broker = &self.broker;
@@ -250,7 +249,7 @@ impl SteppedNode {
         }
     }
 
-    /// The last third: tells the members.
+    /// Runs step 3 of a group commit: notifies the members.
     pub fn finish_commit(&mut self, dir: usize) {
         if let Some(round) = self.rounds[dir].take() {
             let handle = &self.broker.manager.log_dirs[dir];
@@ -258,7 +257,7 @@ impl SteppedNode {
         }
     }
 
-    /// Publishes the metadata that is committed, upon which its replies are released; false when nothing was left to
+    /// Publishes committed metadata, which releases the responses waiting for it. Returns false if there was nothing to
     /// publish.
     pub fn publish(&mut self) -> bool {
         self.broker.context.quorum.publish()
@@ -277,17 +276,17 @@ impl SteppedNode {
             .for_each(|(at, handle)| handle.flusher.step(|wanted| flush::carry_out(&self.broker.manager, at, wanted)));
     }
 
-    /// Compacts one log of a log dir; false when none needs it.
+    /// Compacts one log in a log directory. Returns false if none needs compaction.
     pub fn clean(&mut self, dir: usize) -> bool {
         cleaner::clean_one(&self.broker.manager, dir, cleaner::Thread { pause: &|_| true, in_spare_time: &|_| () })
     }
 
-    /// Goes on with one of the moves of replicas between log dirs; false when there is none.
+    /// Advances one replica move between log directories. Returns false if there is none.
     pub fn move_replicas(&mut self) -> bool {
         self.broker.manager.partitions.go_on_moving(&self.broker.manager)
     }
 
-    /// One turn of the coordinators; says when the next one is due.
+    /// Runs one iteration of the coordinators and returns when the next is due.
     pub fn coordinate(&mut self) -> Option<Monotonic> {
         self.broker.coordinators.drive()
     }
@@ -309,36 +308,37 @@ impl SteppedNode {
         stop
     }
 
-    /// Reads one range that a connection waits for; false when none does.
+    /// Performs one pending cold read. Returns false if there is none.
     pub fn read_cold(&mut self) -> bool {
         self.broker.manager.cold_reads.read_one()
     }
 
-    /// The copies in tiered storage that this node knows of.
+    /// Returns the remote segments that this node knows about.
     #[must_use]
     pub fn tiered(&self) -> Vec<(remote_log::Place, remote_log::RemoteSegment)> {
         self.broker.tiers.as_ref().map(|tiers| tiers.copies_known()).unwrap_or_default()
     }
 
-    /// Why the node cannot go on, if so.
+    /// Returns the reason the node has failed, if it has.
     #[must_use]
     pub fn failed(&self) -> Option<String> {
         failed(&self.broker)
     }
 
-    /// Why the node has halted, if so. Tokio catches the panic of a task, so the caller would not see it otherwise.
+    /// Returns the reason the node has halted, if it has. Tokio catches task panics, so the caller would not see them
+    /// otherwise.
     #[must_use]
     pub fn halted(&self) -> Option<String> {
         self.broker.context.halt.reason()
     }
 
-    /// Its partitions, in order of topic id and index.
+    /// Returns the node's partitions, sorted by topic ID and index.
     #[must_use]
     pub fn partitions(&self) -> Vec<PartitionView> {
         self.broker.manager.partitions.views()
     }
 
-    /// Lets members that wait for a rebalance go: the first thing that a node does to stop.
+    /// Starts shutdown by stopping the coordinators, which releases members waiting for a rebalance.
     pub fn prepare_stop(&mut self) {
         self.broker.context.ready.store(false, Ordering::Release);
         self.broker.coordinators.groups.shut_down();
@@ -346,10 +346,10 @@ impl SteppedNode {
         self.broker.coordinators.share_states.shut_down();
     }
 
-    /// Stops the node cleanly. No connection may be left.
+    /// Stops the node cleanly. All connections must be closed first.
     ///
     /// # Errors
-    /// The first disk error; the next start then recovers.
+    /// Returns the first disk error. The next start then runs recovery.
     pub fn stop(mut self) -> Result<(), StartError> {
         if self.broker.context.quorum.is_alone() && self.broker.context.quorum.is_active() {
             fence(&self.broker)?;
@@ -367,31 +367,31 @@ impl SteppedNode {
 }
 
 impl Drop for SteppedNode {
-    /// Leaves the node as after a crash.
+    /// Leaves the node's state as a crash would.
     fn drop(&mut self) {
         self.broker.manager.log_dirs.iter().for_each(LogDirHandle::abandon);
     }
 }
 
 impl SteppedConnection {
-    /// Hands the node one frame, without its size.
+    /// Passes one frame to the node, without its size prefix.
     pub fn call(&mut self, frame: &[u8]) -> Reply {
         let _tasks = self.tasks.set.borrow().enter();
         self.service.call(&mut self.cx, frame)
     }
 
-    /// Says whether each frame from now on arrives together with the beginning of the next one.
+    /// Sets whether each later frame arrives together with the start of the next one.
     pub fn set_followed(&mut self, is_followed: bool) {
         self.cx.is_followed = is_followed;
     }
 
-    /// Polls a reply of this connection, which may begin tasks of the node.
+    /// Polls a response on this connection. Polling may spawn tasks on the node.
     pub fn poll<T>(&self, mut reply: Pin<&mut (dyn Future<Output = T> + '_)>, cx: &mut Context<'_>) -> Poll<T> {
         let _tasks = self.tasks.set.borrow().enter();
         reply.as_mut().poll(cx)
     }
 
-    /// The read that a range of a file needs before it is sent; `None` when it is in memory.
+    /// Returns the read that must complete before a file range can be sent, or `None` if the range is in memory.
     #[must_use]
     pub fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
         self.service.before_send(file, position, len)

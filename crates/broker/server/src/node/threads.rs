@@ -1,4 +1,4 @@
-//! The threads of a node: what each runs, and what ends it. `node.rs` starts and joins them in order.
+//! A node's threads: what each one runs and how it stops. `node.rs` starts and joins them in order.
 
 use super::background::{Background, remove_due};
 use super::heartbeat::Heartbeat;
@@ -25,11 +25,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// Threads that bring cold ranges into memory. More would only make a disk seek more.
+/// Number of threads that read cold ranges into memory. More would only add disk seeks.
 const COLD_READERS: usize = 2;
-/// How often housekeeping looks whether something is due.
+/// Interval between housekeeping ticks.
 const TICK: Duration = Duration::from_millis(100);
-/// The same, while the node waits for its controller.
+/// Tick interval while the node waits for the controller.
 pub(super) const SHORT_TICK: Duration = Duration::from_millis(10);
 /// The name of the event loop for controller listeners.
 const CONTROLLER_LOOP: &str = "controller-loop";
@@ -155,8 +155,8 @@ impl Node {
         Ok(())
     }
 
-    /// Starts the two threads of tiered storage. One copies segments, the other reads for consumers, so that neither
-    /// waits for the other.
+    /// Starts the two tiered storage threads. One uploads segments and the other serves consumer reads, so neither
+    /// blocks the other.
     pub(super) fn start_tiers(&mut self) -> Result<(), StartError> {
         let Some(tiers) = self.broker.tiers.clone() else { return Ok(()) };
         let (bootstrap, security) = self.for_own_clients()?;
@@ -171,8 +171,8 @@ impl Node {
         })
     }
 
-    /// The sampler of the lag of groups, for when there may be groups. It ends by itself once it is told to, for it has
-    /// to write then.
+    /// Prepares the group lag sampler, which starts once groups may exist. When told to stop it exits by itself,
+    /// because it must write its history first.
     pub(super) fn prepare_lag(&mut self) {
         let config = &self.broker.context.config;
         if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
@@ -192,9 +192,9 @@ impl Node {
         self.lag = Some((end, Arc::new(OnDemand::new("lag".into(), has_groups, body))));
     }
 
-    /// Runs `work` on a thread of its own until the node stops.
+    /// Runs `work` on a dedicated thread until the node stops.
     fn start_tier_thread(&mut self, name: &str, work: impl AsyncFnOnce() + Send + 'static) -> Result<(), StartError> {
-        // Files are read and written by further threads.
+        // File I/O runs on additional threads, which also get a lower priority.
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().on_thread_start(priority::give_way).build();
         let runtime = runtime.map_err(StartError::Threads)?;
@@ -214,7 +214,7 @@ impl Node {
         Ok(())
     }
 
-    /// Housekeeping also starts the threads that were prepared, once they are needed.
+    /// Starts the housekeeping thread, which also starts the on-demand threads when they are needed.
     pub(super) fn start_housekeeping(&mut self) -> std::io::Result<()> {
         let mut background = Background::new(Arc::clone(&self.broker));
         let broker = Arc::clone(&self.broker);
@@ -247,8 +247,8 @@ impl Node {
         Ok(())
     }
 
-    /// Housekeeping checks the ISRs, so work that takes seconds has threads of its own: removing ten thousand
-    /// folders, and compacting logs.
+    /// Prepares on-demand threads for slow work: deleting many thousands of directories and compacting logs. This work
+    /// must not delay housekeeping, which checks the ISRs.
     pub(super) fn prepare_chores(&mut self) {
         let broker = Arc::clone(&self.broker);
         let body = self.each_tick(move |goes_on| {
@@ -261,7 +261,7 @@ impl Node {
         (0..self.broker.manager.log_dirs.len()).for_each(|at| self.prepare_cleaner(at));
     }
 
-    /// Moves replicas between log dirs, where there are several.
+    /// Starts the thread that moves replicas between log directories, if there are several.
     fn start_mover(&mut self) -> std::io::Result<()> {
         if self.broker.context.config.log_dirs.len() < 2 {
             return Ok(());
@@ -275,7 +275,7 @@ impl Node {
         Ok(())
     }
 
-    /// A cleaner for each log dir, so that no disk waits for another.
+    /// Prepares the log cleaner for one log directory. Each directory has its own, so that no disk waits for another.
     fn prepare_cleaner(&mut self, at: usize) {
         let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop));
         let backoff =
@@ -295,7 +295,7 @@ impl Node {
             let thread = cleaner::Thread { pause: &pause, in_spare_time: &priority::in_spare_time };
             if cleaner::clean_one(&broker.manager, at, thread) { Duration::ZERO } else { backoff }
         });
-        // It looks for work no more often than a cleaner that runs and finds none.
+        // Check for work no more often than an idle cleaner would.
         let mut next_look = self.broker.context.clock.monotonic();
         let has_compacted = move |broker: &Broker| {
             let now = broker.context.clock.monotonic();
@@ -308,8 +308,8 @@ impl Node {
         self.chores.push(Arc::new(OnDemand::new(format!("cleaner-{at}"), has_compacted, body)));
     }
 
-    /// The body of a thread that calls `work` again and again until the node stops, and tells it whether the node goes
-    /// on. `work` says how long to wait for the next time.
+    /// Returns a thread body that calls `work` repeatedly until the node stops. `work` receives a function that reports
+    /// whether the node is still running, and returns the delay until the next call.
     fn each_tick<W>(&self, mut work: W) -> impl FnOnce() + Send + use<W>
     where
         W: FnMut(&dyn Fn() -> bool) -> Duration + Send + 'static,

@@ -1,7 +1,8 @@
-//! The active controller's eyes: a connection to every broker that serves. A process that ends closes it, and refuses
-//! the next one. Its partitions then get other leaders at once, and not when its session is over.
+//! Fast broker failure detection. The active controller keeps a connection to every unfenced broker. When a broker's
+//! process exits, that connection closes and the next one is refused. The controller then elects new leaders
+//! immediately instead of waiting for the session timeout.
 //!
-//! A false alarm costs a change of leaders and nothing else: the broker's next heartbeat lets it serve again.
+//! A false positive costs only a leader change: the broker's next heartbeat unfences it.
 
 use apis::Broker;
 use metadata::BrokerRegistration;
@@ -13,7 +14,7 @@ use types::{BrokerEpoch, NodeId, SeededRng, Uuid};
 
 /// The bits of a UUID that hold its version (RFC 9562).
 const VERSION_BITS: u128 = 0xf << 76;
-/// Version 8 is free for any use. The random ids of Apache Kafka have version 4.
+/// UUID version 8 is for custom use. Apache Kafka's random IDs have version 4.
 const VERSION_8: u128 = 8 << 76;
 
 /// Returns a new incarnation ID, whose UUID version signals that this broker listens before it is unfenced.
@@ -29,7 +30,8 @@ fn listens_before_unfencing(incarnation: Uuid) -> bool {
 /// Decides whether a refused connection means that a broker's process has ended.
 struct Verdict {
     has_listened: AtomicBool,
-    /// Used up by the first refusal: a firewall may refuse the controller for good, while the broker lives.
+    /// Whether the broker is expected to be listening. Cleared by the first refused connection, because a firewall may
+    /// permanently reject the controller while the broker is alive.
     should_listen: AtomicBool,
 }
 
@@ -38,7 +40,8 @@ impl Verdict {
         Self { has_listened: AtomicBool::new(false), should_listen: AtomicBool::new(should_listen) }
     }
 
-    /// `has_listened` is what the current watch has seen.
+    /// Returns whether a refused connection means that the broker has exited. `has_listened` is whether the current
+    /// watch ever connected.
     fn has_gone(&self, has_listened: bool) -> bool {
         let had_listened = self.has_listened.fetch_or(has_listened, Ordering::Relaxed);
         has_listened || had_listened || self.should_listen.swap(false, Ordering::Relaxed)
@@ -48,18 +51,18 @@ impl Verdict {
 /// The controller's watch on a broker, for one broker epoch.
 struct Watched {
     epoch: BrokerEpoch,
-    /// Kept while the broker is fenced: a heartbeat that was under way when it died may let it serve once more.
+    /// Retained while the broker is fenced, because a heartbeat in flight when it died may unfence it once more.
     verdict: Arc<Verdict>,
-    /// Only while it serves.
+    /// The liveness connection. Present only while the broker is unfenced.
     watch: Option<Watch>,
 }
 
-/// The brokers that are watched, from the moment on at which the controller of this node became the active one.
+/// The watched brokers. `None` unless this node is the active controller.
 #[derive(Default)]
 pub(super) struct Watches(Option<BTreeMap<NodeId, Watched>>);
 
 impl Watches {
-    /// Watches the brokers that serve now, where the controller is active.
+    /// Updates the watches to cover the currently unfenced brokers, if this node is the active controller.
     pub(super) fn look(&mut self, broker: &Arc<Broker>) {
         if !broker.context.quorum.is_active() {
             self.0 = None;
@@ -71,7 +74,8 @@ impl Watches {
         all.retain(|node, watched| image.broker(*node).is_some_and(|other| other.epoch() == watched.epoch));
         for other in image.brokers().filter(|other| other.node() != broker.context.node_id) {
             let watched = all.entry(other.node()).or_insert_with(|| {
-                // A broker that served before this controller took over may have died with the last one.
+                // A broker that was unfenced before this controller took over may have died together with the previous
+                // controller.
                 let has_served = is_first && !other.is_fenced();
                 let listens = has_served || listens_before_unfencing(other.record.incarnation_id);
                 let verdict = Verdict::new(listens && among_brokers(broker, other).is_some());
@@ -86,16 +90,17 @@ impl Watches {
     }
 }
 
-/// Where `other` listens for brokers. A controller that is no broker knows that only from its configuration.
+/// Returns the inter-broker endpoint of `other`. A controller-only node knows the listener name only from its
+/// configuration.
 fn among_brokers<'r>(broker: &Broker, other: &'r BrokerRegistration) -> Option<(&'r str, u16)> {
     let configured = || other.endpoint(&broker.context.config.configured_inter_broker_listener().to_ascii_uppercase());
     other.endpoint(&broker.context.inter_broker_listener).or_else(configured)
 }
 
-/// Fences `other` when it has gone. `None` when it has no listener.
+/// Starts a watch that fences `other` when its process exits. Returns `None` if it has no listener.
 ///
-/// Where its listener for brokers is not known, its first one is watched. That one may be out of the controller's
-/// reach, so a refusal there counts only after a connection has been made.
+/// If its inter-broker listener is unknown, its first listener is watched. The controller may be unable to reach that
+/// one, so a refused connection counts only after a successful one.
 fn watch(broker: &Broker, other: &BrokerRegistration, verdict: Arc<Verdict>) -> Option<Watch> {
     let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
     let (host, port) = among_brokers(broker, other).or_else(first)?;
@@ -122,7 +127,7 @@ mod tests {
     use super::listens_before_unfencing;
 
     #[test]
-    fn our_incarnations_are_told_apart_from_random_ones() {
+    fn incarnation_ids_are_distinguishable_from_random_uuids() {
         let mut rng = SeededRng::new(1);
         for _ in 0..100 {
             assert!(listens_before_unfencing(incarnation(&mut rng)));
@@ -131,13 +136,13 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_has_listened_is_gone_for_later_watches_too() {
+    fn refusal_counts_once_any_watch_has_connected() {
         let verdict = Verdict::new(false);
         assert_eq!([false, true, false, false].map(|seen| verdict.has_gone(seen)), [false, true, true, true]);
     }
 
     #[test]
-    fn a_broker_that_the_controller_never_reaches_is_fenced_once_at_most() {
+    fn unreachable_broker_is_fenced_at_most_once() {
         let verdict = Verdict::new(true);
         assert_eq!([false; 3].map(|seen| verdict.has_gone(seen)), [true, false, false]);
     }

@@ -1,4 +1,4 @@
-//! The cleaner of a running node, on the real disk.
+//! Log cleaner tests with a running node on a real disk.
 
 use super::nodes::{Cluster, until};
 use crate::client;
@@ -9,7 +9,7 @@ use client::{
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// The smallest segments that there are.
+/// The minimum segment size.
 const SEGMENT_BYTES: u64 = 1 << 20;
 const VALUE: [u8; 1_000] = [b'.'; 1_000];
 
@@ -24,7 +24,8 @@ async fn make(client: &Client, name: &str) {
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
 }
 
-/// Writes so many segments of records with ten keys; the last of each key has the highest number.
+/// Writes the given number of segments of records with ten keys and increasing sequence numbers. Returns the record
+/// count.
 async fn fill(client: &Client, topic: &str, segments: u64) -> u64 {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     let count = segments * SEGMENT_BYTES / VALUE.len() as u64;
@@ -39,7 +40,7 @@ async fn fill(client: &Client, topic: &str, segments: u64) -> u64 {
     count
 }
 
-/// The number that each key holds.
+/// Returns the latest sequence number of each key.
 async fn folded(client: &Client, topic: &str) -> BTreeMap<u8, u64> {
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     consumer.assign(topic, 0, Start::Earliest).await.expect("the partition is there");
@@ -57,15 +58,15 @@ async fn folded(client: &Client, topic: &str) -> BTreeMap<u8, u64> {
     last
 }
 
-/// I15, while records come in.
+/// Checks I15 while records are being produced.
 #[tokio::test]
-async fn i15_a_compacted_topic_keeps_the_last_record_of_each_key_and_its_size() {
+async fn i15_compaction_keeps_latest_value_per_key_and_bounds_size() {
     let cluster = Cluster::start_with("compacts", 1, 1, &[("log.cleaner.backoff.ms", "20")]);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
     make(&client, "t").await;
     let count = fill(&client, "t", 12).await;
-    // The segment that is written, and one more that could not be cleaned yet.
+    // Allow for the active segment and one more that could not be cleaned yet.
     until("the log is compacted", async || cluster.log_bytes(1, "t-0") <= 3 * SEGMENT_BYTES).await;
     let expected: BTreeMap<u8, u64> = (count - 10..count).map(|number| ((number % 10) as u8, number)).collect();
     assert_eq!(folded(&client, "t").await, expected);
@@ -86,9 +87,9 @@ async fn a_topic_with_page_cache_durability_is_compacted() {
     until("the log is compacted", async || cluster.log_bytes(1, "t-0") <= 3 * SEGMENT_BYTES).await;
 }
 
-/// Kafka's own offsets are a compacted topic, too: without that each load of a coordinator takes longer than the last.
+/// `__consumer_offsets` is compacted too. Otherwise each coordinator load would take longer than the last.
 #[tokio::test]
-async fn the_log_of_committed_offsets_does_not_grow() {
+async fn consumer_offsets_topic_is_compacted() {
     let segment_bytes = [("log.cleaner.backoff.ms", "20"), ("offsets.topic.segment.bytes", "1048576")];
     let one = [("offsets.topic.num.partitions", "1"), ("offsets.topic.replication.factor", "1")];
     let cluster = Cluster::start_with("offsets", 1, 1, &[segment_bytes, one].concat());
@@ -99,7 +100,7 @@ async fn the_log_of_committed_offsets_does_not_grow() {
     admin.create_topic(&topic, false).await.expect("the topic is made");
     let metadata = ".".repeat(500);
     let mut commits = 0;
-    // Six segments are written, and never more than three are there for long.
+    // Write six segments. No more than three should remain for long.
     while commits < 6 * SEGMENT_BYTES / (100 * 600) + 1 {
         let committed = CommittedOffset { offset: commits.cast_signed(), leader_epoch: -1, metadata: metadata.clone() };
         let offsets = (0..100).map(|partition| (("in".to_owned(), partition), committed.clone())).collect();
@@ -111,10 +112,10 @@ async fn the_log_of_committed_offsets_does_not_grow() {
     assert!(offsets.len() == 100 && offsets.values().all(|one| one.offset == commits.cast_signed() - 1));
 }
 
-/// Its files are gone while the cleaner reads them, which is no fault of the disk.
+/// The files disappear while the cleaner reads them, which must not count as a disk failure.
 #[tokio::test]
-async fn a_topic_that_is_deleted_while_it_is_compacted_takes_no_log_dir_with_it() {
-    // The cleaner rests after each segment, for longer than a deletion takes.
+async fn deleting_topic_during_compaction_keeps_log_dir_online() {
+    // The cleaner is throttled after each segment for longer than a deletion takes.
     let slow = [("log.cleaner.backoff.ms", "20"), ("log.cleaner.io.max.bytes.per.second", "4000000")];
     let cluster = Cluster::start_with("deleted", 1, 1, &slow);
     cluster.wait_ready().await;
@@ -128,9 +129,9 @@ async fn a_topic_that_is_deleted_while_it_is_compacted_takes_no_log_dir_with_it(
     until("the cleaner goes on", async || cluster.has_file(1, "next-0", "deleted")).await;
 }
 
-/// R38: a log that cannot be read is not compacted, and a description of its topic says so.
+/// An unreadable log is not compacted, and describing its log directory reports that.
 #[tokio::test]
-async fn a_log_that_is_too_damaged_to_be_compacted_is_set_aside_and_named() {
+async fn corrupt_log_is_marked_uncleanable_and_reported() {
     let cluster = Cluster::start_with("damaged", 1, 1, &[("log.cleaner.backoff.ms", "20")]);
     cluster.wait_ready().await;
     let client = client(&cluster).await;

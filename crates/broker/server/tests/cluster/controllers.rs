@@ -1,4 +1,4 @@
-//! Controllers that fall behind, move and go for good, as DescribeQuorum shows them (KIP-836, KIP-853).
+//! Controllers that lag, change address or are removed, as reported by DescribeQuorum (KIP-836, KIP-853).
 
 use super::nodes::{Cluster, Quorum, until};
 use super::tapped::{Lost, run_tapped};
@@ -9,11 +9,11 @@ use protocol::messages::unregister_controller_request::UnregisterControllerReque
 use record::control::{Voter, VoterEndpoint, Voters};
 use types::{ErrorCode, NodeId};
 
-/// Node 1 has to stay the leader on a busy machine, for a new leader knows nothing of earlier fetches.
+/// Keeps node 1 the leader on a busy machine, because a new leader has no record of earlier fetches.
 const STEADY: [(&str, &str); 1] = [("controller.quorum.fetch.timeout.ms", "30000")];
 const METADATA_LOG: &str = "__cluster_metadata-0/00000000000000000000.log";
 
-/// Nodes 1, 2 and 3 vote, and the others observe.
+/// Starts a cluster in which nodes 1, 2 and 3 are voters and the others are observers.
 async fn three_voters(name: &str, nodes: i32) -> (Cluster, Admin) {
     let cluster = Cluster::of(name, nodes, Quorum::Founded, &STEADY);
     cluster.wait_ready().await;
@@ -44,7 +44,7 @@ fn replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
     *all.find(|replica| replica.node_id == node).expect("the leader knows it")
 }
 
-/// Waits until the nodes have all that is committed, and were caught up later than `since_ms`.
+/// Waits until the nodes have reached the high watermark and were last caught up after `since_ms`.
 async fn until_caught_up(admin: &Admin, nodes: &[i32], since_ms: i64) {
     let have_caught_up = async || {
         let now = quorum(admin).await;
@@ -58,7 +58,7 @@ async fn until_caught_up(admin: &Admin, nodes: &[i32], since_ms: i64) {
 }
 
 #[tokio::test]
-async fn a_voter_and_an_observer_that_are_stopped_lag_until_they_are_back() {
+async fn stopped_voter_and_observer_lag_until_restarted() {
     let (mut cluster, admin) = three_voters("quorum-lag", 4).await;
     until_caught_up(&admin, &[1, 2, 3, 4], 0).await;
     cluster.stop(3).await;
@@ -82,13 +82,13 @@ async fn a_voter_and_an_observer_that_are_stopped_lag_until_they_are_back() {
 }
 
 #[tokio::test]
-async fn a_voter_comes_back_at_another_port_and_is_unregistered_when_it_has_gone() {
+async fn voter_can_change_port_and_be_unregistered_after_removal() {
     let (mut cluster, admin) = three_voters("voter-moves", 3).await;
     cluster.stop(3).await;
     let port = cluster.move_controller(3);
     cluster.run(3);
     until("the new port is told", async || quorum(&admin).await.controllers[&3][0].port == port).await;
-    // The controller's registration has the port too, so only the log shows that UpdateRaftVoter was heard.
+    // The controller's registration also has the port, so only the log shows that UpdateRaftVoter was applied.
     let moved = quorum(&admin).await;
     let record = voters_record(&moved, &[1, 2, 3]);
     until("the record of the voters has the new port", async || has_record(&cluster, 2, &record)).await;
@@ -105,9 +105,9 @@ async fn a_voter_comes_back_at_another_port_and_is_unregistered_when_it_has_gone
     assert_eq!(unregister(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
 }
 
-/// One of the two that are left does not know that node 3 votes, and a majority needs both of them.
+/// One of the two remaining nodes does not know that node 3 is a voter, and a majority needs both of them.
 #[tokio::test]
-async fn a_leader_is_elected_though_a_voter_lacks_the_last_change_of_voters() {
+async fn election_succeeds_when_a_voter_lacks_the_last_voter_change() {
     for lacks_it in [2, 3] {
         let mut cluster = Cluster::of(&format!("lacks-voters-{lacks_it}"), 3, Quorum::Founded, &STEADY);
         cluster.wait_ready().await;
@@ -132,7 +132,7 @@ fn has_record(cluster: &Cluster, node: usize, record: &[u8]) -> bool {
     cluster.bytes_of(node, METADATA_LOG).windows(record.len()).any(|bytes| bytes == record)
 }
 
-/// The value of the control record that names these nodes as voters, with the endpoints that `quorum` tells.
+/// Returns the value of the voters control record for these nodes, with the endpoints in `quorum`.
 fn voters_record(quorum: &QuorumDescription, nodes: &[i32]) -> Vec<u8> {
     let voter = |node: i32| {
         let at = quorum.controllers[&node][0].clone();
@@ -156,7 +156,7 @@ async fn unregister(client: &Client, controller_id: i32) -> i16 {
 
 /// As in Apache Kafka 4.4.0. Such topics used to get the controller's defaults, and with them a single replica.
 #[tokio::test]
-async fn a_topic_that_is_made_automatically_has_the_defaults_that_its_broker_sets() {
+async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
     let mut cluster = Cluster::of("broker-defaults", 3, Quorum::Apart, &[]);
     cluster.wait_ready().await;
     cluster.stop(2).await;
@@ -176,9 +176,9 @@ async fn a_topic_that_is_made_automatically_has_the_defaults_that_its_broker_set
     }
 }
 
-/// The others would wait for an hour if they did not see its process end.
+/// The other voters would wait for an hour if they did not detect the process exit.
 #[tokio::test]
-async fn a_killed_active_controller_is_replaced_without_a_timeout() {
+async fn killed_active_controller_is_replaced_without_fetch_timeout() {
     let mut cluster = Cluster::start_with("no-timeout", 3, 3, &[("controller.quorum.fetch.timeout.ms", "3600000")]);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
@@ -189,7 +189,7 @@ async fn a_killed_active_controller_is_replaced_without_a_timeout() {
 }
 
 #[tokio::test]
-async fn a_node_gets_a_snapshot_when_the_metadata_log_is_trimmed() {
+async fn node_fetches_snapshot_after_metadata_log_is_trimmed() {
     let configs = [
         ("metadata.log.max.record.bytes.between.snapshots", "100"),
         ("metadata.log.segment.ms", "200"),

@@ -52,7 +52,7 @@ fn allow(operation: Operation, kind: ResourceType, name: &str) -> Acl {
 
 /// The node used to send the records to itself in plaintext. It needs no credentials of its own for this.
 #[tokio::test]
-async fn a_single_node_with_tls_writes_dead_letters() {
+async fn single_node_with_tls_writes_dead_letter_records() {
     let (_cluster, admin) = start("dlq-tls", &[("sasl.mechanism.inter.broker.protocol", "GSSAPI")]).await;
     let group = ConfigResource::Group("workers".to_owned());
     set_config(&admin, &group, TOPIC_NAME, Some("dlq.t")).await.expect("the config is set");
@@ -62,7 +62,7 @@ async fn a_single_node_with_tls_writes_dead_letters() {
 }
 
 #[tokio::test]
-async fn dead_letters_are_written_with_the_permissions_of_the_user_who_configured_them() {
+async fn dead_letters_use_permissions_of_the_configuring_user() {
     let audit = Scratch::new("dlq-audit");
     let audit_log = audit.join("audit.log");
     let configs = [

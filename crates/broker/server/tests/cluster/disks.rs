@@ -1,4 +1,4 @@
-//! Replicas that begin on an empty disk, and how they catch up.
+//! Replicas that start on an empty disk, and how they catch up.
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, begin, consume, produce};
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Kills a node, and starts it with an empty disk until it is in sync again.
+/// Kills a node, restarts it with an empty disk and waits until it is in sync again.
 async fn replace(cluster: &mut Cluster, node: i32) {
     cluster.kill(node).await;
     cluster.replace_disk(node);
@@ -18,9 +18,9 @@ async fn replace(cluster: &mut Cluster, node: i32) {
     cluster.wait_in_sync("t", 3).await;
 }
 
-/// Its replicas used to wait for the old disk for ever.
+/// Regression test: the node's replicas waited forever for the old disk.
 #[tokio::test]
-async fn r47_a_node_with_a_new_disk_copies_its_replicas_and_can_lead_them() {
+async fn node_with_new_disk_replicates_and_can_become_leader() {
     let (mut cluster, client, producer) = begin(Cluster::start_with("new-disk", 3, 1, &[]), 1).await;
     produce(&producer, "t", 0..10).await;
     replace(&mut cluster, 3).await;
@@ -31,9 +31,10 @@ async fn r47_a_node_with_a_new_disk_copies_its_replicas_and_can_lead_them() {
     assert_eq!(consume(&client, "t", 10).await, (0..10).collect::<Vec<_>>());
 }
 
-/// Deleted records in the first batch of a new replica were there again after a power cut: found by the simulator.
+/// Regression test, found by the simulator: deleted records in a new replica's first batch reappeared after a power
+/// loss.
 #[tokio::test]
-async fn a_new_replica_has_its_log_start_on_disk_before_it_is_in_sync() {
+async fn new_replica_persists_log_start_offset_before_joining_isr() {
     let (mut cluster, client, _) = begin(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
     let in_one_batch = ProducerOptions { linger: PATIENCE, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), in_one_batch).await.expect("a producer");
@@ -46,7 +47,7 @@ async fn a_new_replica_has_its_log_start_on_disk_before_it_is_in_sync() {
     assert_eq!(cluster.text_of(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
 }
 
-/// A disk that takes long to write back. It notes the most bytes that a segment has had beyond its last write-back.
+/// A disk with slow write-back. Records the most bytes by which a segment was ahead of its last write-back.
 #[derive(Debug, Default)]
 struct Slow {
     disk: RealDisk,
@@ -74,7 +75,7 @@ impl DiskFileWrapper for SlowFile {
         self.file.as_ref()
     }
 
-    /// It is slow by real work: a sync for each page.
+    /// Slows down write-back with real work: one sync per page.
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         (0..len / 4_096).try_for_each(|_| self.file.sync_data())?;
         self.ahead_max.fetch_max(self.file.len()? - position, Ordering::Relaxed);
@@ -82,9 +83,10 @@ impl DiskFileWrapper for SlowFile {
     }
 }
 
-/// It used to append as fast as the network allowed. Its syncs then wrote tens of megabytes, and held up all others.
+/// Regression test: the follower appended at network speed, so its syncs wrote tens of megabytes and delayed all
+/// others.
 #[tokio::test]
-async fn a_follower_that_catches_up_stays_within_a_few_megabytes_of_its_disk() {
+async fn catching_up_follower_bounds_its_unsynced_bytes() {
     let (mut cluster, _, producer) = begin(Cluster::start_with("ahead", 3, 1, &[]), 1).await;
     let value = vec![7; 500 << 10];
     for _ in 0..48 {

@@ -1,11 +1,11 @@
-//! Partitions whose replicas in sync have all gone: which replica may lead then (KIP-966).
+//! Leader election after all in-sync replicas are lost (KIP-966).
 
 use super::nodes::{Cluster, until};
 use crate::{consume, produce};
 use client::{Admin, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
 
-/// Node 1 is the controller. Topic `t` is on nodes 2 and 3, and has three records.
+/// Starts a cluster with node 1 as the controller. Topic `t` is on nodes 2 and 3 and has three records.
 async fn begin(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
     let cluster = Cluster::start_with(name, 3, 1, &[("auto.leader.rebalance.enable", "false")]);
     cluster.wait_ready().await;
@@ -24,9 +24,10 @@ async fn until_led_by(admin: &Admin, leader: i32) {
     until(&format!("the leader is {leader}"), leads).await;
 }
 
-/// Its registration names the epoch in which it stopped. After a kill it names none, and the replica waits.
+/// After a clean shutdown, the registration carries the previous broker epoch. After a kill it carries none, and the
+/// replica must wait.
 #[tokio::test]
-async fn r11_a_replica_that_stopped_cleanly_with_everything_may_lead() {
+async fn cleanly_stopped_caught_up_replica_can_be_elected() {
     let (mut cluster, admin, _) = begin("clean-epoch", "2").await;
     cluster.stop(3).await;
     cluster.kill(2).await;
@@ -35,9 +36,9 @@ async fn r11_a_replica_that_stopped_cleanly_with_everything_may_lead() {
     until_led_by(&admin, 3).await;
 }
 
-/// The election used to wait for the next balancing of leaders, which may be switched off.
+/// Regression test: the election waited for the next leader rebalance, which may be disabled.
 #[tokio::test]
-async fn a_partition_gets_a_leader_once_unclean_elections_are_allowed_and_its_producer_goes_on() {
+async fn enabling_unclean_election_elects_leader_and_producer_resumes() {
     let (mut cluster, admin, producer) = begin("unclean", "1").await;
     cluster.stop(3).await;
     produce(&producer, "t", 100..103).await;

@@ -1,4 +1,4 @@
-//! Followers whose fetches would wait for an hour: no acks=all may depend on the end of such a wait.
+//! Tests with a follower fetch wait of one hour. No `acks=all` request may depend on that wait expiring.
 
 use super::nodes::{Cluster, Quorum, until};
 use crate::{consume, produce};
@@ -26,13 +26,13 @@ async fn make(client: &Client, name: &str, replicas: [i32; 3]) {
 }
 
 #[tokio::test]
-async fn a_new_partition_is_copied_while_a_fetch_waits_and_one_that_rested_is_woken() {
+async fn new_and_idle_partitions_replicate_during_a_long_fetch_wait() {
     let (_cluster, client, producer) = begin("nudged").await;
     for topic in ["a", "b", "c"] {
         make(&client, topic, [1, 2, 3]).await;
         produce(&producer, topic, 0..3).await;
     }
-    // The answers for the later topics had nothing for the first, so it rests by now.
+    // The responses for the later topics had no data for the first, so it is idle in the fetch session by now.
     for topic in ["a", "b", "c"] {
         produce(&producer, topic, 3..6).await;
         assert_eq!(consume(&client, topic, 6).await, (0..6).collect::<Vec<_>>());
@@ -40,7 +40,7 @@ async fn a_new_partition_is_copied_while_a_fetch_waits_and_one_that_rested_is_wo
 }
 
 #[tokio::test]
-async fn a_new_leader_is_followed_while_a_fetch_waits_for_its_other_partitions() {
+async fn follower_switches_to_new_leader_during_a_long_fetch_wait() {
     let (mut cluster, client, producer) = begin("followed").await;
     for (topic, replicas) in [("moves", [1, 2, 3]), ("stays", [2, 3, 1])] {
         make(&client, topic, replicas).await;
@@ -51,11 +51,11 @@ async fn a_new_leader_is_followed_while_a_fetch_waits_for_its_other_partitions()
     assert_eq!(consume(&client, "moves", 6).await, (0..6).collect::<Vec<_>>());
 }
 
-/// Seen with Apache Kafka 4.4.0: after a kill, every partition with the dead broker in its ISR stands for 10 to 17 s,
-/// also those that it did not lead, because the controller waits for its session to end. Here a session would last an
-/// hour, and both kinds of partitions go on.
+/// In Apache Kafka 4.4.0, after a kill, every partition with the dead broker in its ISR stalls for 10 to 17 s, even
+/// those it did not lead, because the controller waits for its session to expire. Here the session timeout is an hour,
+/// and both kinds of partitions stay available.
 #[tokio::test]
-async fn no_partition_waits_for_the_session_of_a_killed_broker() {
+async fn killed_broker_is_fenced_without_waiting_for_its_session() {
     let configs = [PATIENT[0], PATIENT[1], LONG_SESSION];
     let mut cluster = Cluster::start_with("sessions", 3, 1, &configs);
     cluster.wait_ready().await;
@@ -72,10 +72,10 @@ async fn no_partition_waits_for_the_session_of_a_killed_broker() {
     }
 }
 
-/// The controller begins to watch a broker at its next tick. One that had died by then was taken for a broker of
-/// Apache Kafka that does not listen yet, and its partitions waited for the end of its session.
+/// Regression test: the controller starts watching a broker on its next tick. A broker that had died by then was
+/// mistaken for an Apache Kafka broker that was not listening yet, so its partitions waited for the session timeout.
 #[tokio::test]
-async fn a_broker_that_dies_right_after_its_start_is_not_waited_for_either() {
+async fn broker_killed_right_after_startup_is_fenced_promptly() {
     let mut cluster = Cluster::start_with("dies-young", 3, 1, &[LONG_SESSION]);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
@@ -88,9 +88,9 @@ async fn a_broker_that_dies_right_after_its_start_is_not_waited_for_either() {
     }
 }
 
-/// A controller that is no broker has no listener for brokers, and used to watch none of them.
+/// Regression test: a controller-only node has no inter-broker listener, and so watched no brokers.
 #[tokio::test]
-async fn a_controller_of_its_own_does_not_wait_for_the_session_of_a_killed_broker() {
+async fn dedicated_controller_fences_killed_broker_promptly() {
     let mut cluster = Cluster::of("watched-apart", 3, Quorum::Apart, &[LONG_SESSION]);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
@@ -105,10 +105,10 @@ async fn is_fenced(admin: &Admin, node: i32) -> bool {
     brokers.iter().any(|(broker, is_fenced)| broker.id == node && *is_fenced)
 }
 
-/// Seen with librdkafka 2.16.0: if one answer moves a partition and drops its old leader from the list of brokers, the
-/// partition may be left without a broker for up to a second.
+/// In librdkafka 2.16.0, if one Metadata response both moves a partition and drops its old leader from the broker list,
+/// the partition may have no broker for up to a second.
 #[tokio::test]
-async fn librdkafka_hears_of_the_new_leader_while_the_dead_one_is_still_listed() {
+async fn librdkafka_sees_new_leader_while_dead_broker_is_still_listed() {
     let mut cluster = Cluster::start_with("still-listed", 4, 1, &[LONG_SESSION]);
     cluster.wait_ready().await;
     let client = crate::client(&cluster).await;
@@ -131,15 +131,15 @@ async fn librdkafka_hears_of_the_new_leader_while_the_dead_one_is_still_listed()
     };
     until("the first node knows", async || told("thalweg", Some(&["t"])).await == (vec![1, 2], 1)).await;
     for software in ["librdkafka", "confluent-kafka-python"] {
-        // The broker that was stopped had handed its partitions over before it left the list.
+        // The cleanly stopped broker had moved its leaderships before it left the list.
         assert_eq!(told(software, Some(&["t"])).await, (vec![1, 2, 3], 1), "{software}");
         assert_eq!(told(software, None).await, (vec![1, 2], 1), "{software}");
     }
 }
 
-/// Versions before 10 have no field for the leader. The follower used to close the connection instead of answering.
+/// Versions before 10 have no current leader field. The follower used to close the connection instead of responding.
 #[tokio::test]
-async fn a_follower_refuses_a_produce_of_any_version_and_names_the_leader_where_it_can() {
+async fn follower_rejects_produce_with_leader_hint_from_v10() {
     let (_cluster, client, producer) = begin("refuses").await;
     make(&client, "t", [1, 2, 3]).await;
     produce(&producer, "t", 0..1).await;

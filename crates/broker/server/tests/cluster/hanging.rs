@@ -1,4 +1,4 @@
-//! A sync of one of the quorum's files hangs. Requests that do not depend on it are answered meanwhile.
+//! Tests in which a sync of a metadata quorum file hangs. Requests that do not depend on it must still be served.
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, begin, make, produce};
@@ -18,16 +18,16 @@ use types::{ErrorCode, Uuid};
 /// The sync hangs until this is dropped.
 type Hold = mpsc::SyncSender<Infallible>;
 
-/// A disk on which one sync of the metadata log's folder hangs.
+/// A disk on which one sync of the metadata log directory hangs.
 #[derive(Debug, Default)]
 struct Hanging {
     disk: RealDisk,
-    /// The name of the thread whose next sync hangs, and the test that waits for that.
+    /// The name of the thread whose next sync will hang, and the channel that notifies the test.
     armed: Mutex<Option<(&'static str, oneshot::Sender<Hold>)>>,
 }
 
 impl Hanging {
-    /// Lets the next sync of a thread hang. The future ends when it does.
+    /// Makes a thread's next sync hang. The future completes once the sync is blocked.
     fn arm(&self, thread: &'static str) -> impl Future<Output = Hold> + use<> {
         let (test, hangs) = oneshot::channel();
         *self.armed.lock() = Some((thread, test));
@@ -52,7 +52,7 @@ impl DiskWrapper for Hanging {
     }
 }
 
-/// Holds a sync of `thread` on the only controller, while a topic is made, written to, and the quorum described.
+/// Blocks a sync of `thread` on the only controller, then creates a topic, produces to it and describes the quorum.
 async fn the_cluster_goes_on_beside(thread: &'static str) {
     let often =
         [("log.flush.offset.checkpoint.interval.ms", "100"), ("metadata.log.max.record.bytes.between.snapshots", "1")];
@@ -69,27 +69,28 @@ async fn the_cluster_goes_on_beside(thread: &'static str) {
     assert_eq!(Admin::new(client).describe_quorum().await.expect("it is told").leader_id, 1);
 }
 
-/// The flush used to hold the quorum's lock and the committer's. Each acks=all of that log dir waited for its syncs.
+/// Regression test: the flush held the quorum and committer locks, so every `acks=all` write in that log directory
+/// waited for its syncs.
 #[tokio::test]
-async fn a_flush_of_the_metadata_log_holds_up_no_commit() {
+async fn metadata_log_flush_does_not_block_commits() {
     the_cluster_goes_on_beside("flusher-0").await;
 }
 
 #[tokio::test]
-async fn a_snapshot_of_the_metadata_holds_up_no_commit() {
+async fn metadata_snapshot_does_not_block_commits() {
     the_cluster_goes_on_beside("housekeeping").await;
 }
 
-/// A heartbeat or a fetch of the metadata used to stop its event loop until the voter had written `quorum-state`.
+/// Regression test: a heartbeat or metadata fetch blocked its event loop until the voter had written `quorum-state`.
 #[tokio::test]
-async fn a_voter_that_writes_its_vote_holds_up_no_event_loop() {
+async fn persisting_a_vote_does_not_block_event_loops() {
     let mut cluster = Cluster::start("hanging-vote", 3);
     cluster.wait_ready().await;
     for node in 1..=3 {
         cluster.kill(node).await;
     }
     let disk = Arc::new(Hanging::default());
-    // Without node 1 there is no election in which node 3 has no part.
+    // With node 1 down, every election involves node 3.
     let hangs = disk.arm("quorum");
     cluster.run_on(3, Arc::clone(&disk) as Arc<dyn Disk>);
     cluster.run(2);
@@ -100,7 +101,7 @@ async fn a_voter_that_writes_its_vote_holds_up_no_event_loop() {
     let fetch = FetchRequest { topics, ..FetchRequest::default() };
     let options = ChannelOptions { connect_timeout: PATIENCE, request_timeout: PATIENCE, ..ChannelOptions::default() };
     let (address, mut waiting) = (cluster.controller_address(3), Vec::new());
-    // Connections go to the loops in turn, so one of the later ones shares its loop with a fetch.
+    // Connections are assigned to loops round-robin, so a later one shares its loop with a fetch.
     for _ in 0..=std::thread::available_parallelism().expect("the cores are known").get() {
         let channel = Channel::connect(&address, options.clone()).await.expect("its event loop answers ApiVersions");
         let refused = channel.send(&BrokerHeartbeatRequest::default(), 1).await.expect("an answer");

@@ -76,7 +76,7 @@ impl Fold for NoState {
 }
 
 #[tokio::test]
-async fn the_topic_of_a_service_gets_three_replicas_even_if_the_third_broker_starts_late() {
+async fn service_topic_gets_three_replicas_if_a_broker_starts_late() {
     let mut cluster = Cluster::format("late", 3, Quorum::Static(3), &[], features_of(MetadataVersion::LATEST));
     (1..=2).for_each(|node| cluster.run(node));
     cluster.wait_ready().await;

@@ -1,5 +1,5 @@
-//! How far groups are behind: what a monitor should say in the situations in which most subtract offsets, and a history
-//! that outlives its coordinator.
+//! Consumer group lag: the correct values in situations where most monitors just subtract offsets, and lag history that
+//! survives coordinator changes.
 
 use super::nodes::{Cluster, until};
 use crate::{PATIENCE, client};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-/// A node on its own keeps Kafka's own topics alone.
+/// Configs for a single node, which holds the only replica of the internal topics.
 const ALONE: [(&str, &str); 9] = [
     ("offsets.topic.replication.factor", "1"),
     ("offsets.topic.num.partitions", "2"),
@@ -27,10 +27,10 @@ const ALONE: [(&str, &str); 9] = [
     ("thalweg.metrics.listen", "127.0.0.1:0"),
     ("thalweg.metrics.series.max", "100000"),
 ];
-/// When the records of these tests were written.
+/// The timestamp of the records in these tests.
 const WRITTEN: i64 = 1_790_000_000_000;
 
-/// A cluster whose topics and groups have one name in each situation.
+/// A test cluster. Each scenario uses the same name for its topic and its group.
 struct World {
     cluster: Cluster,
     client: Client,
@@ -53,13 +53,13 @@ impl World {
         self.admin.create_topic(&topic, false).await.expect("the topic is made");
     }
 
-    /// A topic of one partition with so many records.
+    /// Creates a single-partition topic with the given number of records.
     async fn filled(&self, topic: &str, records: i64) {
         self.make(topic, 1, &[]).await;
         write(&self.producer, topic, 0, records).await;
     }
 
-    /// Commits for a group of the topic's name without members.
+    /// Commits an offset for an empty group named after the topic.
     async fn commit(&self, topic: &str, offset: i64) {
         self.commit_as(&GroupMetadata::without_members(topic), topic, offset).await;
     }
@@ -78,14 +78,14 @@ impl World {
         producer
     }
 
-    /// The coordinator's report of a group.
+    /// Returns the coordinator's lag report for a group.
     async fn report(&self, group: &str, options: &str) -> Value {
         let extras = GroupExtras { journal: false, lag: Some(options.to_owned()) };
         let described = self.admin.describe_group_with(group, &extras).await.expect("the group is there");
         serde_json::from_str(&described.lag.expect("it is counted")).expect("JSON")
     }
 
-    /// The report of a group in the list of all, once there is one.
+    /// Returns a group's lag report from ListGroups, if it has one yet.
     async fn listed(&self, group: &str) -> Option<Value> {
         let all = self.admin.list_groups_with(&[], &[], true).await.expect("a list");
         let found = all.into_iter().find(|listed| listed.id == group)?;
@@ -111,12 +111,13 @@ async fn write(producer: &Producer, topic: &str, partition: i32, records: i64) {
     producer.flush().await.expect("all is appended");
 }
 
-/// Records that are left to read, lost, and in open transactions.
+/// Returns the counts of records that are unread, lost, and in open transactions.
 fn numbers(report: &Value) -> [Option<u64>; 3] {
     ["records", "lost", "in_transactions"].map(|name| report[name].as_u64())
 }
 
-/// The situations in which eight monitors were asked. `-1` is left out where a group has none of it.
+/// Sets up the scenarios that eight lag monitors were compared on. Returns the expected (group, unread, lost, in
+/// transactions) for each.
 async fn situations(world: &World) -> Vec<(&'static str, u64, u64, u64)> {
     let mut expected = Vec::new();
     let mut is = |group, left, lost, in_transactions| expected.push((group, left, lost, in_transactions));
@@ -137,7 +138,7 @@ async fn situations(world: &World) -> Vec<(&'static str, u64, u64, u64)> {
 
     world.filled("open", 10).await;
     world.commit("open", 10).await;
-    // It stays open: the producer goes without a word.
+    // The transaction stays open: the producer is dropped without ending it.
     write(&world.transactional("open").await, "open", 0, 30).await;
     is("open", 0, 0, 30);
 
@@ -178,7 +179,7 @@ async fn situations(world: &World) -> Vec<(&'static str, u64, u64, u64)> {
     expected
 }
 
-/// Groups with members, one of each type that has a protocol of its own, and the same after their members have gone.
+/// Sets up one group of each type that has its own protocol, including groups whose members have left.
 async fn with_members(world: &World) -> Vec<(&'static str, u64, u64, u64)> {
     let channel = world.channel().await;
     world.filled("live", 100).await;
@@ -204,7 +205,7 @@ fn member(group: &str, generation: i32) -> GroupMetadata {
     GroupMetadata { group: group.to_owned(), member: "reader".to_owned(), generation, instance: None }
 }
 
-/// An application that reads, and one that has stopped.
+/// Sets up one running streams application and one that has stopped.
 async fn with_streams(world: &World, channel: &Channel) {
     for (group, stays) in [("streams", true), ("streams-stopped", false)] {
         world.filled(group, 100).await;
@@ -235,7 +236,7 @@ async fn with_streams(world: &World, channel: &Channel) {
     }
 }
 
-/// A share group whose members have accepted 40 records.
+/// Sets up a share group that has accepted 40 records.
 async fn with_share(world: &World) {
     world.filled("share", 100).await;
     let changes = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
@@ -262,7 +263,7 @@ async fn with_share(world: &World) {
     reader.leave().await.expect("it leaves");
 }
 
-/// The number of a metric whose line holds all of this.
+/// Returns the value of the first metric line that contains all `parts`.
 fn metric(text: &str, parts: &[&str]) -> Option<f64> {
     let line = text.lines().find(|line| parts.iter().all(|part| line.contains(part)))?;
     line.rsplit(' ').next()?.parse().ok()
@@ -271,7 +272,7 @@ fn metric(text: &str, parts: &[&str]) -> Option<f64> {
 #[tokio::test]
 async fn groups_have_left_what_can_be_read() {
     let world = World::begin("lag", 1, &ALONE).await;
-    // Records of one key, and one in a new segment, for the newest is never compacted.
+    // Write records with one key, then one more in a new segment, because the active segment is never compacted.
     let compacts = [("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
     world.make("compacted", 1, &compacts).await;
     write(&world.producer, "compacted", 0, 1_001).await;
@@ -303,7 +304,7 @@ async fn groups_have_left_what_can_be_read() {
     let state = async |group: &str| world.report(group, "").await["partitions"][0]["state"].clone();
     assert_eq!((state("ahead").await, state("reset").await), ("past_end".into(), "reader_decides".into()));
     assert_eq!(world.report("some", "").await["partitions"][2]["state"], "nothing_committed");
-    // The list has the numbers of the last minute.
+    // ListGroups reports the last minute's sample.
     until("all groups are sampled", async || {
         world.listed("share").await.is_some() && world.listed("behind").await.is_some()
     })
@@ -314,7 +315,7 @@ async fn groups_have_left_what_can_be_read() {
     until("its offsets go", async || !world.cluster.metrics().await.contains("consumergroup=\"behind\",")).await;
 }
 
-/// The highest number of records in a history, and its first and last minute.
+/// Returns the peak lag in a history, and its first and last minute.
 fn history(report: &Value) -> (u64, i64, i64) {
     let series = &report["history"][0];
     let records = series["records"].as_array().cloned().unwrap_or_default();
@@ -324,14 +325,15 @@ fn history(report: &Value) -> (u64, i64, i64) {
 }
 
 #[tokio::test]
-async fn a_history_outlives_its_coordinators() {
-    // With one replica, a topic cannot be counted while the coordinator is gone that leads it: its history has a gap.
+async fn lag_history_survives_coordinator_changes() {
+    // With one replica, lag cannot be measured while the coordinator that leads the topic is down, leaving a gap in the
+    // history.
     let configs = [("offsets.topic.num.partitions", "1"), ("default.replication.factor", "3")];
     let mut world = World::begin("lag-history", 3, &configs).await;
     world.filled("t", 60).await;
     world.commit("t", 10).await;
     let mut sampled = 0;
-    // Past the end of ten minutes, so that they are written.
+    // Advance past a ten-minute boundary, so that the samples are persisted.
     for minutes in [0, 4, 7] {
         world.cluster.pass_minutes(minutes);
         let due = sampled + minutes * 60_000;
@@ -343,7 +345,7 @@ async fn a_history_outlives_its_coordinators() {
     }
     let hour = r#"{"since_ms": 3600000}"#;
     let mut before = history(&world.report("t", hour).await);
-    // One more when a minute ends meanwhile.
+    // Allow one more in case a minute boundary passes during the test.
     assert!(before.0 == 50 && (11..=12).contains(&(before.2 - before.1)), "{before:?}");
     world.commit("t", 60).await;
     for clean in [true, false] {
@@ -360,7 +362,7 @@ async fn a_history_outlives_its_coordinators() {
             sampled > last
         })
         .await;
-        // The first sample may have been before the date moved on, or while the topic had no leader.
+        // The first sample may have been taken before the clock advanced, or while the topic had no leader.
         let mut after = before;
         until("its history goes on", async || {
             after = history(&world.report("t", hour).await);
@@ -376,7 +378,7 @@ async fn a_history_outlives_its_coordinators() {
     }
 }
 
-/// The processor time that the sampler's thread has taken, in ms.
+/// Returns the CPU time used by the sampler thread in milliseconds.
 fn sampler_ms() -> f64 {
     let threads = std::fs::read_dir("/proc/self/task").expect("threads").flatten();
     let is_sampler =
@@ -386,8 +388,8 @@ fn sampler_ms() -> f64 {
     spent.filter_map(|spent| spent.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e6
 }
 
-/// `THALWEG_LAG_GROUPS=1000 cargo test --release -p thalweg-server --test cluster sampled -- --nocapture`
-/// tells the cost of a thousand groups that read 10 topics with 100 partitions. Half of them are behind.
+/// `THALWEG_LAG_GROUPS=1000 cargo test --release -p thalweg-server --test cluster sampled -- --nocapture` prints the
+/// cost of sampling a thousand groups that each consume 100 partitions across 10 topics. Half of the groups have lag.
 #[tokio::test]
 async fn every_group_is_sampled_each_minute() {
     let count: usize = std::env::var("THALWEG_LAG_GROUPS").map_or(20, |count| count.parse().expect("a number"));

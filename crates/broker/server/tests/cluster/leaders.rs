@@ -1,4 +1,4 @@
-//! Leaders and replicas that change: elections, throttled moves, and how clients and metrics tell of them.
+//! Leader and replica changes: elections, throttled reassignments, and how they appear to clients and in metrics.
 
 use super::login::{USERS, options, security};
 use super::nodes::{Cluster, until};
@@ -13,10 +13,11 @@ use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
 
-/// A busy machine may not cost a broker its session, and with it its partitions.
+/// Keeps a busy machine from expiring a broker's session, which would move its partitions.
 const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "3600000");
 
-/// Clients have to log in and brokers have no login to send, so a broker at the wrong listener would copy nothing.
+/// Clients must authenticate and brokers have no credentials, so a broker that used the wrong listener could not
+/// replicate.
 const TWO_LISTENERS: [(&str, &str); 5] = [
     ("inter.broker.listener.name", "INTERNAL"),
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"),
@@ -25,7 +26,7 @@ const TWO_LISTENERS: [(&str, &str); 5] = [
     LONG_SESSION,
 ];
 
-/// Three brokers, of which node 1 is the only controller.
+/// Starts three brokers, with node 1 as the only controller.
 async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Producer) {
     let cluster = Cluster::start_with(name, 3, 1, configs);
     cluster.wait_ready().await;
@@ -46,13 +47,13 @@ async fn reassign(admin: &Admin, topic: &str, replicas: &[i32]) {
     assert!(refused.is_empty(), "{refused:?}");
 }
 
-/// Asks for an election in partition 0, and returns the reason if there is none.
+/// Requests a leader election for partition 0, and returns the error if it fails.
 async fn elect(admin: &Admin, topic: &str, unclean: bool) -> Option<ErrorCode> {
     let refused = admin.elect_leaders(Some(&[(topic.to_owned(), 0)]), unclean).await.expect("an answer");
     refused.first().map(|refused| refused.error.code().expect("the controller's reason"))
 }
 
-/// Waits until partition 0 has this leader and these replicas in sync, in any order.
+/// Waits until partition 0 has this leader and this ISR, in any order.
 async fn until_led(admin: &Admin, topic: &str, leader: i32, isr: &[i32]) {
     let fits = |now: &PartitionMetadata| {
         now.leader == leader && now.isr.len() == isr.len() && isr.iter().all(|node| now.isr.contains(node))
@@ -61,7 +62,7 @@ async fn until_led(admin: &Admin, topic: &str, leader: i32, isr: &[i32]) {
     until(&format!("{leader} leads {topic} with {isr:?} in sync"), is_so).await;
 }
 
-/// The sum of `thalweg_NAME` over the nodes that run.
+/// Returns the sum of `thalweg_NAME` over the running nodes.
 async fn metric(cluster: &Cluster, name: &str) -> i64 {
     let (text, start) = (cluster.metrics().await, format!("thalweg_{name} "));
     let values = text.lines().filter_map(|line| line.strip_prefix(&start));
@@ -75,7 +76,7 @@ async fn until_metrics(cluster: &Cluster, expected: &[(&str, i64)]) {
 }
 
 #[tokio::test]
-async fn metrics_follow_a_replica_that_stops_and_returns() {
+async fn metrics_track_a_replica_that_stops_and_returns() {
     let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), LONG_SESSION];
     let (mut cluster, admin, producer) = begin("replica-metrics", &configs).await;
     let (lacking, lag) = ("under_replicated_partitions", "replica_lag_records");
@@ -91,7 +92,7 @@ async fn metrics_follow_a_replica_that_stops_and_returns() {
 }
 
 #[tokio::test]
-async fn a_replica_that_is_out_of_sync_leads_only_after_an_unclean_election() {
+async fn out_of_sync_replica_leads_only_after_unclean_election() {
     let rare_checkpoints = ("replica.high.watermark.checkpoint.interval.ms", "3600000");
     let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), rare_checkpoints, LONG_SESSION];
     let (mut cluster, admin, producer) = begin("unclean", &configs).await;
@@ -110,13 +111,13 @@ async fn a_replica_that_is_out_of_sync_leads_only_after_an_unclean_election() {
     assert_eq!(elect(&admin, "t", true).await, None);
     until_led(&admin, "t", 3, &[3]).await;
     until_metrics(&cluster, &[("offline_partitions", 0), ("elections_total", 1)]).await;
-    // The records that only node 2 had are the price, and node 2 gives them up when it is back. They leave a gap in
-    // the first producer's sequence, so another one goes on.
+    // The records that only node 2 had are lost, and node 2 truncates them when it returns. That leaves a gap in the
+    // first producer's sequence, so continue with a new producer.
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
     produce(&producer, "t", 10..13).await;
     cluster.run(2);
     until_led(&admin, "t", 3, &[2, 3]).await;
-    // With its old high watermark of 10, node 2 would show uncommitted records after a crash.
+    // With its old high watermark of 10, node 2 would expose uncommitted records after a crash.
     let noted = cluster.text_of(2, "replication-offset-checkpoint");
     assert!(noted.contains("\nt 0 5\n"), "{noted}");
     cluster.stop(3).await;
@@ -124,9 +125,10 @@ async fn a_replica_that_is_out_of_sync_leads_only_after_an_unclean_election() {
     assert_eq!(consume(admin.client(), "t", 8).await, [0, 1, 2, 3, 4, 10, 11, 12]);
 }
 
-/// Node 2 used to keep its log start of 8. It joined the ISR without the confirmed records at offsets 5 to 7.
+/// Regression test: node 2 kept its log start offset of 8 and joined the ISR without the acknowledged records at
+/// offsets 5 to 7.
 #[tokio::test]
-async fn i3_after_an_unclean_election_a_follower_is_cut_below_its_log_start() {
+async fn i3_follower_truncates_below_log_start_after_unclean_election() {
     let (mut cluster, admin, producer) = begin("below-start", &[LONG_SESSION]).await;
     make(&admin, "t", &[2, 3], &[("unclean.leader.election.enable", "true")]).await;
     produce(&producer, "t", 0..5).await;
@@ -138,7 +140,7 @@ async fn i3_after_an_unclean_election_a_follower_is_cut_below_its_log_start() {
     until_led(&admin, "t", 3, &[3]).await;
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
     produce(&producer, "t", 10..16).await;
-    // After the crash only its checkpoint says where the log starts.
+    // After the crash, only the checkpoint records the log start offset.
     cluster.run(2);
     until_led(&admin, "t", 3, &[2, 3]).await;
     cluster.kill(2).await;
@@ -151,7 +153,7 @@ async fn i3_after_an_unclean_election_a_follower_is_cut_below_its_log_start() {
 }
 
 #[tokio::test]
-async fn the_timer_gives_a_partition_back_to_its_preferred_leader() {
+async fn auto_leader_rebalance_restores_preferred_leader() {
     let configs = [("leader.imbalance.check.interval.seconds", "1"), LONG_SESSION];
     let (mut cluster, admin, producer) = begin("preferred", &configs).await;
     make(&admin, "t", &[3, 1], &[]).await;
@@ -164,9 +166,9 @@ async fn the_timer_gives_a_partition_back_to_its_preferred_leader() {
     assert_eq!(consume(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
 }
 
-/// A fetch carries one batch, and the throttle lets one pass in 11 s: all 40 would take longer than any test waits.
+/// Each fetch carries one batch and the throttle allows one per 11 s, so all 40 would exceed the test timeout.
 #[tokio::test]
-async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
+async fn leader_throttle_delays_reassignment_until_removed() {
     let (cluster, admin, producer) = begin("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION]).await;
     let set_rate = async |rate: Option<&str>| {
         let changes = BTreeMap::from([("leader.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
@@ -179,7 +181,8 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
     produce(&producer, "free", 0..40).await;
     reassign(&admin, "held", &[2]).await;
     until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
-    // A move of the same size between the same nodes stands in for a clock: it begins later and ends first.
+    // An unthrottled reassignment of the same size between the same nodes serves as a clock: it starts later and
+    // finishes first.
     reassign(&admin, "free", &[2]).await;
     until_led(&admin, "free", 2, &[2]).await;
     let moving = admin.reassignments().await.expect("an answer");
@@ -192,9 +195,9 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
     assert_eq!(consume(admin.client(), "held", 40).await, (0..40).collect::<Vec<_>>());
 }
 
-/// The throttle lets one batch pass in 11 s. A follower used to fetch once a second at any rate.
+/// The throttle allows one batch per 11 s. A follower used to fetch once a second regardless of the rate.
 #[tokio::test]
-async fn a_follower_keeps_to_its_throttle_until_it_is_lifted() {
+async fn follower_respects_its_throttle_until_removed() {
     let configs = [("replica.fetch.max.bytes", "100"), ("metadata.max.idle.interval.ms", "500"), LONG_SESSION];
     let (cluster, admin, producer) = begin("throttled-follower", &configs).await;
     let set_rate = async |rate: Option<&str>| {
@@ -206,7 +209,7 @@ async fn a_follower_keeps_to_its_throttle_until_it_is_lifted() {
     produce(&producer, "held", 0..40).await;
     reassign(&admin, "held", &[2]).await;
     until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
-    // An idle controller writes a record twice a second, which stands in for a clock.
+    // An idle controller writes a record twice a second, which serves as a clock.
     let records = async || admin.describe_quorum().await.expect("an answer").high_watermark;
     let before = records().await;
     until("ten more are written", async || records().await >= before + 10).await;
@@ -218,7 +221,7 @@ async fn a_follower_keeps_to_its_throttle_until_it_is_lifted() {
 }
 
 #[tokio::test]
-async fn brokers_copy_at_their_own_listener_and_each_caller_is_told_of_leaders_at_the_one_it_uses() {
+async fn replication_and_leader_hints_use_the_correct_listener() {
     let cluster = Cluster::start_with("two-listeners", 3, 1, &TWO_LISTENERS);
     cluster.wait_ready().await;
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
@@ -231,7 +234,7 @@ async fn brokers_copy_at_their_own_listener_and_each_caller_is_told_of_leaders_a
     produce(&producer, "t", 0..5).await;
     assert_eq!(consume(&outside, "t", 5).await, (0..5).collect::<Vec<_>>());
 
-    // A follower serves consumers (KIP-392), and sends one away only if it knows an older leader.
+    // A follower serves consumers (KIP-392), and redirects one only if the consumer's leader epoch is stale.
     reassign(&admin, "t", &[2, 1, 3]).await;
     assert_eq!(elect(&admin, "t", false).await, None);
     until_led(&admin, "t", 2, &[1, 2, 3]).await;
@@ -254,11 +257,11 @@ async fn brokers_copy_at_their_own_listener_and_each_caller_is_told_of_leaders_a
     }
 }
 
-/// The part of an answer that sends a client to the leader (KIP-951).
+/// The leader hint in a response (KIP-951).
 #[derive(Debug, PartialEq, Eq)]
 struct Told {
     code: i16,
-    /// Its id and epoch.
+    /// The leader's ID and epoch.
     leader: (i32, i32),
     endpoints: Vec<(i32, String)>,
 }
@@ -292,9 +295,9 @@ async fn fetch_at_3(client: &Client, topic_id: Uuid, version: i16) -> Told {
     Told { code: answer.error_code, leader, endpoints: endpoints.collect() }
 }
 
-/// No controller is left afterwards, so the partitions would stand still until the node is back.
+/// No controller remains afterward, so otherwise the partitions would be unavailable until the node returns.
 #[tokio::test]
-async fn a_broker_that_is_the_only_controller_hands_over_before_it_stops() {
+async fn sole_controller_moves_its_leaderships_before_stopping() {
     let (mut cluster, admin, producer) = begin("only-voter-stops", &[LONG_SESSION]).await;
     make(&admin, "led", &[1, 2, 3], &[]).await;
     make(&admin, "followed", &[3, 1, 2], &[]).await;

@@ -1,6 +1,6 @@
-//! Nodes and clients that show each other who they are.
+//! Authentication between nodes and from clients.
 //!
-//! The certificate is that of `crates/security/auth/testdata/stores`, for this machine.
+//! The tests use the localhost certificate in `crates/security/auth/testdata/stores`.
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, consume, make, produce};
@@ -26,7 +26,7 @@ pub(crate) const TRUSTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sec
 pub(crate) const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" \
                      password=\"node-secret\" user_node=\"node-secret\" user_alice=\"alice-secret\";";
 
-/// A login for clients and brokers, certificates for controllers, TLS for all.
+/// SASL for clients and brokers, mutual TLS for controllers, and TLS on all listeners.
 pub(crate) const SECURED: &[(&str, &str)] = &[
     ("listener.security.protocol.map", "PLAINTEXT:SASL_SSL,CONTROLLER:SSL"),
     ("listener.name.controller.ssl.client.auth", "required"),
@@ -39,7 +39,7 @@ pub(crate) const SECURED: &[(&str, &str)] = &[
     ("ssl.truststore.password", "secret"),
 ];
 
-/// A login without TLS, for conversations that are looked at one by one.
+/// SASL without TLS, for tests that inspect the exchange step by step.
 const LOGIN: &[(&str, &str)] = &[
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
     ("sasl.enabled.mechanisms", "PLAIN"),
@@ -86,7 +86,7 @@ async fn scram_user(client: &Client, name: &str, password: &str) {
 }
 
 #[tokio::test]
-async fn nodes_and_clients_log_in_to_each_other_over_tls() {
+async fn nodes_and_clients_authenticate_over_tls() {
     let mut cluster = Cluster::start_with("login-tls", 3, 3, SECURED);
     cluster.wait_ready().await;
     let alice = options(security("SASL_SSL", "PLAIN", "alice", "alice-secret"));
@@ -100,21 +100,21 @@ async fn nodes_and_clients_log_in_to_each_other_over_tls() {
     produce(&producer, "t", 10..20).await;
     assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
 
-    // A user that one node is told of can log in to all.
+    // A user created through one node can authenticate on all nodes.
     scram_user(&client, "bob", "bob-secret").await;
     let bob = options(security("SASL_SSL", "SCRAM-SHA-256", "bob", "bob-secret"));
     let client = Client::connect(&cluster.bootstrap(), bob).await.expect("he is known");
     for node in [2, 3] {
         super::nodes::until("the node knows bob", async || client.channel(Lane::COMMON, node).await.is_ok()).await;
     }
-    // S45: what is secret is shown to nobody.
+    // S45: sensitive configs are never returned.
     let described = Admin::new(client).describe_configs(&ConfigResource::Broker(Some(2))).await;
     let described = described.expect("the node tells its configs");
     let password = described.iter().find(|entry| entry.name == "ssl.keystore.password");
     assert_eq!(password.expect("it is set").value, None);
 }
 
-/// A node whose clients log in, and a channel to it on which nobody has.
+/// Starts a node that requires SASL, and opens an unauthenticated connection to it.
 async fn stranger(name: &str) -> (Cluster, Channel) {
     let cluster = Cluster::start_with(name, 1, 1, LOGIN);
     cluster.wait_ready().await;
@@ -128,7 +128,7 @@ pub(crate) async fn handshake(channel: &Channel, mechanism: &str) -> ErrorCode {
     ErrorCode::from_code(frame.decode().expect("it can be read").error_code).expect("a known error")
 }
 
-/// The error, its text, and for how long the login is good.
+/// Sends SaslAuthenticate and returns the error code, error message and session lifetime.
 async fn authenticate(channel: &Channel, message: &[u8]) -> (ErrorCode, Option<String>, i64) {
     let request = SaslAuthenticateRequest { auth_bytes: message.into(), ..SaslAuthenticateRequest::default() };
     let frame = channel.send(&request, 2).await.expect("it is answered");
@@ -143,31 +143,31 @@ async fn asks(channel: &Channel) -> Result<(), ChannelError> {
 
 const ALICE: &[u8] = b"\0alice\0alice-secret";
 
-/// S11, S33: until a client has logged in by a mechanism that is served, it is told nothing.
+/// S11, S33: a client gets no information until it has authenticated with an enabled mechanism.
 #[tokio::test]
-async fn s11_s33_a_stranger_gets_nothing() {
+async fn s11_s33_unauthenticated_client_gets_no_data() {
     let (cluster, channel) = stranger("login-stranger").await;
     assert!(matches!(asks(&channel).await, Err(ChannelError::Closed { .. })));
     let connect = async || Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("it answers");
     let channel = connect().await;
     assert_eq!(handshake(&channel, "SCRAM-SHA-512").await, ErrorCode::UnsupportedSaslMechanism);
     assert!(asks(&channel).await.is_err());
-    // Half a login is none, and what comes without its first step neither.
+    // Neither a handshake alone nor SaslAuthenticate without a handshake authenticates the client.
     let channel = connect().await;
     assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
     assert!(asks(&channel).await.is_err());
     let channel = connect().await;
     assert_eq!(authenticate(&channel, ALICE).await.0, ErrorCode::IllegalSaslState);
     assert!(asks(&channel).await.is_err());
-    // S01: a stranger's frame may be as large as a login, and no larger.
+    // S01: before authentication, frames are limited to the size that a SASL exchange needs.
     let mut stream = TcpStream::connect(cluster.bootstrap()).await.expect("it listens");
     stream.write_i32(600_000).await.expect("writes");
     assert_eq!(stream.read(&mut [0; 1]).await.unwrap_or(0), 0);
 }
 
-/// S26: a wrong password and an unknown user get the same answer, and get it late (KIP-306).
+/// S26: a wrong password and an unknown user get the same delayed response (KIP-306).
 #[tokio::test]
-async fn s26_guesses_are_slow_and_learn_nothing() {
+async fn s26_failed_authentication_is_delayed_and_uniform() {
     let (cluster, _) = stranger("login-guesses").await;
     for guess in [&b"\0alice\0wrong"[..], b"\0carol\0alice-secret"] {
         let channel = Channel::connect(&cluster.bootstrap(), ChannelOptions::default()).await.expect("it answers");
@@ -181,9 +181,9 @@ async fn s26_guesses_are_slow_and_learn_nothing() {
     }
 }
 
-/// S32: a connection may log in again (KIP-368), but not as somebody else.
+/// S32: a connection may re-authenticate (KIP-368), but not as a different principal.
 #[tokio::test]
-async fn s32_a_connection_stays_one_users() {
+async fn s32_reauthentication_cannot_change_principal() {
     let (_cluster, channel) = stranger("login-again").await;
     for _ in 0..2 {
         assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
@@ -199,10 +199,10 @@ async fn s32_a_connection_stays_one_users() {
     assert!(asks(&channel).await.is_err());
 }
 
-/// Kafka 4.4.0 refuses a login within a second of the last one (ILLEGAL_SASL_STATE), and kafkajs logs in before each
-/// request when its session is shorter than 10 s. Here it may.
+/// Kafka 4.4.0 rejects re-authentication within a second of the previous one (ILLEGAL_SASL_STATE), and kafkajs
+/// re-authenticates before each request when its session is shorter than 10 s. Thalweg allows this.
 #[tokio::test]
-async fn kafka_4_4_0_refuses_an_early_login_that_is_taken_here() {
+async fn kafka_4_4_0_rejects_rapid_reauthentication_that_we_accept() {
     let (_cluster, channel) = stranger("login-early").await;
     for _ in 0..5 {
         assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
@@ -211,7 +211,7 @@ async fn kafka_4_4_0_refuses_an_early_login_that_is_taken_here() {
     }
 }
 
-/// Logs in by SCRAM on a connection; says how long it is good, or the error.
+/// Authenticates a connection with SCRAM. Returns the session lifetime or the error.
 pub(crate) async fn scram_login(channel: &Channel, credentials: &Credentials) -> Result<i64, ErrorCode> {
     assert_eq!(handshake(channel, "SCRAM-SHA-256").await, ErrorCode::None);
     let mut login = ClientLogin::new(Mechanism::Scram(ScramHash::Sha256), credentials, "n0nce").expect("a login");
@@ -230,9 +230,9 @@ pub(crate) async fn scram_login(channel: &Channel, credentials: &Credentials) ->
     }
 }
 
-/// Seen in Kafka 4.4.0: the connections of a SCRAM user that is deleted go on until he has to log in again.
+/// As in Kafka 4.4.0, a deleted SCRAM user's connections stay open until they must re-authenticate.
 #[tokio::test]
-async fn kafka_4_4_0_a_deleted_user_stays_until_the_next_login() {
+async fn kafka_4_4_0_deleted_user_stays_until_reauthentication() {
     let cluster = Cluster::start_with(
         "login-deleted",
         1,
@@ -256,9 +256,9 @@ async fn kafka_4_4_0_a_deleted_user_stays_until_the_next_login() {
     assert!(asks(&channel).await.is_err(), "the connection is closed");
 }
 
-/// After SaslHandshake 0 the mechanism's messages stand alone, each after its size: how clients spoke before Kafka 1.0.
+/// After SaslHandshake v0, SASL tokens are sent as bare size-prefixed frames, as clients did before Kafka 1.0.
 #[tokio::test]
-async fn a_login_without_requests_around_it() {
+async fn sasl_handshake_v0_uses_raw_tokens() {
     let (cluster, _) = stranger("login-bare").await;
     let mut stream = TcpStream::connect(cluster.bootstrap()).await.expect("it listens");
     let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };

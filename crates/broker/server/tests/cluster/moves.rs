@@ -1,19 +1,19 @@
-//! Plans that are made while replicas move.
+//! Reassignment planning while a reassignment is in progress.
 
 use super::nodes::{Cluster, until};
 use client::{Admin, NewTopic};
 use std::collections::BTreeMap;
 
-/// A plan used to count the old and the new replicas, so that a second `drain` raised the replication factor.
+/// Regression test: plans counted both old and new replicas, so a second `drain` increased the replication factor.
 #[tokio::test]
-async fn a_partition_that_moves_counts_with_the_replicas_that_it_will_have() {
+async fn planning_uses_target_replicas_of_ongoing_reassignment() {
     let mut cluster = Cluster::start_with("plan", 3, 1, &[]);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
     let assignments = BTreeMap::from([(0, vec![2, 1])]);
     let topic = NewTopic { name: "t".to_owned(), assignments, ..NewTopic::default() };
     admin.create_topic(&topic, false).await.expect("the topic is made");
-    // The move lasts, since its new replica cannot copy.
+    // The reassignment cannot complete while its new replica is down.
     cluster.stop(3).await;
     let refused = admin.reassign(&[("t".to_owned(), 0, Some(vec![3, 1]))]).await;
     assert!(refused.expect("the controller answers").is_empty());

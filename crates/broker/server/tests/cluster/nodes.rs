@@ -1,4 +1,4 @@
-//! Nodes of a cluster, each with a folder and ports of its own that outlive it.
+//! Test cluster harness. Each node has its own directory and ports, which persist across restarts.
 
 use client::{Admin, Client, ClientOptions, PartitionRecords};
 use config::{NodeConfig, Properties};
@@ -29,7 +29,7 @@ pub(crate) const SINGLE_NODE: [(&str, &str); 8] = [
 ];
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
-/// How long something may take on a machine that is very busy.
+/// Timeout for waits. Generous because the machine may be very busy.
 const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -43,20 +43,20 @@ struct Member {
     starts: u64,
 }
 
-/// How the metadata quorum begins.
+/// The initial layout of the metadata quorum.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Quorum {
-    /// So many nodes are its voters for good.
+    /// A static quorum with this many voters.
     Static(usize),
-    /// Node 1 is its only voter, and the others are controllers that may join.
+    /// Node 1 is the only voter, and the others are controllers that may join.
     Founded,
-    /// Node 1 is a controller alone, and the others are brokers alone.
+    /// Node 1 is controller-only, and the others are broker-only.
     Apart,
     /// A single node without a controller listener.
     Standalone,
 }
 
-/// A real clock whose date may be ahead.
+/// A real clock whose wall time can be moved ahead.
 #[derive(Debug)]
 struct Ahead(Arc<dyn Clock>, Arc<AtomicI64>);
 
@@ -69,13 +69,13 @@ impl Clock for Ahead {
     }
 }
 
-/// Nodes 1, 2 and so on.
+/// A test cluster with nodes 1, 2 and so on.
 pub(crate) struct Cluster {
     members: Vec<Member>,
     quorum: Quorum,
-    /// Configs of each beside the usual ones.
+    /// Extra configs for every node.
     configs: Vec<(&'static str, &'static str)>,
-    /// Milliseconds that the date of all nodes is ahead by.
+    /// Offset added to every node's wall clock, in milliseconds.
     ahead: Arc<AtomicI64>,
     /// The feature levels that the nodes are formatted with.
     features: Features,
@@ -96,7 +96,8 @@ impl Cluster {
         Self::start_with(name, nodes, nodes, &[])
     }
 
-    /// The nodes after the first `controllers` are brokers alone; all have these configs, too.
+    /// Starts a cluster in which the nodes after the first `controllers` are broker-only. All nodes get the extra
+    /// `configs`.
     pub(crate) fn start_with(
         name: &str,
         nodes: i32,
@@ -132,17 +133,17 @@ impl Cluster {
         Cluster { members, quorum, configs: configs.to_vec(), ahead: Arc::default(), features, second_listener: None }
     }
 
-    /// Gives more configs to the nodes that start from now on.
+    /// Adds configs for nodes started from now on.
     pub(crate) fn configure(&mut self, configs: &[(&'static str, &'static str)]) {
         self.configs.extend(configs);
     }
 
-    /// Gives a second listener to the nodes that start from now on.
+    /// Adds a second listener for nodes started from now on.
     pub(crate) fn add_listener(&mut self, name: &'static str) {
         self.second_listener = Some(name);
     }
 
-    /// Replaces the disk of a node that does not run by an empty one.
+    /// Replaces a stopped node's disk with an empty one.
     pub(crate) fn replace_disk(&mut self, id: i32) {
         let (quorum, features) = (self.quorum, self.features.clone());
         let member = self.member(id);
@@ -151,7 +152,7 @@ impl Cluster {
         member.format(id, Uuid(directory(id).0 + 1_000), quorum, &features);
     }
 
-    /// Gives a controller that does not run another port, and returns it.
+    /// Assigns a new port to a stopped controller and returns it.
     pub(crate) fn move_controller(&mut self, id: i32) -> u16 {
         let member = self.member(id);
         member.for_controllers = ReservedPort::new();
@@ -167,12 +168,12 @@ impl Cluster {
         self.run_in(id, Environment::real());
     }
 
-    /// Starts a node that reaches its files through `disk`.
+    /// Starts a node that accesses its files through `disk`.
     pub(crate) fn run_on(&mut self, id: i32, disk: Arc<dyn partition_log::Disk>) {
         self.run_in(id, Environment { disk, ..Environment::real() });
     }
 
-    /// Starts a node in `real`, with a seed and a date of the cluster's.
+    /// Starts a node in the environment `real`, with the cluster's seed and clock.
     pub(crate) fn run_in(&mut self, id: i32, real: Environment) {
         let properties = self.properties(id);
         let startup = NodeConfig::from_properties(&properties).expect("a sound configuration");
@@ -232,12 +233,12 @@ impl Cluster {
         }
     }
 
-    /// Moves the date of all nodes on.
+    /// Advances the wall clock of all nodes.
     pub(crate) fn pass_minutes(&self, minutes: i64) {
         self.ahead.fetch_add(minutes * 60_000, Ordering::Relaxed);
     }
 
-    /// The text of `/metrics` of all nodes that run, which need `thalweg.metrics.listen`.
+    /// Returns the concatenated `/metrics` output of all running nodes. Requires `thalweg.metrics.listen`.
     pub(crate) async fn metrics(&self) -> String {
         let nodes = self.members.iter().filter_map(|member| member.node.as_ref());
         let mut all = String::new();
@@ -249,25 +250,25 @@ impl Cluster {
         all
     }
 
-    /// The addresses of all brokers.
+    /// Returns the addresses of all brokers.
     pub(crate) fn bootstrap(&self) -> String {
         let brokers = self.members.iter().skip(usize::from(self.quorum == Quorum::Apart));
         let addresses = brokers.map(|member| member.for_clients.address().to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
-    /// The address of a node's listener for controllers.
+    /// Returns the address of a node's controller listener.
     pub(crate) fn controller_address(&self, id: usize) -> String {
         self.members[id - 1].for_controllers.address().to_string()
     }
 
-    /// The addresses of the listeners that `inter.broker.listener.name` names.
+    /// Returns the addresses of the inter-broker listeners.
     pub(crate) fn among_brokers(&self) -> String {
         let addresses = self.members.iter().map(|member| member.for_brokers.address().to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
-    /// Extensions and lengths of the files of a partition's folder on a node.
+    /// Returns the extension and length of each file in a partition's directory on a node.
     fn files(&self, id: usize, partition: &str) -> Vec<(String, u64)> {
         let entries = std::fs::read_dir(self.members[id - 1].folder.join(partition)).into_iter().flatten();
         let files = entries.flatten().filter_map(|entry| {
@@ -277,7 +278,7 @@ impl Cluster {
         files.collect()
     }
 
-    /// Flips the bits of a byte in a file of a node's log dir.
+    /// Flips all bits of one byte of a file in a node's log directory.
     pub(crate) fn damage(&self, id: usize, file: &str, at: usize) {
         let path = self.members[id - 1].folder.join(file);
         let mut bytes = std::fs::read(&path).expect("the file is there");
@@ -285,42 +286,42 @@ impl Cluster {
         std::fs::write(path, bytes).expect("it can be written");
     }
 
-    /// Removes a partition's folder from a node that does not run.
+    /// Removes a partition's directory from a stopped node.
     pub(crate) fn lose(&self, id: usize, partition: &str) {
         std::fs::remove_dir_all(self.members[id - 1].folder.join(partition)).expect("the folder was there");
     }
 
-    /// The text of a file in a node's log dir; empty when there is none.
+    /// Returns the text of a file in a node's log directory, or an empty string if it does not exist.
     pub(crate) fn text_of(&self, id: usize, file: &str) -> String {
         std::fs::read_to_string(self.members[id - 1].folder.join(file)).unwrap_or_default()
     }
 
-    /// Whether a node's log dir has this file.
+    /// Returns whether a node's log directory contains this file.
     pub(crate) fn has(&self, id: usize, file: &str) -> bool {
         self.members[id - 1].folder.join(file).exists()
     }
 
-    /// The bytes of a file in a node's log dir.
+    /// Returns the bytes of a file in a node's log directory.
     pub(crate) fn bytes_of(&self, id: usize, file: &str) -> Vec<u8> {
         std::fs::read(self.members[id - 1].folder.join(file)).expect("the file is there")
     }
 
-    /// Bytes of a partition's segments on a node.
+    /// Returns the total size of a partition's segments on a node.
     pub(crate) fn log_bytes(&self, id: usize, partition: &str) -> u64 {
         self.files(id, partition).into_iter().filter(|(kind, _)| kind == "log").map(|(_, len)| len).sum()
     }
 
-    /// Whether a partition's folder on a node has a file of this kind.
+    /// Returns whether a partition's directory on a node has a file with this extension.
     pub(crate) fn has_file(&self, id: usize, partition: &str, kind: &str) -> bool {
         self.files(id, partition).iter().any(|(found, _)| found == kind)
     }
 
-    /// Whether a node's log dir says that all of its logs were closed.
+    /// Returns whether a node's log directory has the clean shutdown marker.
     pub(crate) fn is_marked_clean(&self, id: usize) -> bool {
         self.has(id, ".kafka_cleanshutdown")
     }
 
-    /// Leaves a node as after a kill.
+    /// Stops a node as if it were killed.
     pub(crate) async fn kill(&mut self, id: i32) {
         let node = self.member(id).node.take().expect("a running node");
         aside(move || drop(node)).await;
@@ -332,13 +333,13 @@ impl Cluster {
         aside(move || node.shutdown()).await.expect("a clean stop");
     }
 
-    /// Waits until every node that runs serves.
+    /// Waits until every running node is ready.
     pub(crate) async fn wait_ready(&self) {
         let all = || self.members.iter().filter_map(|member| member.node.as_ref()).all(Node::is_ready);
         until("all nodes serve", async || all()).await;
     }
 
-    /// Waits until all partitions of a topic have so many replicas in sync.
+    /// Waits until every partition of a topic has `replicas` in-sync replicas.
     pub(crate) async fn wait_in_sync(&self, topic: &str, replicas: usize) {
         let client = Client::connect(&self.bootstrap(), ClientOptions::default()).await.expect("a node answers");
         let admin = Admin::new(client);
@@ -350,7 +351,7 @@ impl Cluster {
     }
 }
 
-/// Runs `work` on a thread of its own, while this one goes on.
+/// Runs `work` on a new thread without blocking this one.
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let (done, outcome) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().spawn(move || drop(done.send(work())));
@@ -368,14 +369,14 @@ pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     assert!(tokio::time::timeout(PATIENCE, looks).await.is_ok(), "{what}: not within {PATIENCE:?}");
 }
 
-/// The id of a node's first log dir.
+/// Returns the ID of a node's initial log directory.
 fn directory(id: i32) -> Uuid {
     Uuid(0x1234_5678_9abc_def0_1234_5678_9abc_0000 + u128::from(id.unsigned_abs()))
 }
 
 impl Member {
-    /// Writes the files that `storage format` writes: `--standalone` on the founder of a quorum that others may join,
-    /// `--no-initial-controllers` on those.
+    /// Writes the same files as `storage format`: with `--standalone` on the first voter of a dynamic quorum, and
+    /// `--no-initial-controllers` on the others.
     fn format(&self, node_id: i32, directory_id: Uuid, quorum: Quorum, features: &Features) {
         let address = self.for_controllers.address();
         let endpoint =
@@ -401,7 +402,7 @@ impl Member {
     }
 }
 
-/// The values of records, as numbers.
+/// Parses record values as numbers.
 pub(crate) fn values(records: &PartitionRecords) -> Vec<u32> {
     let mut values = Vec::new();
     let number = |value: Option<&[u8]>| std::str::from_utf8(value?).ok()?.parse().ok();

@@ -1,4 +1,4 @@
-//! A node's coordinators hear of a change before its published metadata show it.
+//! A node's coordinators see a metadata change before the node's published metadata includes it.
 
 use super::nodes::{Cluster, until};
 use crate::{client, read};
@@ -10,14 +10,14 @@ use std::time::Duration;
 use thalweg_server::Environment;
 
 const STATES: &str = "__transaction_state";
-/// A node that has opened so many partitions at once gives memory back, just before it publishes the change.
+/// After opening this many partitions at once, a node releases memory just before publishing the change.
 const MANY: i32 = 256;
 
-/// The publisher waits until this is dropped.
+/// Blocks the metadata publisher until dropped.
 type Hold = mpsc::SyncSender<Infallible>;
 static HOLDS: OnceLock<tokio::sync::mpsc::Sender<Hold>> = OnceLock::new();
 
-/// Stands in for giving memory back: hands the test a hold, and waits for its end.
+/// Replaces the memory release hook: sends the test a hold and blocks until it is dropped.
 fn hold(_: bool) {
     let Some(holds) = HOLDS.get() else { return };
     let (hold, ended) = mpsc::sync_channel(0);
@@ -26,7 +26,7 @@ fn hold(_: bool) {
     }
 }
 
-/// Makes a topic by way of the client's first node, whose publisher is not held.
+/// Creates a topic through the client's first node, whose publisher is not blocked.
 async fn make(client: &Client, name: &str, partitions: i32, replicas: &[i32]) {
     let assign = |partition_index| CreatableReplicaAssignment {
         partition_index,
@@ -41,10 +41,10 @@ async fn make(client: &Client, name: &str, partitions: i32, replicas: &[i32]) {
     assert_eq!(answer.decode().expect("a sound answer").topics[0].error_code, 0);
 }
 
-/// Node 2 gets a topic and the transaction's shard in one change. It used to take the topic for deleted, and to
-/// complete the transaction without a marker there.
+/// Node 2 learns of a topic and becomes the transaction's coordinator in one metadata change. It used to treat the
+/// topic as deleted and complete the transaction without writing a marker to it.
 #[tokio::test]
-async fn i13_a_new_coordinator_writes_markers_to_a_topic_that_it_has_not_published_yet() {
+async fn i13_new_coordinator_writes_markers_to_unpublished_topic() {
     let mut cluster = Cluster::start_with("publishing", 3, 1, &[]);
     cluster.wait_ready().await;
     cluster.stop(2).await;
@@ -73,7 +73,7 @@ async fn i13_a_new_coordinator_writes_markers_to_a_topic_that_it_has_not_publish
     let admin = Admin::new(client.clone());
     let has_moved = async || admin.describe_topic(STATES).await.is_ok_and(|topic| topic.partitions[0].leader == 2);
     until("node 2 leads the shard", has_moved).await;
-    // The records of a later change tell node 2 that the election is committed.
+    // The records of a later change show node 2 that the election is committed.
     make(&client, "later", 1, &[1]).await;
     let has_all = |quorum: QuorumDescription| {
         quorum.observers.iter().any(|node| node.node_id == 2 && node.log_end_offset >= quorum.high_watermark)

@@ -1,4 +1,4 @@
-//! Settings that are changed while a node runs (KIP-226).
+//! Dynamic broker configuration (KIP-226).
 
 use super::login::{SECURED, USERS, options, security};
 use super::nodes::{Cluster, until};
@@ -15,7 +15,7 @@ async fn alter(admin: &Admin, name: &str, value: Option<&str>) -> Result<(), Err
 }
 
 #[tokio::test]
-async fn connections_follow_settings_that_are_changed() {
+async fn new_connections_use_dynamic_security_configs() {
     let mut cluster = Cluster::start_with("settings", 1, 1, SECURED);
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap();
@@ -25,7 +25,7 @@ async fn connections_follow_settings_that_are_changed() {
     let admin = Admin::new(Client::connect(&bootstrap, alice).await.expect("she is known"));
     assert!(connect("carol").await.is_err());
 
-    // Another user, who knows his password and nobody else does.
+    // Add another user, whose password must stay hidden.
     let users = format!("{} user_carol=\"s3cret\";", USERS.trim_end_matches(';'));
     let name = "listener.name.plaintext.plain.sasl.jaas.config";
     assert_eq!(alter(&admin, name, Some(&users)).await, Ok(()));
@@ -34,7 +34,7 @@ async fn connections_follow_settings_that_are_changed() {
     let entry = described.iter().find(|entry| entry.name == name).expect("it is set");
     assert!(entry.sensitive && entry.value.is_none(), "S45: {entry:?}");
 
-    // A value that cannot be used is refused, and changes nothing.
+    // Invalid values are rejected and change nothing.
     for (name, value) in [
         ("listener.name.plaintext.ssl.keystore.location", "/none"),
         ("listener.name.plaintext.plain.sasl.jaas.config", "nonsense"),
@@ -47,10 +47,10 @@ async fn connections_follow_settings_that_are_changed() {
         assert_eq!(alter(&admin, name, Some(value)).await, Err(ErrorCode::InvalidRequest), "{name}={value}");
     }
     assert!(connect("carol").await.is_ok());
-    // As Kafka, and as librdkafka's own tests ask for it (0081-admin).
+    // Accepted as in Kafka, because librdkafka's own tests require it (0081-admin).
     assert_eq!(alter(&admin, "sasl.kerberos.min.time.before.relogin", Some("58000")).await, Ok(()));
 
-    // Certificates are asked for from now on, also by the next start.
+    // Client certificates are required from now on, including after a restart.
     assert_eq!(alter(&admin, "listener.name.plaintext.ssl.client.auth", Some("required")).await, Ok(()));
     until("who has no certificate is refused", async || connect("carol").await.is_err()).await;
     cluster.kill(1).await;
@@ -59,10 +59,10 @@ async fn connections_follow_settings_that_are_changed() {
     assert!(connect("carol").await.is_err());
 }
 
-/// Seen with Apache Kafka 4.4.0: while the only log dir is cordoned, CreateTopics and CreatePartitions are refused
-/// with INVALID_REPLICATION_FACTOR, and producing goes on (KIP-1066).
+/// As in Apache Kafka 4.4.0: while the only log directory is cordoned, CreateTopics and CreatePartitions fail with
+/// INVALID_REPLICATION_FACTOR, and producing still works (KIP-1066).
 #[tokio::test]
-async fn a_cordoned_log_dir_takes_records_but_no_new_partitions() {
+async fn cordoned_log_dir_accepts_records_but_no_new_partitions() {
     let cluster = Cluster::start("cordoned", 1);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);

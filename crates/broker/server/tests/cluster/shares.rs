@@ -1,5 +1,5 @@
-//! Share groups on three nodes: a record that was accepted is done with under every leader; one that was not comes
-//! again.
+//! Share groups on three nodes. An accepted record stays acknowledged under every leader; any other record is
+//! redelivered.
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, begin, produce};
@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use types::{ErrorCode, Uuid};
 
-/// Groups read from the start, which is not the default.
+/// Configures a share group to start at the earliest offset, which is not the default.
 pub(super) async fn from_the_start(client: &Client, group: &str) {
     let changes = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
     let resource = ConfigResource::Group(group.to_owned());
@@ -22,8 +22,8 @@ pub(super) fn member(client: &Client, group: &str) -> ShareConsumer {
     ShareConsumer::new(client.clone(), options)
 }
 
-/// Takes records until there are so many: their values, each with how often it was delivered. Every third is released,
-/// the others are accepted.
+/// Consumes at least `count` records and returns each value with its delivery count. With `releases`, every third
+/// record is released; all others are accepted.
 pub(super) async fn take(member: &mut ShareConsumer, count: usize, releases: bool) -> Vec<(u32, i16)> {
     let mut taken = Vec::new();
     while taken.len() < count {
@@ -49,7 +49,7 @@ pub(super) async fn take(member: &mut ShareConsumer, count: usize, releases: boo
 }
 
 #[tokio::test]
-async fn what_a_member_has_accepted_is_done_with_whichever_nodes_go() {
+async fn accepted_records_are_not_redelivered_after_node_failures() {
     let configs = [("share.coordinator.state.topic.num.partitions", "3")];
     let (mut cluster, client, producer) = begin(Cluster::start_with("shares", 3, 3, &configs), 1).await;
     from_the_start(&client, "workers").await;
@@ -63,7 +63,7 @@ async fn what_a_member_has_accepted_is_done_with_whichever_nodes_go() {
         let mut next = member(&client, "workers");
         let at = u32::try_from(node).expect("small") * 30;
         produce(&producer, "t", at..at + 3).await;
-        // The released records come again, once; then only new ones.
+        // The released records are redelivered once. After that, only new records arrive.
         let again = if node == 1 { (0..30).step_by(3).collect() } else { Vec::new() };
         let mut taken = take(&mut next, again.len() + 3, false).await;
         taken.sort_unstable();
@@ -77,7 +77,7 @@ async fn what_a_member_has_accepted_is_done_with_whichever_nodes_go() {
 }
 
 #[tokio::test]
-async fn members_share_a_partition_and_a_member_that_goes_gives_back_what_it_held() {
+async fn members_share_a_partition_and_leaving_releases_records() {
     let (_cluster, client, producer) = begin(Cluster::start("shares-partition", 3), 1).await;
     from_the_start(&client, "workers").await;
     produce(&producer, "t", 0..20).await;
@@ -91,7 +91,7 @@ async fn members_share_a_partition_and_a_member_that_goes_gives_back_what_it_hel
     };
     assert_eq!(held, 1);
     let mut taken = take(&mut other, 15, false).await;
-    // Without a word about its five records.
+    // Leave without acknowledging the five acquired records.
     one.leave().await.expect("it leaves");
     taken.extend(take(&mut other, 5, false).await);
     taken.sort_unstable();
@@ -100,7 +100,7 @@ async fn members_share_a_partition_and_a_member_that_goes_gives_back_what_it_hel
     assert_eq!(offsets.values().map(|offset| offset.lag).collect::<Vec<_>>(), [Some(0)]);
 }
 
-/// One node, on which the group `workers` is done with the only record of `t` and has no member.
+/// Starts one node on which the empty group `workers` has acknowledged the only record of `t`.
 async fn at_rest(name: &str) -> (Cluster, Admin, Producer) {
     let configs = [
         ("offsets.topic.replication.factor", "1"),
@@ -120,9 +120,9 @@ async fn at_rest(name: &str) -> (Cluster, Admin, Producer) {
     (cluster, Admin::new(client), producer)
 }
 
-/// As in Apache Kafka 4.4. Members fetch again as soon as they are answered.
+/// As in Apache Kafka 4.4. Members fetch again as soon as they get a response, so an early one would cause a busy loop.
 #[tokio::test]
-async fn a_deleted_topic_does_not_cut_a_members_wait_for_the_others_short() {
+async fn deleted_topic_does_not_end_share_fetch_wait_early() {
     let (cluster, admin, producer) = at_rest("shares-deleted").await;
     let ids = [admin.describe_topic("t").await.expect("it is there").id, Uuid(99)];
     let topic = |topic_id| FetchTopic { topic_id, partitions: vec![FetchPartition::default()], ..Default::default() };
@@ -146,7 +146,7 @@ async fn a_deleted_topic_does_not_cut_a_members_wait_for_the_others_short() {
 }
 
 #[tokio::test]
-async fn the_lag_of_a_share_group_counts_what_acks_1_has_confirmed() {
+async fn share_group_lag_includes_records_acked_with_acks_1() {
     let (_cluster, admin, producer) = at_rest("shares-lag").await;
     for value in 1..20 {
         produce(&producer, "t", value..value + 1).await;

@@ -1,4 +1,4 @@
-//! A node serves clients but hears no news: what it still believes must not reach them as fact.
+//! A node that serves clients but receives no updates must not present its stale state as current.
 
 use super::nodes::{Cluster, until};
 use super::tapped::{Lost, Tapped, run_tapped};
@@ -17,7 +17,7 @@ use types::ErrorCode;
 
 const OFFSETS: &str = "__consumer_offsets";
 
-/// Three brokers, of which node 1 is the only controller and node 3 is tapped.
+/// Starts three brokers, with node 1 as the only controller and node 3's connections intercepted.
 async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Arc<Tapped>) {
     let configs = [configs, &[("broker.session.timeout.ms", "3600000")]].concat();
     let mut cluster = Cluster::start_with(name, 3, 1, &configs);
@@ -41,7 +41,7 @@ async fn commit(admin: &Admin, offset: i64) {
     admin.commit_group_offsets("g", &offsets).await.expect("it is committed");
 }
 
-/// The offset that a node tells for the group, or its error code.
+/// Returns the group's committed offset as reported by `node`, or the error code.
 async fn committed_at(client: &Client, node: i32, require_stable: bool) -> Result<i64, i16> {
     let request = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable, ..Default::default() };
     let channel = client.channel(Lane::COMMON, node).await.expect("a connection");
@@ -51,17 +51,17 @@ async fn committed_at(client: &Client, node: i32, require_stable: bool) -> Resul
 }
 
 #[tokio::test]
-async fn r05_a_deposed_coordinator_tells_no_stable_offset() {
+async fn deposed_coordinator_returns_no_stable_offset() {
     depose_node_3("deposed", &[3, 1, 2], &[1, 2]).await;
 }
 
-/// Node 2 says that it does not lead, which is also what a follower of node 3 would say.
+/// Node 2 responds that it is not the leader, just as a follower of node 3 would.
 #[tokio::test]
-async fn r05_a_node_that_has_lost_its_replica_confirms_no_coordinator() {
+async fn removed_replica_does_not_confirm_a_deposed_coordinator() {
     depose_node_3("moved-away", &[3, 2], &[1]).await;
 }
 
-/// Moves the offsets from the replicas `before` to those `after`, while node 3 hears nothing of it.
+/// Reassigns the offsets partition from replicas `before` to `after` without node 3 learning of it.
 async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
     let (_cluster, admin, lane) = begin(name, &[]).await;
     make(&admin, "t", &[1]).await;
@@ -70,7 +70,7 @@ async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
     assert_eq!(committed_at(admin.client(), 3, true).await, Ok(5));
 
     lane.lose(Lost::All);
-    // A new replica cannot copy from node 3, which does not know of it. So node 3 leaves first.
+    // A new replica cannot fetch from node 3, which does not know about it, so remove node 3 first.
     for replicas in [&before[1..], after] {
         let refused = admin.reassign(&[(OFFSETS.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
         assert!(refused.is_empty(), "{refused:?}");
@@ -78,13 +78,13 @@ async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
     until("node 1 coordinates", async || committed_at(admin.client(), 1, true).await == Ok(5)).await;
     commit(&admin, 9).await;
     assert_eq!(committed_at(admin.client(), 1, true).await, Ok(9));
-    // The negative control: a plain read is answered from what node 3 believes.
+    // Negative control: a read without `require_stable` is served from node 3's stale state.
     assert_eq!(committed_at(admin.client(), 3, false).await, Ok(5));
     assert_eq!(committed_at(admin.client(), 3, true).await, Err(ErrorCode::NotCoordinator.code()));
 }
 
 #[tokio::test]
-async fn stable_offsets_are_told_when_a_follower_has_died() {
+async fn stable_offsets_are_returned_when_a_follower_is_dead() {
     let (mut cluster, admin, _) = begin("stable", &[]).await;
     make(&admin, "t", &[1]).await;
     make(&admin, OFFSETS, &[1, 2, 3]).await;
@@ -93,7 +93,7 @@ async fn stable_offsets_are_told_when_a_follower_has_died() {
     assert_eq!(committed_at(admin.client(), 1, true).await, Ok(5));
 }
 
-/// The error code and the low watermark that node 1 answers without waiting for its followers.
+/// Sends DeleteRecords to node 1 without waiting for followers. Returns the error code and the low watermark.
 async fn delete_before(client: &Client, offset: i64) -> (i16, i64) {
     let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
     let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
@@ -105,9 +105,10 @@ async fn delete_before(client: &Client, offset: i64) -> (i16, i64) {
     (answer.error_code, answer.low_watermark)
 }
 
-/// The second answer used to name the leader's own log start, though the next leader would show those records again.
+/// The second response used to report the leader's own log start offset, although the next leader would expose those
+/// records again.
 #[tokio::test]
-async fn i11_the_low_watermark_is_the_lowest_log_start_in_the_isr() {
+async fn i11_low_watermark_is_the_lowest_log_start_in_the_isr() {
     let (_cluster, admin, lane) = begin("low-watermark", &[("replica.lag.time.max.ms", "3600000")]).await;
     make(&admin, "t", &[1, 3]).await;
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
@@ -120,10 +121,11 @@ async fn i11_the_low_watermark_is_the_lowest_log_start_in_the_isr() {
     until("node 3 has deleted them too", async || delete_before(admin.client(), 1).await == (0, 7)).await;
 }
 
-/// The leader has forgotten the epochs of its deleted records, so it cannot say where such a log diverged. The
-/// follower used to keep its own records up to the leader's log start, whether it ended there or was cut there.
+/// The leader has dropped the epochs of its deleted records, so it cannot report where such a log diverged. The
+/// follower used to keep its own records up to the leader's log start offset, whether its log ended there or was
+/// truncated there.
 #[tokio::test]
-async fn i5_a_follower_keeps_no_uncommitted_records_below_the_leaders_log_start() {
+async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
     let (mut cluster, admin, lane) = begin("diverged-below", &[("min.insync.replicas", "1")]).await;
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
     let hasty = ProducerOptions { acks: Acks::Leader, idempotent: false, ..ProducerOptions::default() };
@@ -145,7 +147,7 @@ async fn i5_a_follower_keeps_no_uncommitted_records_below_the_leaders_log_start(
     cluster.kill(2).await;
     lane.lose(Lost::Nothing);
     for (topic, _) in topics {
-        // Only an active segment of 1 MiB or more is removed with its records.
+        // An active segment is deleted along with its records only if it is at least 1 MiB.
         let value = vec![0; 600_000];
         for _ in 1..3 {
             let record = ToSend { partition: Some(0), value: Some(&value), ..ToSend::default() };
@@ -167,10 +169,11 @@ async fn i5_a_follower_keeps_no_uncommitted_records_below_the_leaders_log_start(
     }
 }
 
-/// The quorum's lane has the TLS and SASL settings of the controllers' listener. Where the brokers' listener had
-/// others, every broker seemed dead, and each Metadata answer waited a second for the controller to say so.
+/// The quorum's connection pool uses the controller listener's TLS and SASL settings. If the broker listener had
+/// different ones, every broker appeared dead, and each Metadata response waited a second for the controller to confirm
+/// it.
 #[tokio::test]
-async fn signs_of_life_are_not_asked_for_with_the_settings_of_the_controllers() {
+async fn liveness_probes_do_not_use_controller_security_settings() {
     let (cluster, _, lane) = begin("signs", &[]).await;
     let brokers: Vec<String> = cluster.bootstrap().split(',').map(str::to_owned).collect();
     let client = Client::connect(&brokers[2], ClientOptions::default()).await.expect("node 3 answers");
@@ -179,9 +182,10 @@ async fn signs_of_life_are_not_asked_for_with_the_settings_of_the_controllers() 
     assert!(!asked.is_empty() && brokers.iter().all(|broker| !asked.contains(broker)), "{asked:?}");
 }
 
-/// A heartbeat that waited for a frozen controller used to cost a healthy broker its session with the next one.
+/// Regression test: a heartbeat stuck on a frozen controller caused a healthy broker to lose its session with the next
+/// one.
 #[tokio::test]
-async fn a_request_to_a_frozen_controller_goes_to_its_successor() {
+async fn request_to_frozen_controller_is_retried_on_its_successor() {
     let mut cluster = Cluster::start_with("frozen", 4, 3, &[]);
     cluster.wait_ready().await;
     cluster.stop(4).await;
@@ -201,16 +205,16 @@ async fn a_request_to_a_frozen_controller_goes_to_its_successor() {
     assert_eq!(frame.decode().expect("a CreateTopics response").topics[0].error_code, 0);
 }
 
-/// The broker used to give up, and its replicas on a new disk were never let into the ISR.
+/// Regression test: the broker gave up, so its replicas on a new disk never joined the ISR.
 #[tokio::test]
-async fn r47_log_dirs_are_told_again_after_a_controller_could_not_write_them_down() {
+async fn assign_replicas_to_dirs_is_retried_after_storage_error() {
     let mut cluster = Cluster::start_with("told-again", 3, 1, &[]);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
     make(&admin, "t", &[2, 3]).await;
     cluster.stop(3).await;
     cluster.replace_disk(3);
-    // Without its controller node 3 tells nothing before the trap is set.
+    // With the controller stopped, node 3 cannot send the request before it is intercepted.
     cluster.stop(1).await;
     let lane = run_tapped(&mut cluster, 3);
     let mut caught = lane.catch_next(ApiKey::AssignReplicasToDirs);
@@ -219,7 +223,7 @@ async fn r47_log_dirs_are_told_again_after_a_controller_could_not_write_them_dow
         AssignReplicasToDirsResponse { error_code: ErrorCode::KafkaStorageError.code(), ..Default::default() };
     let mut writer = Writer::default();
     refusal.encode(&mut writer, 0).expect("it fits its version");
-    // The replica has two things to tell at most: that it is lost, and where it is now.
+    // The replica needs at most two assignments: one marking it lost and one for its new directory.
     for is_last in [false, false, true] {
         let answered = tokio::time::timeout(crate::PATIENCE, caught.recv()).await.expect("it is told again");
         if !is_last {
@@ -231,7 +235,7 @@ async fn r47_log_dirs_are_told_again_after_a_controller_could_not_write_them_dow
 }
 
 #[tokio::test]
-async fn r44_a_follower_shows_consumers_nothing_beyond_its_high_watermark() {
+async fn follower_serves_nothing_beyond_its_high_watermark() {
     let (cluster, admin, lane) = begin("follower-reads", &[("replica.lag.time.max.ms", "3600000")]).await;
     make(&admin, "t", &[1, 2, 3]).await;
     let options = ProducerOptions { acks: Acks::Leader, ..ProducerOptions::default() };
@@ -246,7 +250,7 @@ async fn r44_a_follower_shows_consumers_nothing_beyond_its_high_watermark() {
         let data = &response.responses[0].partitions[0];
         (data.error_code, data.records.len() as u64)
     };
-    // Node 3 stays in the ISR and copies nothing, so nothing is committed.
+    // Node 3 stays in the ISR but replicates nothing, so nothing is committed.
     lane.lose(Lost::All);
     produce(&producer, "t", 0..1).await;
     until("node 2 has the record", async || cluster.log_bytes(2, "t-0") > 0).await;

@@ -8,7 +8,7 @@ use protocol::ApiKey;
 use std::io::ErrorKind;
 use tokio::net::TcpStream;
 
-/// franz-go takes a connection that is accepted and then closed for a TLS mismatch, and fails its buffered records.
+/// franz-go interprets a connection that is accepted and then closed as a TLS mismatch, and fails its buffered records.
 #[tokio::test]
 async fn a_broker_refuses_connections_until_it_has_joined_its_cluster() {
     let mut cluster = Cluster::format("starting", 3, Quorum::Static(3), &[], features_of(MetadataVersion::LATEST));

@@ -1,4 +1,4 @@
-//! Applications of the streams library on a node: whatever happens to them, each record counts once.
+//! Streams applications against a running node. Each record is processed exactly once, whatever fails.
 
 use super::nodes::{Cluster, until};
 use crate::{PATIENCE, client};
@@ -17,13 +17,13 @@ use test_util::Scratch;
 #[expect(dead_code, reason = "its main function is for those who run it")]
 mod word_count;
 
-/// A node on its own keeps Kafka's own topics alone.
+/// Configs for a single node, which holds the only replica of the internal topics.
 const ALONE: [(&str, &str); 3] = [
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
 ];
-/// Members of streams groups hear of changes soon.
+/// Short heartbeat intervals, so that streams group members see changes quickly.
 const QUICK: [(&str, &str); 3] = [
     ("group.streams.min.heartbeat.interval.ms", "100"),
     ("group.streams.heartbeat.interval.ms", "100"),
@@ -32,7 +32,7 @@ const QUICK: [(&str, &str); 3] = [
 const PARTITIONS: i32 = 2;
 const WORDS: [&str; 5] = ["to", "be", "or", "not", "question"];
 
-/// Counts words, and panics at the record with this number.
+/// Builds a word count topology that panics on record number `panic_at`.
 fn count_words(panic_at: usize) -> impl FnOnce(&StreamsBuilder) {
     let seen = Arc::new(AtomicUsize::new(0));
     move |builder| {
@@ -46,18 +46,18 @@ fn options(cluster: &Cluster, state_dir: &Path) -> Options {
     Options {
         state_dir: state_dir.to_owned(),
         commit_interval: Duration::ZERO,
-        // Every count is told, so that one too many or too few is seen.
+        // Disable the cache so that every count is emitted and duplicates or gaps are visible.
         cache_entries_max: 0,
         ..Options::at(&cluster.bootstrap())
     }
 }
 
-/// A node with the topic `lines` and that of the results.
+/// Starts a node with the topic `lines` and a results topic.
 async fn begin(name: &str, results: &str) -> (Cluster, Client) {
     begin_with(name, results, "0").await
 }
 
-/// The same, whose new groups let their first member wait for others.
+/// Starts a node like `begin`, with the given initial rebalance delay.
 async fn begin_with(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
     let delays =
         [("group.initial.rebalance.delay.ms", delay_ms), ("group.streams.initial.rebalance.delay.ms", delay_ms)];
@@ -80,7 +80,7 @@ async fn make(client: &Client, topic: &str) {
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
 }
 
-/// Writes each word so many times.
+/// Produces each word `times` times.
 async fn write(client: &Client, times: i32) {
     write_to(client, "lines", times).await;
 }
@@ -97,7 +97,7 @@ async fn write_to(client: &Client, topic: &str, times: i32) {
     producer.flush().await.expect("all are written");
 }
 
-/// The counts that were told of each word, in order, once there are `total` of them.
+/// Waits for `total` results and returns the counts emitted for each word, in order.
 async fn counts(client: &Client, topic: &str, total: usize) -> BTreeMap<String, Vec<i64>> {
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
@@ -125,7 +125,7 @@ fn each_up_to(times: i64) -> BTreeMap<String, Vec<i64>> {
 }
 
 #[tokio::test]
-async fn a_record_counts_once_when_its_application_dies_and_when_its_state_is_lost() {
+async fn exactly_once_across_crashes_and_state_loss() {
     tokio::join!(die_and_lose_state(GroupProtocol::Streams), die_and_lose_state(GroupProtocol::Classic));
 }
 
@@ -139,7 +139,7 @@ async fn die_and_lose_state(group_protocol: GroupProtocol) {
         let died = tokio::time::timeout(PATIENCE, app.run_until(std::future::pending())).await.expect("in time");
         assert!(matches!(&died, Err(Error::State(why)) if why.contains("panicked")), "{died:?}");
     }
-    // The second machine has no state.
+    // The second state directory simulates a machine with no local state.
     for (times, folder) in [(100, &first), (150, &second), (200, &first)] {
         if times > 100 {
             write(&client, 50).await;
@@ -152,9 +152,9 @@ async fn die_and_lose_state(group_protocol: GroupProtocol) {
     }
 }
 
-/// Its first result came after the three seconds that a new group waits for members.
+/// Regression test: the first result came only after a new group's three-second initial rebalance delay.
 #[tokio::test]
-async fn an_application_works_before_its_group_answers() {
+async fn application_processes_before_its_first_assignment() {
     tokio::join!(work_alone(GroupProtocol::Streams), work_alone(GroupProtocol::Classic));
 }
 
@@ -170,13 +170,13 @@ async fn work_alone(group_protocol: GroupProtocol) {
         app.run_until(all).await.expect("a clean stop");
         assert_eq!(told, each_up_to(times as i64));
     }
-    // It has left the group, which has never given it tasks.
+    // The application has left the group, which never assigned it tasks.
     let group = Admin::new(client).describe_group("words", false).await.expect("it waits for members");
     assert_eq!(group.members, []);
 }
 
 #[tokio::test]
-async fn records_count_once_when_others_join_one_that_works_alone() {
+async fn exactly_once_when_a_second_instance_joins() {
     tokio::join!(join_one_that_is_alone(GroupProtocol::Streams), join_one_that_is_alone(GroupProtocol::Classic));
 }
 
@@ -210,7 +210,7 @@ async fn join_one_that_is_alone(group_protocol: GroupProtocol) {
 }
 
 #[tokio::test]
-async fn word_count_of_the_book() {
+async fn word_count_example_from_the_guide() {
     let (cluster, client) = begin("streams-book", "words").await;
     let folder = Scratch::new("streams-state");
     write(&client, 1).await;
@@ -222,7 +222,7 @@ async fn word_count_of_the_book() {
     assert_eq!(told, each_up_to(1));
 }
 
-/// Whether the store has counted each word so often.
+/// Returns whether the store's count for every word is `times`.
 fn has_counted(handle: &Handle, times: i64) -> bool {
     WORDS.iter().all(
         |word| matches!(handle.get::<String, i64>("counts", &(*word).to_owned()), Ok(Some(count)) if count == times),
@@ -230,7 +230,7 @@ fn has_counted(handle: &Handle, times: i64) -> bool {
 }
 
 #[tokio::test]
-async fn an_application_is_asked_and_paused_and_passes_over_what_it_cannot_read() {
+async fn application_supports_queries_pausing_and_skipping_bad_records() {
     let (cluster, client) = begin("streams-asked", "words").await;
     let folder = Scratch::new("streams-state");
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
@@ -255,7 +255,7 @@ async fn an_application_is_asked_and_paused_and_passes_over_what_it_cannot_read(
     app.run_until(ask).await.expect("a clean stop");
     let metrics = handle.metrics();
     assert_eq!((metrics.tasks, metrics.unreadable), (0, 1));
-    // Each word is taken as a line, and again after it was regrouped.
+    // Each word is processed once as a line and again after repartitioning.
     assert!(metrics.processed > 2 * 3 * WORDS.len() as u64 && metrics.commits >= 2, "{metrics:?}");
     let mut dead = Consumer::new(client, ConsumerOptions::default());
     dead.assign("word-count-dead", 0, Start::Earliest).await.expect("it was made");
@@ -275,7 +275,7 @@ async fn an_application_is_asked_and_paused_and_passes_over_what_it_cannot_read(
 }
 
 #[tokio::test]
-async fn a_process_with_copies_goes_on_with_the_tasks_of_another() {
+async fn standby_instance_takes_over_tasks() {
     let (cluster, client) = begin("streams-standby", "counts-of-words").await;
     let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
     let apps = folders.each_ref().map(|folder| {
@@ -301,7 +301,7 @@ async fn a_process_with_copies_goes_on_with_the_tasks_of_another() {
     assert_eq!(counts(&client, "counts-of-words", WORDS.len() * 20).await, each_up_to(20));
 }
 
-/// Replaces each word by its length, which a global table has.
+/// Replaces each word with its length, looked up in a global table.
 fn look_up_lengths(builder: &StreamsBuilder) {
     let lengths = builder.global_table_in::<String, i64>("lengths", "rows");
     let words = builder.stream::<String, String>("lines").select_key(|_, word| Some(word.clone()));
@@ -309,7 +309,7 @@ fn look_up_lengths(builder: &StreamsBuilder) {
 }
 
 #[tokio::test]
-async fn a_global_table_is_read_once_for_all_threads_and_not_again_after_a_restart() {
+async fn global_table_is_restored_once_across_threads_and_restarts() {
     let (cluster, client) = begin("streams-global", "words").await;
     make(&client, "lengths").await;
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
@@ -334,9 +334,9 @@ async fn a_global_table_is_read_once_for_all_threads_and_not_again_after_a_resta
     }
 }
 
-/// The other threads went on, and the application never told of the panic.
+/// Regression test: the other threads kept running, and the application never reported the panic.
 #[tokio::test]
-async fn a_panic_in_one_thread_ends_the_application() {
+async fn panic_in_one_thread_stops_the_application() {
     let (cluster, client) = begin("streams-panic", "counts-of-words").await;
     let folder = Scratch::new("streams-state");
     write(&client, 1).await;
@@ -345,14 +345,14 @@ async fn a_panic_in_one_thread_ends_the_application() {
     assert!(matches!(&died, Ok(Err(Error::State(why))) if why.contains("panicked")), "{died:?}");
 }
 
-/// Whether the group is of this type, and each of so many members has partitions.
+/// Returns whether the group has type `kind` and exactly `members` members with assigned partitions.
 async fn is_shared(client: &Client, kind: &str, members: usize) -> bool {
     let Ok(group) = Admin::new(client.clone()).describe_group("words", false).await else { return false };
     let at_work = group.members.iter().filter(|member| member.assignment.as_ref().is_some_and(|has| !has.is_empty()));
     group.group_type == kind && at_work.count() == members
 }
 
-/// Runs one instance, and then one with the default protocol beside it, until both work in a group of this type.
+/// Runs one instance, then adds one with the default protocol, until both are processing in a group of type `kind`.
 async fn share_work(cluster: &Cluster, client: &Client, first: GroupProtocol, kind: &str, before: usize) {
     let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
     let start = |group_protocol, folder| {
@@ -374,14 +374,14 @@ async fn share_work(cluster: &Cluster, client: &Client, first: GroupProtocol, ki
 }
 
 #[tokio::test]
-async fn a_group_stays_classic_while_it_has_such_members_and_then_becomes_a_streams_group() {
+async fn group_stays_classic_until_its_classic_members_leave() {
     let (cluster, client) = begin("streams-kinds", "counts-of-words").await;
     share_work(&cluster, &client, GroupProtocol::Classic, "classic", 0).await;
     share_work(&cluster, &client, GroupProtocol::Auto, "streams", 20).await;
 }
 
 #[tokio::test]
-async fn a_broker_without_streams_groups_gets_a_classic_one_unless_that_is_ruled_out() {
+async fn auto_protocol_falls_back_to_classic_without_streams_groups() {
     let configs = [("group.initial.rebalance.delay.ms", "0"), ("group.coordinator.rebalance.protocols", "classic")];
     let (cluster, client) = begin_of("streams-none", "counts-of-words", &configs).await;
     let folder = Scratch::new("streams-state");
@@ -396,7 +396,7 @@ async fn a_broker_without_streams_groups_gets_a_classic_one_unless_that_is_ruled
 }
 
 #[tokio::test]
-async fn a_process_that_died_comes_back_with_another_topology() {
+async fn crashed_application_restarts_with_a_different_topology() {
     let (cluster, client) = begin("streams-changed", "words").await;
     let folder = Scratch::new("streams-state");
     let options = Options { group_protocol: GroupProtocol::Streams, ..options(&cluster, &folder) };
@@ -411,7 +411,7 @@ async fn a_process_that_died_comes_back_with_another_topology() {
 }
 
 #[tokio::test]
-async fn a_pattern_reads_topics_that_come_and_goes_on_without_those_that_go() {
+async fn pattern_subscription_follows_created_and_deleted_topics() {
     let (cluster, client) = begin("streams-pattern", "counts-of-words").await;
     let folder = Scratch::new("streams-state");
     let define = |builder: &StreamsBuilder| {
@@ -435,9 +435,10 @@ async fn a_pattern_reads_topics_that_come_and_goes_on_without_those_that_go() {
     App::new("words", define, options).expect("a topology").run_until(story).await.expect("a clean stop");
 }
 
-/// All records have one timestamp. By the lengths of the words, each "question" closes the window of the short ones.
+/// All records have the same timestamp. With word length as event time, each "question" closes the window of the short
+/// words.
 #[tokio::test]
-async fn windows_go_by_the_time_that_an_extractor_gives() {
+async fn windows_use_the_timestamp_extractor() {
     let (cluster, client) = begin("streams-extractor", "words").await;
     let folder = Scratch::new("streams-state");
     let define = |builder: &StreamsBuilder| {
@@ -455,9 +456,9 @@ async fn windows_go_by_the_time_that_an_extractor_gives() {
     assert_eq!(handle.metrics().dropped, 4);
 }
 
-/// Each word points at the row of its first letter, which is in another task for most of them.
+/// Each word references the row of its first letter, which for most words is in another task.
 #[tokio::test]
-async fn tables_are_joined_by_a_foreign_key() {
+async fn tables_join_on_a_foreign_key() {
     let (cluster, client) = begin("streams-foreign", "sums").await;
     let folder = Scratch::new("streams-state");
     let define = |builder: &StreamsBuilder| {
@@ -475,7 +476,7 @@ async fn tables_are_joined_by_a_foreign_key() {
 }
 
 #[tokio::test]
-async fn a_store_is_read_from_any_instance() {
+async fn store_can_be_queried_from_any_instance() {
     let (cluster, client) = begin("streams-questions", "counts-of-words").await;
     let folder = Scratch::new("streams-state");
     let options = Options { answers_questions: true, ..options(&cluster, &folder) };
@@ -505,9 +506,10 @@ async fn a_store_is_read_from_any_instance() {
     first.and(second).expect("clean stops");
 }
 
-/// Two records fail after they were sent to be counted: one in an operator, one because its result is too large.
+/// Two records fail after being forwarded to the aggregation: one in an operator, and one because its result is too
+/// large.
 #[tokio::test]
-async fn records_that_fail_become_dead_letters_and_leave_no_trace() {
+async fn failed_records_are_dead_lettered_without_side_effects() {
     let (cluster, client) = begin("streams-failed", "counts-of-words").await;
     make(&client, "copies").await;
     let define = |builder: &StreamsBuilder| {

@@ -1,4 +1,4 @@
-//! A node's ways to other nodes, on which a test can see, catch and lose messages.
+//! Intercepts a node's connections to other nodes, so that tests can observe, capture and drop messages.
 
 use super::nodes::Cluster;
 use network::{Address, Answered, Gone, Outbound, PeerError, Peers, ResponseBody, SocketPeers, Watch};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use thalweg_server::{Environment, PeerConnections};
 use tokio::sync::mpsc;
 
-/// A lane that remembers whom it has asked, and can lose the answers to its fetches.
+/// A connection pool that records its destinations and can drop fetch responses.
 #[derive(Debug)]
 pub(crate) struct Tapped {
     sockets: Arc<SocketPeers>,
@@ -18,20 +18,20 @@ pub(crate) struct Tapped {
     trap: Arc<Mutex<Option<Trap>>>,
 }
 
-/// The answers to fetches that do not arrive.
+/// Selects the fetch responses to drop.
 #[derive(Debug, Default)]
 pub(crate) enum Lost {
     #[default]
     Nothing,
     All,
-    /// Those that hold these bytes.
+    /// Responses that contain these bytes.
     With(Vec<u8>),
 }
 
 /// Hands the next request of an API to the test instead of sending it.
 type Trap = (ApiKey, mpsc::Sender<Answered>);
 
-/// Starts a node with tapped lanes. Returns the one to the quorum; its faults hold for all of them.
+/// Starts a node with intercepted connection pools. Returns the quorum pool; faults set on it apply to all pools.
 pub(crate) fn run_tapped(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
     let sockets = SocketPeers::on_demand(node.to_string(), None);
     let (lost, trap) = (Arc::default(), Arc::default());
@@ -68,7 +68,7 @@ impl Tapped {
         *self.lost.lock() = lost;
     }
 
-    /// The addresses that this lane has sent requests to.
+    /// Returns the addresses that this pool has sent requests to.
     pub(crate) fn asked(&self) -> BTreeSet<String> {
         self.asked.lock().clone()
     }

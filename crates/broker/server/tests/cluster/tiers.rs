@@ -1,4 +1,4 @@
-//! Topics whose older records are in tiered storage only: consumers notice nothing.
+//! Topics whose older records exist only in tiered storage. This must be transparent to consumers.
 
 use super::nodes::{Cluster, until};
 use crate::{PATIENCE, client, consume, read};
@@ -13,16 +13,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use test_util::Scratch;
 
-/// Timestamps that stand for places in a log.
+/// Special ListOffsets timestamps.
 const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
-/// Records of 1 KB, in segments of 1 MiB.
+/// Record value size: 1 KB, in segments of 1 MiB.
 const VALUE: usize = 1_000;
-/// Their first timestamp: they are not too old for any retention.
+/// The first record timestamp, recent enough that retention never deletes the records.
 const FIRST_MS: i64 = 1_900_000_000_000;
 
-/// Looks for work all the time, and keeps nothing on the disk that is in the store.
+/// Returns node configs for tiered storage with very short task intervals.
 fn configs(store: &Path) -> Vec<(&'static str, &'static str)> {
     let store: &'static str = Box::leak(store.display().to_string().into_boxed_str());
     vec![
@@ -39,7 +39,7 @@ fn configs(store: &Path) -> Vec<(&'static str, &'static str)> {
     ]
 }
 
-/// How long deleted topics can be brought back.
+/// The config for how long deleted topics can be restored.
 const KEPT: &str = "thalweg.tiers.deleted.retention.ms";
 
 async fn make_tiered(client: &Client, assignments: BTreeMap<i32, Vec<i32>>, more: &[(&str, &str)]) {
@@ -54,7 +54,7 @@ async fn make_tiered(client: &Client, assignments: BTreeMap<i32, Vec<i32>>, more
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
 }
 
-/// Writes numbers, padded to 1 KB, with timestamps that are as far apart as they are.
+/// Produces numbers padded to 1 KB. Each timestamp is `FIRST_MS` plus the number.
 async fn fill(client: &Client, values: std::ops::Range<u32>) {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for value in values {
@@ -71,7 +71,7 @@ async fn offset(client: &Client, timestamp: i64) -> i64 {
     found.expect("the offset is found").0
 }
 
-/// All objects of a folder.
+/// Lists all objects under a directory.
 fn objects(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| if path.is_dir() { objects(&path) } else { vec![path] }).collect()
@@ -95,10 +95,10 @@ async fn i16_records_that_left_the_disk_are_read_from_tiered_storage() {
     for at in [0, 1_234, 5_999] {
         assert_eq!(offset(&first, FIRST_MS + at).await, at);
     }
-    // Kafka 4.4 names an offset then that it cannot give: the middle of a segment that is only in the store.
+    // In this case Kafka 4.4 reports an offset that it cannot serve: the middle of a remote-only segment.
     let kept = Admin::new(first.clone()).delete_records("t", 0, 1_500).await;
     assert_eq!(kept.expect("they are deleted"), 1_500);
-    // Nothing is known of the store at first after a start.
+    // Right after a restart, the node has not loaded any remote log metadata.
     cluster.kill(1).await;
     cluster.run(1);
     cluster.wait_ready().await;
@@ -140,7 +140,8 @@ async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
     assert_eq!(offset(&second, EARLIEST).await, 0);
 }
 
-/// Apache Kafka 4.4 deletes all copies then: their epochs are older than those of the empty log.
+/// Apache Kafka 4.4 deletes all remote segments in this case, because their epochs are older than those of the empty
+/// log.
 #[tokio::test]
 async fn r46_a_log_that_was_lost_goes_on_after_tiered_storage() {
     let store = Scratch::new("tiers-lost");
@@ -160,9 +161,9 @@ async fn r46_a_log_that_was_lost_goes_on_after_tiered_storage() {
     assert!(consume(&second, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
 }
 
-/// It copies what the leader has on its disk, and serves the rest from the store when it leads.
+/// The new replica fetches only the leader's local log, and serves the rest from tiered storage once it leads.
 #[tokio::test]
-async fn a_new_replica_begins_after_tiered_storage() {
+async fn new_replica_starts_after_the_tiered_offsets() {
     let store = Scratch::new("tiers-replica");
     let mut configs = configs(&store);
     configs.retain(|(name, _)| !name.ends_with("replication.factor"));
@@ -182,14 +183,14 @@ async fn a_new_replica_begins_after_tiered_storage() {
     let all: Vec<u32> = (0..6_100).collect();
     assert!(consume(&second, "t", 6_100).await == all);
     assert_eq!(offset(&second, EARLIEST).await, 0);
-    // The new leader goes on copying.
+    // The new leader continues uploading.
     fill(&second, 6_100..9_000).await;
     until("the new leader copies", async || offset(&second, LATEST_TIERED).await > 7_000).await;
 }
 
-/// The markers that abort a transaction stand two segments after its first records.
+/// The abort marker is two segments after the transaction's first records.
 #[tokio::test]
-async fn aborted_records_of_tiered_storage_are_not_read() {
+async fn read_committed_skips_aborted_records_in_tiered_storage() {
     let store = Scratch::new("tiers-aborted");
     let mut configs = configs(&store);
     configs.extend([("transaction.state.log.replication.factor", "1"), ("transaction.state.log.min.isr", "1")]);
@@ -231,7 +232,7 @@ async fn retention_and_the_end_of_tiering_leave_nothing_in_the_store() {
         let topic = ConfigResource::Topic("t".to_owned());
         Admin::new(client.clone()).alter_configs(&topic, &changes).await.expect("it is changed");
     };
-    // Of the disk and the store together, so that some of both stays.
+    // The limit covers local and remote data together, so some of both remains.
     set(&[("retention.bytes", "3500000")]).await;
     until("the log starts later", async || offset(&client, EARLIEST).await >= 2_048).await;
     until("three segments are left", async || objects(&store).len() <= 9).await;
@@ -249,11 +250,11 @@ async fn a_deleted_topic_comes_back_with_what_was_copied() {
 }
 
 #[tokio::test]
-async fn a_deleted_topic_comes_back_with_three_replicas() {
+async fn deleted_topic_is_restored_with_three_replicas() {
     undelete(3).await;
 }
 
-/// The first leader dies on the way, and the records have the epochs of two leaders.
+/// Deletes and restores a topic whose records span two leader epochs. The first leader is killed during the restore.
 async fn undelete(nodes: i32) {
     let store = Scratch::new("tiers-undelete");
     let mut configs = configs(&store);
@@ -281,7 +282,7 @@ async fn undelete(nodes: i32) {
     cluster.wait_ready().await;
     let third = client(&cluster).await;
     until("the records are back", async || offset(&third, LATEST_TIERED).await >= i64::from(copied) - 1).await;
-    // The leader may have copied another segment before the deletion.
+    // The leader may have uploaded another segment before the deletion.
     let copied = u32::try_from(offset(&third, LATEST_TIERED).await).expect("a small offset") + 1;
     fill(&third, copied..7_000).await;
     assert!(consume(&third, "t", 7_000).await == (0..7_000).collect::<Vec<u32>>());
@@ -294,7 +295,7 @@ async fn undelete(nodes: i32) {
     until("the store is empty", async || objects(&store).is_empty()).await;
 }
 
-/// A disk that makes one folder only after the sender of `release` is dropped.
+/// A disk that blocks the creation of one directory until the sender of `release` is dropped.
 #[derive(Debug)]
 struct Holding {
     disk: RealDisk,
@@ -315,10 +316,10 @@ impl DiskWrapper for Holding {
     }
 }
 
-/// A node serves the first partitions of a topic before its published metadata name the topic. A partition that looked
-/// its origin up there found none, and began empty.
+/// A node serves a topic's first partitions before its published metadata includes the topic. A partition that looked
+/// up its origin there found none and started empty.
 #[tokio::test]
-async fn a_partition_comes_back_while_the_rest_of_its_topic_is_still_being_made() {
+async fn partition_is_restored_while_its_topic_is_still_being_created() {
     let store = Scratch::new("tiers-early");
     let mut configs = configs(&store);
     configs.retain(|(name, _)| *name != KEPT);
@@ -335,7 +336,7 @@ async fn a_partition_comes_back_while_the_rest_of_its_topic_is_still_being_made(
     let admin = Admin::new(client.clone());
     let origin = format!("{}@9", admin.describe_topic("t").await.expect("it is there").id);
     admin.delete_topic("t").await.expect("it is deleted");
-    // Partitions are opened in groups of 512, so the first is served while the last is held.
+    // Partitions are opened in groups of 512, so the first is served while the last is blocked.
     let (replicas, origin) = ((0..=512).map(|index| (index, vec![1])).collect(), [("thalweg.tiers.origin", &*origin)]);
     assert!(!cluster.has_file(1, "t-0", "snapshot"), "the old folder has gone");
     let comes_back = async {
@@ -348,7 +349,7 @@ async fn a_partition_comes_back_while_the_rest_of_its_topic_is_still_being_made(
     assert!(consume(&client, "t", copied as usize).await == (0..copied).collect::<Vec<u32>>());
 }
 
-/// Bytes of records that one Fetch at this offset brings.
+/// Returns the number of record bytes that one Fetch at this offset returns.
 async fn fetched_bytes(client: &Client, offset: i64) -> usize {
     let topic_id = client.refresh_topic("t", false).await.expect("the topic is there").id;
     let partition = FetchPartition { fetch_offset: offset, partition_max_bytes: 100_000, ..FetchPartition::default() };
@@ -361,9 +362,9 @@ async fn fetched_bytes(client: &Client, offset: i64) -> usize {
     if let Records::Bytes(bytes) = &data.records { bytes.len() } else { 0 }
 }
 
-/// KIP-956.
+/// Tests the remote fetch quota (KIP-956).
 #[tokio::test]
-async fn reads_of_tiered_storage_keep_to_their_limit_and_local_ones_go_on() {
+async fn remote_fetch_quota_does_not_throttle_local_reads() {
     const LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
     let store = Scratch::new("tiers-limit");
     let configs = [configs(&store), vec![(LIMIT, "1")]].concat();

@@ -1,4 +1,5 @@
-//! Delegation tokens in a cluster: made on one node, good on all, and for nothing but their owner's rights.
+//! Delegation tokens in a cluster. A token created on one node is valid on all, and grants only its owner's
+//! permissions.
 
 use super::login::{options, scram_login, security};
 use super::nodes::{Cluster, until};
@@ -55,15 +56,16 @@ fn by_token(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecurity> {
     ClientSecurity::read(&value).expect("the configs are in order").expect("it is protected")
 }
 
-/// S36: a token is its owner on every node until it ends, makes no others, and is worth nothing without its secret.
+/// S36: a token authenticates as its owner on every node until it expires, cannot create other tokens, and is useless
+/// without its secret.
 #[tokio::test]
-async fn s36_a_token_logs_in_everywhere_and_makes_no_others() {
+async fn s36_token_is_valid_on_all_nodes_and_cannot_create_tokens() {
     let cluster = Cluster::start_with("tokens", 3, 3, LOGIN);
     cluster.wait_ready().await;
     let bootstrap = cluster.bootstrap();
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
     let alice = Client::connect(&bootstrap, alice).await.expect("she is known");
-    // Two of three nodes have to send it on, with her name.
+    // Two of the three nodes must forward the request with alice's principal.
     let mut tokens = Vec::new();
     for node in 1..=3 {
         let token = create(&alice, node).await;
@@ -86,7 +88,7 @@ async fn s36_a_token_logs_in_everywhere_and_makes_no_others() {
         let wrong = Client::connect(&bootstrap, options(by_token("SCRAM-SHA-256", id, secret))).await;
         assert!(wrong.is_err(), "{id} with {secret}");
     }
-    // As a user's name and password it is nobody.
+    // The token is not valid as an ordinary user name and password.
     let as_user = options(security("SASL_PLAINTEXT", "SCRAM-SHA-256", id, secret));
     assert!(Client::connect(&bootstrap, as_user).await.is_err());
 
@@ -107,9 +109,9 @@ async fn s36_a_token_logs_in_everywhere_and_makes_no_others() {
     .await;
 }
 
-/// Seen in Kafka 4.4.0: a connection that logged in by a token ends with it, also with `connections.max.reauth.ms=0`.
+/// As in Kafka 4.4.0, a token-authenticated session expires with the token, even with `connections.max.reauth.ms=0`.
 #[tokio::test]
-async fn kafka_4_4_0_a_connection_ends_with_its_token() {
+async fn kafka_4_4_0_session_expires_with_its_token() {
     let cluster = Cluster::start_with("token-ends", 1, 1, LOGIN);
     cluster.wait_ready().await;
     let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
@@ -125,7 +127,7 @@ async fn kafka_4_4_0_a_connection_ends_with_its_token() {
     assert!((3_000_000..=3_600_000).contains(&lifetime_ms), "{lifetime_ms}");
 }
 
-/// The rights of alice on tokens of others: `(type, name, operation)`, a denial with `!` before its operation.
+/// Alice's ACLs on other users' tokens, as `(type, name, operation)`. A `!` before the operation means deny.
 type Rights<'a> = &'a [(ResourceType, &'a str, &'a str)];
 
 async fn grant(admin: &Client, rights: Rights<'_>) {
@@ -177,7 +179,7 @@ async fn create_for(client: &Client, owner: &'static str) -> (ErrorCode, String,
     (code, token.token_id.to_string(), token.hmac.to_vec())
 }
 
-/// The owners of the tokens that somebody sees, each once.
+/// Returns the distinct owners of the tokens that a client can describe.
 async fn owners(client: &Client, of: Option<&'static str>) -> String {
     let channel = client.channel(Lane::COMMON, 1).await.expect("the node answers");
     let owner = |name: &'static str| DescribeDelegationTokenOwner {
@@ -194,10 +196,10 @@ async fn owners(client: &Client, of: Option<&'static str>) -> String {
     owners.into_iter().collect::<Vec<_>>().join(",")
 }
 
-/// S38: the rows about tokens of what Apache Kafka 4.4.0 answered under every right
-/// (`tests/differential/rights/kafka-4.4.0.tsv`); the others are asked there, where nobody has to log in.
+/// S38: covers the token rows of the recorded Apache Kafka 4.4.0 responses under each ACL
+/// (`tests/differential/rights/kafka-4.4.0.tsv`). The other rows are tested there, without authentication.
 #[tokio::test]
-async fn s38_tokens_are_made_and_seen_under_the_rights_that_kafka_asks_for() {
+async fn s38_token_create_and_describe_require_same_acls_as_kafka() {
     use ErrorCode::{DelegationTokenAuthorizationFailed as Denied, None as Allowed};
     use ResourceType::{DelegationToken as Token, User};
     let configs = [
@@ -241,7 +243,7 @@ async fn s38_tokens_are_made_and_seen_under_the_rights_that_kafka_asks_for() {
         grant(&admin, rights).await;
         assert_eq!((&*owners(&alice, None).await, &*owners(&alice, Some("bob")).await), (all, bobs), "{rights:?}");
     }
-    // Not even a super user changes what is another's.
+    // Not even a super user can renew another user's token.
     let renew = RenewDelegationTokenRequest { hmac: hmac.into(), renew_period_ms: -1, ..Default::default() };
     for client in [&admin, &alice] {
         let channel = client.channel(Lane::COMMON, 1).await.expect("the node answers");

@@ -1,5 +1,5 @@
-//! Transactions over several nodes: their coordinator, the leaders of their partitions and the one of the group whose
-//! offsets they carry are different ones, and each of them dies once.
+//! Transactions across nodes. The transaction coordinator, the partition leaders and the group coordinator are on
+//! different nodes, and each is killed once.
 
 use super::nodes::{Cluster, values};
 use crate::{PATIENCE, client, make, read};
@@ -19,7 +19,7 @@ pub(super) async fn producer(client: &Client) -> Producer {
     Producer::new(client.clone(), options).await.expect("a producer")
 }
 
-/// Writes a value to every partition in one transaction, with the group's offset.
+/// Writes a value to every partition and commits the group's offset, in one transaction.
 pub(super) async fn write(producer: &Producer, value: u32, commits: bool) {
     producer.begin().expect("nothing is open");
     let text = value.to_string();
@@ -45,9 +45,9 @@ async fn committed(client: &Client, partition: i32, count: usize) -> Vec<u32> {
     read(client, Isolation::ReadCommitted, "t", partition, count).await
 }
 
-/// R36: whichever node goes, each transaction is in all of its partitions or in none.
+/// Whichever node dies, each transaction is visible in all of its partitions or in none.
 #[tokio::test]
-async fn i13_transactions_go_on_when_any_of_their_nodes_dies() {
+async fn i13_transactions_stay_atomic_when_any_node_dies() {
     let mut cluster = Cluster::start("transactions", 3);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
@@ -78,9 +78,9 @@ async fn i13_transactions_go_on_when_any_of_their_nodes_dies() {
     assert_eq!(offsets.get(&("t".to_owned(), 0)).map(|committed| committed.offset), last);
 }
 
-/// The one that was there first cannot write any more, wherever its coordinator is.
+/// The older producer can no longer write, whichever node is the coordinator.
 #[tokio::test]
-async fn r33_a_producer_whose_id_another_one_has_taken_is_fenced() {
+async fn new_producer_with_same_transactional_id_fences_the_old_one() {
     let cluster = Cluster::start("fenced", 3);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
@@ -97,13 +97,13 @@ async fn r33_a_producer_whose_id_another_one_has_taken_is_fenced() {
     assert_eq!(committed(&client, 0, 1).await, [2]);
 }
 
-/// Nodes that are killed. The crash rig kills more of them, as processes.
+/// Number of node kills. The crash test rig does more, with real processes.
 const KILLS: u32 = 4;
-/// Transactions between two kills, and the one at which the node is started again.
+/// Number of transactions between kills, and the transaction at which the node is restarted.
 const BETWEEN_KILLS: u32 = 10;
 const STARTED_AGAIN: u32 = 6;
 
-/// Reads what comes after the group's offset in `in`, and writes it to `out` in one transaction.
+/// Reads from `in` at the group's offset and writes the records to `out` in one transaction.
 async fn move_on(client: &Client, producer: &Producer, ends: Ends) -> Result<bool, client::Error> {
     let place = ("in".to_owned(), 0);
     let offsets = Admin::new(client.clone()).group_offsets("movers", Isolation::ReadCommitted).await?;
@@ -135,7 +135,7 @@ async fn move_on(client: &Client, producer: &Producer, ends: Ends) -> Result<boo
     Ok(true)
 }
 
-/// How a transaction ends: its producer may also be killed before that.
+/// How a transaction ends. The producer may also die before ending it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ends {
     Commits,
@@ -143,9 +143,9 @@ enum Ends {
     Dies,
 }
 
-/// I13, R37: consume, transform, produce, while nodes, coordinators and the client itself are killed.
+/// I13: consume-transform-produce is exactly-once while nodes, coordinators and the client are killed.
 #[tokio::test]
-async fn r37_what_is_read_is_written_once_whatever_is_killed() {
+async fn consume_transform_produce_is_exactly_once_under_kills() {
     let mut cluster = Cluster::start("once", 3);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
@@ -158,7 +158,7 @@ async fn r37_what_is_read_is_written_once_whatever_is_killed() {
         source.send("in", &record).await.expect("it is taken");
     }
     source.flush().await.expect("all is appended");
-    // The logs of both coordinators are made while all nodes are there.
+    // Create both coordinators' topics while all nodes are up.
     Admin::new(client.clone())
         .group_offsets("movers", Isolation::ReadCommitted)
         .await
@@ -183,7 +183,7 @@ async fn r37_what_is_read_is_written_once_whatever_is_killed() {
         match tokio::time::timeout(PATIENCE, move_on(&client, &mover, ends)).await.expect("in time") {
             Ok(true) if ends != Ends::Dies => {}
             Ok(false) => break,
-            // The next one takes the transactional id over, and with it whatever was left open.
+            // A new producer takes over the transactional ID, and with it any open transaction.
             _ => mover = producer(&client).await,
         }
     }
@@ -199,10 +199,10 @@ async fn r37_what_is_read_is_written_once_whatever_is_killed() {
     assert_eq!(found, (0..count).collect::<Vec<_>>());
 }
 
-/// As in Kafka, whose placer counts fenced brokers. Apache's `testSendToPartitionWithFollowerShutdownShouldNotTimeout`
-/// (4.3.1) needs it.
+/// Replica placement includes fenced brokers, as in Kafka. Apache's
+/// `testSendToPartitionWithFollowerShutdownShouldNotTimeout` (4.3.1) requires this.
 #[tokio::test]
-async fn topics_and_coordinators_of_three_replicas_begin_while_a_node_is_down() {
+async fn topics_with_three_replicas_are_created_while_a_node_is_down() {
     let mut cluster = Cluster::start("one-down", 3);
     cluster.wait_ready().await;
     cluster.stop(3).await;

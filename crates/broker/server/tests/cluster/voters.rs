@@ -1,4 +1,4 @@
-//! The voters of the metadata quorum come and go while records flow (KIP-853, KIP-1186).
+//! Metadata quorum voters are added and removed while records are produced (KIP-853, KIP-1186).
 
 use super::nodes::{Cluster, Quorum, until};
 use crate::{begin, client, consume, make, produce};
@@ -19,8 +19,8 @@ pub(crate) async fn until_voters_are(admin: &Admin, expected: &[i32]) {
     until_committed(admin, &format!("the voters are {expected:?}"), |voters| ids(voters) == expected).await;
 }
 
-/// Waits until the voters are as expected, and the record that says so is committed. DescribeQuorum shows a change as
-/// soon as the leader has appended it, and the change is lost with a leader that dies then.
+/// Waits until the voter set is as expected and its record is committed. DescribeQuorum shows a change as soon as the
+/// leader appends it, and the change is lost if the leader dies at that point.
 async fn until_committed(admin: &Admin, what: &str, are_expected: impl Fn(&[QuorumReplica]) -> bool) {
     let is_so = |quorum: QuorumDescription| {
         let is_committed = quorum.voters.iter().all(|voter| voter.log_end_offset <= quorum.high_watermark);
@@ -30,7 +30,7 @@ async fn until_committed(admin: &Admin, what: &str, are_expected: impl Fn(&[Quor
 }
 
 #[tokio::test]
-async fn controllers_join_the_only_voter_and_outlive_it() {
+async fn controllers_join_a_single_voter_and_survive_its_removal() {
     let (mut cluster, client, producer) = begin(Cluster::of("join", 3, Quorum::Founded, &[]), 1).await;
     let admin = Admin::new(client.clone());
     produce(&producer, "t", 0..10).await;
@@ -62,9 +62,9 @@ async fn controllers_join_the_only_voter_and_outlive_it() {
     assert_eq!(consume(&client, "t", 30).await, (0..30).collect::<Vec<_>>());
 }
 
-/// The record is committed by the other voter, which has to find a leader that is in no record any more.
+/// The other voter commits the record, and must fetch from a leader that is no longer in the voter set.
 #[tokio::test]
-async fn a_leader_that_is_taken_out_commits_that_first() {
+async fn removed_leader_commits_its_removal_before_resigning() {
     let cluster = Cluster::of("leader-leaves", 2, Quorum::Founded, &[]);
     cluster.wait_ready().await;
     let admin = Admin::new(client(&cluster).await);
@@ -78,9 +78,9 @@ async fn a_leader_that_is_taken_out_commits_that_first() {
     .await;
 }
 
-/// The voters of a static quorum tell their leader of themselves, so that it can write them down.
+/// The voters of a static quorum report their details to the leader, so that it can write the voters record.
 #[tokio::test]
-async fn a_static_quorum_becomes_a_dynamic_one() {
+async fn static_quorum_upgrades_to_dynamic() {
     let (mut cluster, client, producer) = begin(Cluster::start("dynamic", 3), 1).await;
     let admin = Admin::new(client.clone());
     let level = BTreeMap::from([("kraft.version".to_owned(), 1)]);
@@ -110,9 +110,9 @@ async fn a_static_quorum_becomes_a_dynamic_one() {
     assert_eq!(consume(&client, "t", 30).await, (10..40).collect::<Vec<_>>());
 }
 
-/// Its `controller.quorum.voters` still names the other two, which are no newcomers.
+/// The node's `controller.quorum.voters` still lists the two removed voters, which must not be treated as new ones.
 #[tokio::test]
-async fn the_last_voter_of_a_once_static_quorum_starts_with_its_old_file() {
+async fn last_voter_of_upgraded_quorum_starts_with_old_config() {
     let mut cluster = Cluster::start("last-voter", 3);
     cluster.wait_ready().await;
     let admin = Admin::new(client(&cluster).await);
@@ -127,9 +127,9 @@ async fn the_last_voter_of_a_once_static_quorum_starts_with_its_old_file() {
     assert_eq!(ids(&quorum(&admin).await.voters), [before.leader_id]);
 }
 
-/// KIP-1186: nobody adds or removes them.
+/// KIP-1186: no operator adds or removes the voters.
 #[tokio::test]
-async fn controllers_join_by_themselves_and_with_a_new_disk_again() {
+async fn controllers_auto_join_and_rejoin_with_a_new_disk() {
     let configs = [("controller.quorum.auto.join.enable", "true")];
     let mut cluster = Cluster::of("auto", 3, Quorum::Founded, &configs);
     cluster.wait_ready().await;
@@ -142,15 +142,15 @@ async fn controllers_join_by_themselves_and_with_a_new_disk_again() {
     let has_new_disk = |voter: &QuorumReplica| voter.node_id == 3 && voter.directory_id != lost.directory_id;
     until_committed(&admin, "node 3 votes with its new disk", |voters| voters.iter().any(has_new_disk)).await;
     cluster.wait_ready().await;
-    // Now the new disk's vote is needed.
+    // The election now needs the vote of the node with the new disk.
     cluster.kill(1).await;
     until("another leader is elected", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id != 1))
         .await;
 }
 
-/// Apache Kafka 4.4.0 lets it join again at once (KAFKA-19850).
+/// Apache Kafka 4.4.0 lets the controller rejoin immediately (KAFKA-19850).
 #[tokio::test]
-async fn r18_a_controller_that_was_removed_stays_out_though_it_had_joined_by_itself() {
+async fn removed_controller_does_not_auto_join_again() {
     let configs = [("controller.quorum.auto.join.enable", "true")];
     let mut cluster = Cluster::of("stays-out", 3, Quorum::Founded, &configs);
     cluster.wait_ready().await;
@@ -162,7 +162,7 @@ async fn r18_a_controller_that_was_removed_stays_out_though_it_had_joined_by_its
     cluster.stop(3).await;
     cluster.run(3);
     cluster.wait_ready().await;
-    // A controller asks to join as soon as it has caught up, and so before it has these topics.
+    // A controller requests to join as soon as it has caught up, which is before it has these topics.
     for topic in ["first", "second"] {
         make(admin.client(), topic, 1).await;
         until("node 3 has the topic", async || cluster.has(3, &format!("{topic}-0"))).await;
@@ -173,7 +173,7 @@ async fn r18_a_controller_that_was_removed_stays_out_though_it_had_joined_by_its
 }
 
 #[tokio::test]
-async fn a_controller_alone_serves_brokers_alone() {
+async fn dedicated_controller_serves_broker_only_nodes() {
     let (mut cluster, client, producer) = begin(Cluster::of("apart", 4, Quorum::Apart, &[]), 1).await;
     let admin = Admin::new(client.clone());
     produce(&producer, "t", 0..10).await;

@@ -1,11 +1,11 @@
-//! DescribeAcls, CreateAcls, DeleteAcls: no authorizer is configured, so every sound request has the same answer.
+//! DescribeAcls, CreateAcls and DeleteAcls. No authorizer is configured, so every valid request gets the same response.
 
 use crate::script::Script;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use protocol::messages::describe_acls_request::DescribeAclsRequest;
 
-/// Codes of ACLs: ANY in a filter, and what an ACL itself says.
+/// ACL protocol codes: ANY for filters, and the values used in the test ACL.
 const ANY: i8 = 1;
 const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
@@ -53,7 +53,7 @@ fn delete(filters: &[DeleteAclsFilter<'static>]) -> DeleteAclsRequest<'static> {
     DeleteAclsRequest { filters: filters.to_vec(), ..DeleteAclsRequest::default() }
 }
 
-/// The steps of a broker's listener, and of a controller's.
+/// Runs the ACL steps, on either a broker or a controller listener.
 pub(crate) fn acls(script: &mut Script) {
     script.all("everything", |_| everything());
     script.all("one-topic", |_| DescribeAclsRequest {

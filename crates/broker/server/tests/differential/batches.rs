@@ -1,18 +1,18 @@
-//! Batches to produce: sound ones, and ones with one thing wrong.
+//! Record batches for Produce: valid ones, and ones with a single defect.
 
 use record::{BatchBuilder, BatchHeader, BatchOptions, Codec, Compression, NewRecord, crc32c};
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// The create time of the first record; further ones follow by 10 ms. Within `message.timestamp.before.max.ms`, whose
-/// default is for ever.
+/// The create time of the first record. Later records are 10 ms apart. This is within
+/// `message.timestamp.before.max.ms`, which is unlimited by default.
 pub(crate) const FIRST_TIME: i64 = 1_750_000_000_000;
 
-/// A producer's batch of `count` records.
+/// Builds a producer batch of `count` records.
 pub(crate) fn batch(options: BatchOptions, count: usize) -> Vec<u8> {
     batch_at(options, count, FIRST_TIME)
 }
 
-/// A producer's batch whose first record has this create time.
+/// Builds a producer batch whose first record has this create time.
 pub(crate) fn batch_at(options: BatchOptions, count: usize, first: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     for at in 0..count {
@@ -27,12 +27,12 @@ pub(crate) fn batch_at(options: BatchOptions, count: usize, first: i64) -> Vec<u
     builder.build()
 }
 
-/// A plain batch.
+/// Builds a batch with default options.
 pub(crate) fn plain(count: usize) -> Vec<u8> {
     batch(BatchOptions::default(), count)
 }
 
-/// A batch without keys, one record of which is for a compacted topic.
+/// Builds a batch in which only the first record has a key, for tests of compacted topics.
 pub(crate) fn keyless() -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for key in [Some(&b"k"[..]), None, None] {
@@ -41,12 +41,12 @@ pub(crate) fn keyless() -> Vec<u8> {
     builder.build()
 }
 
-/// A compressed batch.
+/// Builds a compressed batch.
 pub(crate) fn compressed(codec: Codec) -> Vec<u8> {
     batch(BatchOptions { compression: Compression::of(codec), ..BatchOptions::default() }, 3)
 }
 
-/// A batch of an idempotent producer.
+/// Builds a batch from an idempotent producer.
 pub(crate) fn idempotent(producer: i64, epoch: i16, sequence: i32, count: usize) -> Vec<u8> {
     let options = BatchOptions {
         producer_id: ProducerId(producer),
@@ -57,7 +57,7 @@ pub(crate) fn idempotent(producer: i64, epoch: i16, sequence: i32, count: usize)
     batch(options, count)
 }
 
-/// A batch with a changed header and a sound checksum.
+/// Modifies a batch's header and recomputes its CRC.
 pub(crate) fn with_header(bytes: Vec<u8>, change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     let mut header = BatchHeader::parse(&bytes).expect("a sound batch");
     change(&mut header);
@@ -68,12 +68,12 @@ pub(crate) fn with_header(bytes: Vec<u8>, change: impl FnOnce(&mut BatchHeader))
     out
 }
 
-/// A batch that starts at another offset.
+/// Builds a batch with the given base offset.
 pub(crate) fn from_offset(offset: i64) -> Vec<u8> {
     batch(BatchOptions { base_offset: Offset(offset), ..BatchOptions::default() }, 2)
 }
 
-/// One message of format 1, as producers before Kafka 0.11 sent.
+/// Builds one message in format 1, as producers before Kafka 0.11 sent.
 pub(crate) fn old_message() -> Vec<u8> {
     let mut message = vec![1, 0];
     message.extend_from_slice(&FIRST_TIME.to_be_bytes());
@@ -87,7 +87,7 @@ pub(crate) fn old_message() -> Vec<u8> {
     out
 }
 
-/// The checksum of formats 0 and 1.
+/// Computes the checksum of message formats 0 and 1.
 fn crc32(bytes: &[u8]) -> u32 {
     let mut crc = u32::MAX;
     for byte in bytes {

@@ -1,16 +1,17 @@
-//! Whether `docs/book/differences.md` still says what is so: its part about requests is made again from Kafka's
-//! transcript and our answers.
+//! Checks that `docs/book/differences.md` is up to date by regenerating its Requests section from Kafka's transcript
+//! and Thalweg's responses.
 //!
-//! The list of APIs that Kafka serves comes from a live Kafka (`cargo xtask diff`), so it is read off the page itself.
+//! The list of APIs that Kafka supports requires a live Kafka (`cargo xtask diff`), so it is parsed from the page
+//! itself.
 
 use crate::report::{self, Lines, Served};
 use crate::{Answers, heard};
 use protocol::ApiKey;
 use std::path::PathBuf;
 
-/// Where the part begins; it goes to the page's end.
+/// The heading of the generated section, which runs to the end of the page.
 const BEGINNING: &str = "## Requests\n";
-/// How to make it again.
+/// Instructions for regenerating the page.
 const RENEW: &str = "write it again with `cargo xtask diff`, or where no Kafka can be had with \
     `THALWEG_DIFFERENTIAL_RENEW=1 cargo test -p thalweg-server --test differential`, and read what has changed";
 
@@ -18,7 +19,7 @@ fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/book/differences.md")
 }
 
-/// Compares the checked-in page, or with `THALWEG_DIFFERENTIAL_RENEW` writes it.
+/// Checks the committed page, or rewrites it if `THALWEG_DIFFERENTIAL_RENEW` is set.
 pub(crate) fn check(kafka: &Answers, ours: &Answers, we_serve: &Served) {
     let there = std::fs::read_to_string(path()).expect("the page is there");
     let wanted = renewed(&there, &kafka.lines, &ours.lines, we_serve).expect("the page has a part about requests");
@@ -32,13 +33,13 @@ pub(crate) fn check(kafka: &Answers, ours: &Answers, we_serve: &Served) {
     }
 }
 
-/// The page with its part about requests made again.
+/// Returns the page with its Requests section regenerated.
 fn renewed(page: &str, kafka: &Lines, ours: &Lines, we_serve: &Served) -> Option<String> {
     let at = page.find(BEGINNING)?;
     Some(page[..at].to_owned() + &report::page(kafka, ours, &kafka_serves(&page[at..]), we_serve))
 }
 
-/// APIs and versions from the cells of the table that are not empty.
+/// Parses Kafka's supported APIs and versions from the non-empty table cells.
 fn kafka_serves(part: &str) -> Served {
     let mut served = Served::new();
     for line in part.lines().filter_map(|line| line.strip_prefix("| ")) {
@@ -70,7 +71,7 @@ fn first_difference(there: &str, wanted: &str) -> Option<String> {
     None
 }
 
-/// The negative control: a page that is behind the code is noticed, whatever has changed.
+/// Negative control: a stale page is detected, whatever has changed.
 #[test]
 fn a_stale_page_is_noticed() {
     let lines = |lines: &[(&str, i16, &str)]| -> Lines {

@@ -1,11 +1,11 @@
-//! A response's Debug form as one canonical line: without struct names, with the names of error codes, and with
-//! whatever differs from run to run (ids, times, ports) replaced.
+//! Converts a response's `Debug` output to one canonical line. Struct names are dropped, error codes are shown by name,
+//! and values that vary between runs (IDs, times, ports) are masked.
 //!
-//! Works on the Debug text, so that every message is covered and no field can be forgotten.
+//! Working on the `Debug` text covers every message and ensures that no field is missed.
 
 use types::ErrorCode;
 
-/// A value of a Debug text.
+/// A value parsed from `Debug` output.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Value {
     Struct(Vec<(String, Value)>),
@@ -15,7 +15,7 @@ pub(crate) enum Value {
     Atom(String),
 }
 
-/// The value of a Debug text.
+/// Parses `Debug` output into a value.
 pub(crate) fn tree(debug: &str) -> Value {
     let mut parser = Parser { rest: debug };
     let value = parser.value();
@@ -23,7 +23,7 @@ pub(crate) fn tree(debug: &str) -> Value {
     value
 }
 
-/// The canonical line of a Debug text.
+/// Converts `Debug` output to its canonical line.
 pub(crate) fn canonical(debug: &str, version: i16) -> String {
     let mut value = tree(debug);
     if let Some((_, lists)) = UNORDERED.iter().find(|(api, _)| debug.starts_with(&format!("{api}Response "))) {
@@ -34,7 +34,7 @@ pub(crate) fn canonical(debug: &str, version: i16) -> String {
     without_version(&SILENT.iter().fold(out, |out, field| out.replace(field, "")), version)
 }
 
-/// Fields that say nothing, left out where they do.
+/// Fields that are omitted when they have these default values.
 const SILENT: &[&str] = &[
     "throttle_time_ms=0 ",
     " throttle_time_ms=0",
@@ -45,7 +45,7 @@ const SILENT: &[&str] = &[
     " preferred_read_replica=-1",
 ];
 
-/// Names that a step made for this version are the same name in every version: `-v3` becomes `-vN`.
+/// Makes version-specific names comparable across versions: `-v3` becomes `-vN`.
 pub(crate) fn without_version(text: &str, version: i16) -> String {
     let tag = format!("-v{version}");
     let mut out = String::with_capacity(text.len());
@@ -161,7 +161,7 @@ fn render(value: &Value, out: &mut String) {
     }
 }
 
-/// Whether this is the field for tags that the codec does not know, and there are none.
+/// Returns whether this is an empty `unknown_tags` field.
 fn has_no_tags((name, value): &(String, Value)) -> bool {
     name == "unknown_tags" && matches!(value, Value::Tuple(_, tags) if tags == &[Value::Atom("None".into())])
 }
@@ -175,7 +175,7 @@ fn plain(name: &str, value: &Value) -> String {
     out
 }
 
-/// The lists of each API whose order Kafka takes from a hash map, or shuffles. All others have to be in Kafka's order.
+/// The lists in each API that Kafka shuffles or returns in hash map order. All other lists must match Kafka's order.
 const UNORDERED: &[(&str, &[&str])] = &[
     ("AddPartitionsToTxn", &["results_by_partition"]),
     ("AlterUserScramCredentials", &["results"]),
@@ -194,7 +194,7 @@ const UNORDERED: &[(&str, &[&str])] = &[
     ("WriteTxnMarkers", &["partitions"]),
 ];
 
-/// Sorts the fields that are named in `lists`. `name` is that of the field which has `value`.
+/// Sorts the fields named in `lists`. `name` is the name of the field that holds `value`.
 fn sort(name: &str, value: &mut Value, lists: &[&str]) {
     match value {
         Value::Struct(fields) => fields.iter_mut().for_each(|(name, value)| sort(name, value, lists)),
@@ -217,7 +217,7 @@ fn rendered(value: &Value) -> String {
 
 fn list(values: &[Value], out: &mut String) {
     let mut rendered: Vec<String> = values.iter().map(rendered).collect();
-    // Topics and groups have a few configs more than Kafka's; the steps that look at a broker's single ones name ours.
+    // Ignore Thalweg's extra topic and group configs. Steps that check individual broker configs name them explicitly.
     let ours = [
         "durability",
         "confluent.key.schema.validation",
@@ -231,7 +231,7 @@ fn list(values: &[Value], out: &mut String) {
     out.push(']');
 }
 
-/// Fields that are shown in a form of their own.
+/// Formats fields that need special treatment. Returns `None` for all others.
 fn shown(name: &str, value: &Value) -> Option<String> {
     let number = match value {
         Value::Atom(atom) => atom.parse::<i64>().ok(),
@@ -243,28 +243,28 @@ fn shown(name: &str, value: &Value) -> Option<String> {
             let code = ErrorCode::from_code(code as i16).map_or(format!("{code}"), |code| format!("{code:?}"));
             Some(format!("{name}={code}"))
         }
-        // Times of this run.
+        // Timestamps from this run.
         (_, Some(ms)) if (1_700_000_000_000..4_000_000_000_000).contains(&ms) && name != "timestamp" => hidden("time"),
         ("timestamp", Some(ms)) if ms > 1_780_000_000_000 => hidden("time"),
         ("port" | "producer_id" | "session_id", Some(n)) if n > 0 => hidden(name),
         ("producer_id", Some(0)) => hidden(name),
-        // Kafka makes it of the client's random id.
+        // Kafka derives this from the client's random ID.
         ("subscription_id", Some(_)) => hidden("id"),
         ("total_bytes" | "usable_bytes" | "finalized_features_epoch", Some(n)) if n > 0 => hidden("number"),
-        // Values that depend on where a broker stands.
+        // Values that depend on the broker's address or paths.
         ("value", _) if matches!(value, Value::Tuple(_, inside) if matches!(&inside[..], [Value::Text(text)] if text.contains("127.0.0.1:") || text.starts_with('/'))) => {
             hidden("place")
         }
         ("host" | "cluster_id" | "log_dir", _) if matches!(value, Value::Text(text) if !text.is_empty()) => {
             hidden(name)
         }
-        // Made up by the broker.
+        // Generated by the broker.
         ("member_id" | "leader", _) => match value {
-            // A UUID in Base64, or one in hexadecimals after the client's id.
+            // A Base64 UUID, or the client ID followed by a hexadecimal UUID.
             Value::Text(text) if text.len() == 22 || text.len() > 36 => hidden("member"),
             _ => None,
         },
-        // The words are ours; that there are some is Kafka's.
+        // Message wording may differ from Kafka's; only its presence is compared.
         ("error_message" | "batch_index_error_message" | "documentation", _) => match value {
             Value::Tuple(_, inside) if matches!(&inside[..], [Value::Text(text)] if text.is_empty()) => None,
             Value::Tuple(..) => Some(format!("{name}=<text>")),
@@ -278,9 +278,9 @@ fn shown(name: &str, value: &Value) -> Option<String> {
     }
 }
 
-/// The negative control.
+/// Negative control.
 #[test]
-fn another_order_is_a_difference_unless_kafka_has_none() {
+fn list_order_matters_unless_kafka_leaves_it_unspecified() {
     let is_same = |api: &str| {
         let line = |topics: &str| canonical(&format!("{api}Response {{ topics: [{topics}] }}"), 0);
         line("1, 2") == line("2, 1")

@@ -17,14 +17,14 @@ use types::Uuid;
 
 const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
 
-/// The APIs whose rows of ApiVersions were recorded; one that is served later comes in with the next recording.
+/// The APIs whose ApiVersions entries were recorded. An API implemented later is added with the next recording.
 const RECORDED: &[i16] = &[
     0, 1, 2, 3, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 42, 43, 44, 45,
     46, 47, 55, 57, 60, 61, 64, 68, 69, 74, 75,
 ];
 
-/// Only what is served here, and the features of metadata and quorum: the rest of Kafka's list is of what this node
-/// does not serve yet.
+/// Formats an ApiVersions response, keeping only the recorded APIs and the metadata and quorum features. The rest of
+/// Kafka's list covers what this node does not implement yet.
 fn versions_line(version: i16, frame: &[u8]) -> String {
     let mut response = body::<ApiVersionsRequest<'_>>(version, frame);
     response.api_keys.retain(|row| RECORDED.contains(&row.api_key));
@@ -34,7 +34,7 @@ fn versions_line(version: i16, frame: &[u8]) -> String {
     canonical(&format!("{response:?}"), version)
 }
 
-/// A cluster that has no topic yet.
+/// Runs steps against a cluster that has no topics yet.
 pub(crate) fn empty_cluster(script: &mut Script) {
     script.all("no-topics-yet", |v| MetadataRequest {
         topics: if v == 0 { Some(vec![]) } else { None },
@@ -48,8 +48,8 @@ pub(crate) fn empty_cluster(script: &mut Script) {
     script.all("no-topics-yet", |_| ListConfigResourcesRequest::default());
 }
 
-/// Seen with Apache Kafka 4.4.0 (`kafka-4.4.0.txt`): version 5 with another cluster's or node's id is answered with
-/// REBOOTSTRAP_REQUIRED, and with only one of both fields with INVALID_REQUEST.
+/// As in Apache Kafka 4.4.0 (`kafka-4.4.0.txt`): in version 5, a wrong cluster or node ID returns REBOOTSTRAP_REQUIRED,
+/// and setting only one of the two returns INVALID_REQUEST.
 pub(crate) fn api_versions(script: &mut Script) {
     let software = |name: &str, version: &str| ApiVersionsRequest {
         client_software_name: name.to_owned().into(),
@@ -80,7 +80,7 @@ pub(crate) fn api_versions(script: &mut Script) {
             script.note::<ApiVersionsRequest<'_>>(label, v, line);
         }
     }
-    // KIP-511: a version of the future is answered in version 0.
+    // KIP-511: an unknown future version gets a version 0 response.
     script.wire.send_frame(&[0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 9, 255, 255, 0]);
     let Answer::Frame(frame) = script.wire.receive() else { panic!("a future ApiVersions is answered") };
     script.note::<ApiVersionsRequest<'_>>("future", 99, versions_line(0, &frame));
@@ -101,7 +101,7 @@ fn about(topics: Vec<MetadataRequestTopic<'static>>) -> MetadataRequest<'static>
 pub(crate) fn metadata(script: &mut Script) {
     let id = script.topic("m", 2, &[]);
     script.all("one", |_| about(vec![named("m")]));
-    // Version 0 takes no topics for all of them, and knows no switch for automatic creation.
+    // In version 0, an empty topic list means all topics, and auto-creation cannot be disabled.
     script.within("none", 1..=13, |_| about(vec![]));
     script.within("unknown", 4..=13, |_| about(vec![named("absent"), named("m")]));
     script.within("invalid-name", 4..=13, |_| about(vec![named("a b")]));
@@ -116,7 +116,7 @@ pub(crate) fn metadata(script: &mut Script) {
     for v in 0..=13 {
         let asked = MetadataRequest { allow_auto_topic_creation: true, ..about(vec![named(format!("auto-v{v}"))]) };
         script.one("auto-create", v, &asked);
-        // The first answer may be an error that says `not yet`.
+        // The first response may be a transient error, so wait before sending the request again.
         script.topic(&format!("between-v{v}"), 1, &[]);
         script.one("auto-created", v, &asked);
     }

@@ -76,7 +76,7 @@ pub(crate) fn describe_configs(script: &mut Script) {
     whole(script, "broker-whole", BROKER, "1");
 }
 
-/// Every config of a resource, one line each.
+/// Records every config of a resource, one line each.
 fn whole(script: &mut Script, label: &str, kind: i8, name: &str) {
     let request =
         DescribeConfigsRequest { include_synonyms: true, include_documentation: true, ..describe(kind, name, None) };
@@ -143,7 +143,7 @@ pub(crate) fn alter_configs(script: &mut Script) {
     script.within("brokers-set-shown", 4..=4, |_| describe(BROKER, "", None));
     script.all("brokers-reset", |_| set(BROKER, "", &[]));
     script.all("broker-read-only", |_| set(BROKER, "1", &[("log.dirs", Some("/x"))]));
-    // Kafka 4.4.0 never answers this one.
+    // Kafka 4.4.0 never responds to this request.
     script.within("resource-twice", 2..=2, |_| {
         let one = set(TOPIC, "altered", &[("retention.ms", Some("7"))]).resources;
         AlterConfigsRequest { resources: [one.clone(), one].concat(), ..AlterConfigsRequest::default() }
@@ -194,8 +194,8 @@ pub(crate) fn change(kind: i8, name: &str, changes: &[Change<'_>]) -> Incrementa
     IncrementalAlterConfigsRequest { resources: vec![resource], ..IncrementalAlterConfigsRequest::default() }
 }
 
-/// Waits until all that was changed before is shown: a change may be answered before the one that is asked shows it,
-/// but changes are shown in their order.
+/// Waits until all earlier config changes are visible. A change may be acknowledged before the queried broker shows it,
+/// but changes become visible in order.
 pub(crate) fn settle(script: &mut Script, topic: &str) {
     const MARK: &str = "file.delete.delay.ms";
     let mark = (60_001 + script.lines.len()).to_string();
@@ -300,7 +300,7 @@ fn incremental_resources(script: &mut Script) {
     script.all("client-metrics-reset", |_| change(CLIENT_METRICS, "m", &[("interval.ms", DELETE, None)]));
 }
 
-/// Levels of loggers (KIP-412). Only `root` is a logger of both brokers.
+/// Tests logger levels (KIP-412). `root` is the only logger that both implementations have.
 fn loggers(script: &mut Script) {
     let cases: [(&str, &[Change<'_>]); 12] = [
         ("logger", &[("root", SET, Some("INFO"))]),

@@ -1,4 +1,4 @@
-//! A controller's own listener (KIP-919): the same requests sent to it, and what it does not take.
+//! The controller listener (KIP-919): the same admin requests sent directly to it, and the requests it rejects.
 
 use crate::configs::{BROKER, GROUP, SET, TOPIC, change, describe, settle};
 use crate::script::Script;
@@ -20,7 +20,7 @@ fn quorum() -> DescribeQuorumRequest<'static> {
     DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() }
 }
 
-/// The steps go into `script`, whose broker says where its controller is.
+/// Finds the controller through the broker of `script`, and adds the controller steps to `script`.
 pub(crate) fn controller(script: &mut Script) {
     let address = script.look(2, &quorum(), |response| {
         let listener = &response.nodes[0].listeners[0];

@@ -1,9 +1,9 @@
-//! Where this node answers otherwise than Kafka 4.4.0 on purpose, or does not serve yet: the one list, each with its
+//! The single list of responses that intentionally differ from Kafka 4.4.0 or are not implemented yet, each with its
 //! reason.
 //!
-//! A text in an error where Kafka has none is no difference (`explains_more` in main.rs).
+//! An error message where Kafka has none does not count as a difference (`explains_more` in main.rs).
 
-/// Kafka's own mistake: an exception that nobody caught becomes UNKNOWN_SERVER_ERROR, or no answer at all.
+/// A Kafka bug: an uncaught exception becomes UNKNOWN_SERVER_ERROR, or no response at all.
 const STUMBLES: &str = "Kafka stumbles over this request; here it is answered, or refused with what is wrong";
 const STRICTER: &str = "no client sends this, and what is stored would say what is not so: refused";
 const AT_ONCE: &str = "a topic that the request makes is told at once, which saves the client its next look-up";
@@ -19,7 +19,7 @@ const SOONER: &str = "a silent host is noticed within 3 s; in Kafka after 9";
 const REPEATED: &str = "Kafka drops one of the two silently; both are appended or read, in their order";
 const RETRIES: &str = "Kafka gives the same answer, but only after its own retries have run out";
 
-/// A step's label, up to its end or to a `*`, and why it differs.
+/// Expected differences: a step label, or a prefix ending in `*`, and the reason.
 pub(crate) const WANTED: &[(&str, &str)] = &[
     ("AddPartitionsToTxn.frame.*", STUMBLES),
     (
@@ -84,7 +84,7 @@ pub(crate) const WANTED: &[(&str, &str)] = &[
     ("StreamsGroupTopologyDescriptionUpdate.told*", DESCRIPTIONS),
 ];
 
-/// Why this step may differ.
+/// Returns the index and reason of the expected difference for this step, if any.
 pub(crate) fn reason(label: &str) -> Option<(usize, &'static str)> {
     let matches = |pattern: &str| match pattern.strip_suffix('*') {
         Some(prefix) => label.starts_with(prefix),
@@ -93,7 +93,7 @@ pub(crate) fn reason(label: &str) -> Option<(usize, &'static str)> {
     WANTED.iter().enumerate().find(|(_, (pattern, _))| matches(pattern)).map(|(at, (_, why))| (at, *why))
 }
 
-/// Steps whose answer Kafka holds back and this node does not, and why.
+/// Steps for which Kafka delays its response and this node does not, with the reason.
 pub(crate) const SOONER_THAN_KAFKA: &[(&str, &str)] = &[
     ("DescribeShareGroupOffsets.named", RETRIES),
     ("DescribeShareGroupOffsets.reads-v1", RETRIES),

@@ -1,8 +1,7 @@
-//! Frames whose bodies no encoder writes, to every API in every version: nothing, zeroes, negative and giant lengths, a
-//! byte too few, a byte too many, versions that do not exist.
+//! Malformed request bodies, sent to every version of every API: empty, all zeros, negative and huge lengths, one byte
+//! short, one byte long, and nonexistent versions.
 //!
-//! The meaning of such a body differs from API to API and version to version. The steps ask only that both brokers
-//! answer it alike.
+//! The meaning of such a body varies by API and version. These steps check only that both brokers respond the same way.
 
 use crate::canon::canonical;
 use crate::script::Script;
@@ -12,10 +11,10 @@ use protocol::ApiKey;
 use protocol::frame::decode_response_header;
 use protocol::wire::Reader;
 
-/// As many bytes as a small request has; that the length is odd leaves no reading in which they are used up exactly.
+/// The size of a small request. The length is odd so that no decoding consumes it exactly.
 const BODY_BYTES: usize = 61;
 
-/// Bodies that a broker cannot make a request of, or only one that it has to refuse.
+/// Sends bodies that a broker cannot decode, or that decode to a request it must reject.
 pub(crate) fn frames(script: &mut Script) {
     for (key, versions) in thalweg_server::served_apis().into_iter().filter(|(key, _)| !crate::UNRECORDED.contains(key))
     {
@@ -25,7 +24,7 @@ pub(crate) fn frames(script: &mut Script) {
                 step(script, key, version, label, &body);
             }
         }
-        // ApiVersions is answered in any version (KIP-511), which `cluster.rs` asks for.
+        // ApiVersions gets a response in any version (KIP-511), which `cluster.rs` tests.
         if key != ApiKey::ApiVersions {
             step(script, key, versions.end() + 1, "version-above", &[]);
             if *versions.start() > 0 {
@@ -43,7 +42,7 @@ fn unsound() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// A body with every field zero, null or empty, with a byte too few and with one too many.
+/// Returns a body with every field zero, null or empty, and variants that are one byte short and one byte long.
 fn around_zeroes(key: ApiKey, version: i16) -> Vec<(&'static str, Vec<u8>)> {
     let Some(zeroes) = zeroes(key, version) else {
         assert!(WITHOUT_ZEROES.contains(&key), "{} v{version} has no body of zeroes", key.name());
@@ -54,7 +53,7 @@ fn around_zeroes(key: ApiKey, version: i16) -> Vec<(&'static str, Vec<u8>)> {
     vec![("cut", cut), ("zeroes", zeroes), ("trailing-byte", trailing)]
 }
 
-/// APIs with more than one field that is never null in their first version already.
+/// APIs whose first version already has more than one non-nullable field.
 const WITHOUT_ZEROES: [ApiKey; 4] = [
     ApiKey::ConsumerGroupHeartbeat,
     ApiKey::DescribeTopicPartitions,
@@ -62,8 +61,8 @@ const WITHOUT_ZEROES: [ApiKey; 4] = [
     ApiKey::StreamsGroupTopologyDescriptionUpdate,
 ];
 
-/// Zeroes; in an older version where this one's arrays are never null, and where there is none, with up to three
-/// lengths one after the other as those of empty arrays.
+/// Builds an all-zero body. If this version's arrays are non-nullable, transcodes from an older version. Failing that,
+/// sets up to three consecutive lengths to mean empty arrays.
 fn zeroes(key: ApiKey, version: i16) -> Option<Vec<u8>> {
     let codec = codec(key, "Request");
     let older = (codec.min_version..=version).rev();
@@ -76,17 +75,17 @@ fn zeroes(key: ApiKey, version: i16) -> Option<Vec<u8>> {
     zeroes.next().or_else(|| (1..=3).find_map(|count| (0..BODY_BYTES).find_map(|at| with_lengths(at, count))))
 }
 
-/// Frames that are not sent. After acks=0 without records Kafka leaves its connection for dead, and some requests ask
-/// for everything there is, which differs from run to run (sizes, and a group whose member is late).
+/// Returns whether a frame is skipped. After `acks=0` without records Kafka stops serving the connection, and some
+/// requests list everything, which varies between runs (sizes, and groups with a late member).
 fn is_left_out(key: ApiKey, version: i16, label: &str) -> bool {
     match key {
         ApiKey::Produce => ["zeroes", "trailing-byte"].contains(&label),
         ApiKey::ListGroups if version < 3 => true,
-        // With a timeout of zero or less Kafka answers ElectLeaders either way, as its threads happen to run.
+        // With a timeout of zero or less, Kafka's ElectLeaders response depends on thread timing.
         ApiKey::DescribeLogDirs | ApiKey::ListGroups | ApiKey::ElectLeaders => {
             ["negative-lengths", "zeroes", "trailing-byte"].contains(&label)
         }
-        // All that is served, of which `cluster.rs` compares what both do.
+        // These list all supported APIs; `cluster.rs` compares those that both brokers support.
         ApiKey::ApiVersions => version < 3,
         _ => false,
     }

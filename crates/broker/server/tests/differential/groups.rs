@@ -1,7 +1,7 @@
-//! The group coordinator: FindCoordinator, groups of the classic protocol from the first JoinGroup to DeleteGroups,
-//! their offsets, and groups of the consumer protocol (KIP-848).
+//! The group coordinator: FindCoordinator, classic groups from the first JoinGroup to DeleteGroups, their offsets, and
+//! consumer protocol groups (KIP-848).
 //!
-//! A group has one member where its answers are noted, so that none depends on what another client does meanwhile.
+//! Groups whose responses are recorded have a single member, so that no response depends on another client's timing.
 
 use crate::read::KEPT;
 use crate::script::Script;
@@ -26,9 +26,9 @@ use protocol::messages::offset_fetch_request::{
 use protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use types::Uuid;
 
-/// A topic that offsets are committed of.
+/// The topic that offsets are committed for.
 const TOPIC: &str = "of-groups";
-/// The versions of JoinGroup from which on a member has to ask for its id first (KIP-394).
+/// First JoinGroup version in which a member must request its member ID first (KIP-394).
 const ID_FIRST: i16 = 4;
 
 pub(crate) fn groups(script: &mut Script) {
@@ -66,8 +66,7 @@ fn asked(v: i16, keys: &[&str], key_type: i8) -> FindCoordinatorRequest<'static>
     }
 }
 
-/// Coordinators of transactions, and of share groups: the last steps, because Kafka makes a topic for the first of
-/// them.
+/// Looks up transaction and share coordinators. These steps run late because Kafka creates a topic on the first lookup.
 pub(crate) fn other_coordinators(script: &mut Script) {
     let not_yet = types::ErrorCode::CoordinatorNotAvailable.code();
     while script.look(3, &asked(3, &["some"], 1), |response| response.error_code) == not_yet {}
@@ -120,8 +119,8 @@ fn refused_joins(script: &mut Script) {
     });
 }
 
-/// Joins, syncs, commits, is refused what is not its right, and leaves. Versions of the other APIs go along as far as
-/// they reach.
+/// Runs a member's lifecycle: join, sync, commit, invalid requests, and leave. The other APIs use version `v` or their
+/// highest version below it.
 fn life_of_a_member(script: &mut Script, v: i16) {
     let group = format!("life-v{v}");
     let mut member = String::new();
@@ -169,7 +168,7 @@ fn syncs(script: &mut Script, v: i16, group: &str, member: &str) {
         }],
         ..SyncGroupRequest::default()
     };
-    // Only once a version: later lives of a capped version would note the same step again.
+    // Label by group, because later lifecycles at a capped version would otherwise repeat the same step.
     let label = |name: &str| format!("{name}.{group}");
     script.one(&label("unknown-group"), v, &SyncGroupRequest { group_id: "absent".into(), ..sync(1, member) });
     script.one(&label("empty-group"), v, &SyncGroupRequest { group_id: "".into(), ..sync(1, member) });
@@ -253,7 +252,7 @@ fn commits(script: &mut Script, v: i16, group: &str, member: &str) {
     }
 }
 
-/// Commits without a member: a group comes into being with its first offset.
+/// Commits offsets without a member. The first commit creates the group.
 fn simple_commits(script: &mut Script) {
     for v in 2..=10 {
         let group = format!("simple-v{v}");
@@ -285,7 +284,7 @@ fn simple_commits(script: &mut Script) {
     }
 }
 
-/// All offsets of a group, in a version below 8.
+/// Builds an OffsetFetch request for versions below 8. `None` requests all of the group's offsets.
 fn offsets_of(group: &str, topics: Option<&[(&str, &[i32])]>) -> OffsetFetchRequest<'static> {
     let topic = |(name, partitions): &(&str, &[i32])| OffsetFetchRequestTopic {
         name: (*name).to_owned().into(),
@@ -454,7 +453,7 @@ fn beat(group: &str, member: &str, member_epoch: i32) -> ConsumerGroupHeartbeatR
     }
 }
 
-/// A first heartbeat.
+/// Builds a member's first heartbeat.
 fn entry(group: &str, member: &str) -> ConsumerGroupHeartbeatRequest<'static> {
     ConsumerGroupHeartbeatRequest {
         rebalance_timeout_ms: 30_000,
@@ -544,7 +543,8 @@ fn refused_entries(script: &mut Script) {
     script.within("of-a-classic-group", 1..=1, |_| entry("simple-v7", "a-member-of-its-own"));
 }
 
-/// Offsets by a member of the consumer protocol are checked against its epoch, from OffsetCommit and OffsetFetch 9 on.
+/// From OffsetCommit and OffsetFetch version 9, requests from a consumer protocol member are validated against its
+/// epoch.
 fn commits_by_epoch(script: &mut Script, group: &str, member: &str) {
     for v in 8..=10 {
         for epoch in [1, 0, 5] {

@@ -1,8 +1,8 @@
-//! The things that a transcript leaves out: when an answer came, and the words of its errors.
+//! Compares what the transcript omits: response timing and error message text.
 //!
-//! `kafka-4.4.0-heard.txt` has Kafka's, and has to be recorded on a quiet machine. An answer that Kafka holds back must
-//! be held back here too; a busy machine can only make ours later. Texts that differ stand on the page of differences,
-//! so a changed one makes that page stale.
+//! `kafka-4.4.0-heard.txt` holds Kafka's results and must be recorded on an idle machine. A response that Kafka delays
+//! must be delayed here too; a busy machine can only make ours later. Differing messages are listed on the differences
+//! page, so changing one makes that page stale.
 
 use crate::canon::{Value, tree, without_version};
 use crate::differences::SOONER_THAN_KAFKA;
@@ -10,16 +10,16 @@ use crate::script::{parse, transcript};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// An answer that takes less came at once.
+/// A response faster than this counts as immediate.
 const AT_ONCE: Duration = Duration::from_millis(100);
-/// An answer that takes more was waited for.
+/// A response slower than this counts as delayed.
 const WAITED: Duration = Duration::from_millis(300);
 
-/// Of one answer.
+/// The latency and error messages of one response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Heard {
     after: Duration,
-    /// The texts of its errors, in their order.
+    /// The response's error messages, in order.
     texts: Vec<String>,
 }
 
@@ -31,7 +31,7 @@ impl Heard {
     }
 }
 
-/// A step and a version, to what was heard.
+/// Observations by step label and version.
 pub(crate) type All = BTreeMap<(String, i16), Heard>;
 
 fn find_texts(value: &Value, found: &mut Vec<String>) {
@@ -54,7 +54,8 @@ fn find_texts(value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// The answers that were waited for or have a text, as they are checked in. Tabs stand between the texts.
+/// Formats the responses that were delayed or have error messages, in the committed file format. Messages are separated
+/// by tabs.
 pub(crate) fn recording(all: &All) -> String {
     let has_text = |heard: &Heard| heard.texts.iter().any(|text| !text.is_empty());
     let worth_it = all.iter().filter(|(_, heard)| heard.after > WAITED || has_text(heard));
@@ -65,7 +66,7 @@ pub(crate) fn recording(all: &All) -> String {
     transcript(&lines.collect::<Vec<_>>())
 }
 
-/// Reads a [`recording`].
+/// Parses a [`recording`].
 pub(crate) fn recorded(text: &str) -> All {
     let heard = |line: String| {
         let mut cells = line.split('\t');
@@ -75,20 +76,20 @@ pub(crate) fn recorded(text: &str) -> All {
     parse(text).into_iter().map(|(step, line)| (step, heard(line))).collect()
 }
 
-/// The steps that `slow` has held back and `quick` has answered at once.
+/// Returns the steps that `slow` delayed and `quick` responded to immediately.
 pub(crate) fn only_waited_for_by<'a>(slow: &'a All, quick: &All) -> BTreeSet<&'a str> {
     let is_quick = |step| quick.get(step).is_some_and(|heard| heard.after < AT_ONCE);
     let steps = slow.iter().filter(|(step, heard)| heard.after > WAITED && is_quick(step));
     steps.map(|((label, _), _)| label.as_str()).collect()
 }
 
-/// The steps that Kafka holds back, and that are answered at once here without a reason.
+/// Returns the steps that Kafka delays and this node responds to immediately, without a listed reason.
 pub(crate) fn too_soon<'a>(kafka: &'a All, ours: &All) -> Vec<&'a str> {
     let has_reason = |label: &&str| SOONER_THAN_KAFKA.iter().any(|(step, _)| step == label);
     only_waited_for_by(kafka, ours).into_iter().filter(|label| !has_reason(label)).collect()
 }
 
-/// The page's part about them.
+/// Renders the page's sections on response timing and error messages.
 pub(crate) fn page(kafka: &All, ours: &All) -> String {
     let mut out =
         "\n### When answers come\n\nAn answer that Kafka holds back for more than 300 ms is held back here too, \
@@ -107,9 +108,9 @@ pub(crate) fn page(kafka: &All, ours: &All) -> String {
     out
 }
 
-/// The negative control.
+/// Negative control.
 #[test]
-fn an_answer_that_comes_too_soon_or_has_other_words_is_noticed() {
+fn early_response_or_changed_error_message_is_detected() {
     let heard = |text: &str, millis: u64| {
         let debug = format!("R {{ responses: [P {{ error_message: Some({text:?}) }}] }}");
         All::from([(("Fetch.deleted-topic".to_owned(), 13), Heard::of(&debug, 13, Duration::from_millis(millis)))])

@@ -1,4 +1,4 @@
-//! Clients that say they are somebody else, where rights are asked for, and topics that somebody may not see.
+//! Authorization tests: clients that impersonate others, and topics that a user may not describe.
 
 use crate::batches::batch;
 use crate::limits::look;
@@ -36,9 +36,9 @@ fn secured(name: &str) -> (OwnNode, Script, Wire) {
     (node, admin, asker)
 }
 
-/// S24: a client that may read a topic and calls itself a replica gets nothing of it. Only brokers have the right to.
+/// S24: a client that may read a topic but claims to be a replica gets no data. Only brokers may fetch as replicas.
 #[test]
-fn s24_who_is_no_broker_is_no_replica() {
+fn s24_non_broker_cannot_fetch_as_replica() {
     let (_node, mut admin, mut asker) = secured("s24");
     admin.topic("own", 1, &[]);
     let mut as_replica = |replica_id: i32| {
@@ -51,10 +51,10 @@ fn s24_who_is_no_broker_is_no_replica() {
     assert_eq!((as_replica(-1), as_replica(1), as_replica(2)), (0, TOPIC_DENIED, TOPIC_DENIED));
 }
 
-/// S25: the id and epoch of a producer are small numbers that anybody can guess. They are worth nothing without the
-/// right on the transactional id that they belong to.
+/// S25: producer IDs and epochs are small, guessable numbers. They are useless without permission on the transactional
+/// ID that they belong to.
 #[test]
-fn s25_a_producer_is_not_taken_over_by_guessing_its_id() {
+fn s25_guessing_a_producer_id_does_not_hijack_it() {
     let (_node, mut admin, mut asker) = secured("s25");
     admin.topic("own", 1, &[]);
     let (victims, own) = (begin(&mut admin, "other"), begin(&mut admin, "own"));
@@ -72,7 +72,7 @@ fn s25_a_producer_is_not_taken_over_by_guessing_its_id() {
     assert_eq!(end("other", victims), TRANSACTION_DENIED);
     assert_eq!(end("own", victims), UNKNOWN_MAPPING);
     assert_eq!(end("own", (own.0, own.1 + 1)), PRODUCER_FENCED);
-    // Records in the victim's name, under an id of one's own and under the victim's.
+    // Produce with the victim's producer ID, under the attacker's transactional ID and under the victim's.
     let mut write = |id: &'static str| {
         let options = BatchOptions {
             producer_id: ProducerId(victims.0),
@@ -97,10 +97,10 @@ fn s25_a_producer_is_not_taken_over_by_guessing_its_id() {
     assert_ne!(write("own"), 0);
 }
 
-/// Seen in Kafka 4.4.0: a user who may see half of a group's topics is told of those, as if there were no others. Here
-/// the answer says how many are missing.
+/// In Kafka 4.4.0, a user who may describe only some of a group's topics sees those with no sign of the others.
+/// Thalweg's response says how many are hidden.
 #[test]
-fn kafka_4_4_0_leaves_hidden_topics_of_a_group_out_in_silence() {
+fn kafka_4_4_0_omits_unauthorized_group_topics_silently() {
     let (_node, mut admin, mut asker) = secured("half-a-group");
     let topics = ["own", "other", "third"].map(|name| {
         admin.topic(name, 1, &[]);
@@ -111,7 +111,7 @@ fn kafka_4_4_0_leaves_hidden_topics_of_a_group_out_in_silence() {
     let request =
         OffsetCommitRequest { group_id: "own".into(), topics: topics.to_vec(), ..OffsetCommitRequest::default() };
     while admin.look(9, &request, |response| response.topics[0].partitions[0].error_code) != 0 {
-        // The first one makes the topic that groups are in.
+        // The first FindCoordinator creates the offsets topic.
         let request =
             FindCoordinatorRequest { coordinator_keys: vec!["own".into()], ..FindCoordinatorRequest::default() };
         admin.look(6, &request, |_| ());
@@ -132,15 +132,15 @@ fn kafka_4_4_0_leaves_hidden_topics_of_a_group_out_in_silence() {
     );
 }
 
-/// Seen in Kafka 4.4.0: an application that may not make its internal topics joins all the same, and only the status of
-/// its heartbeat says what is missing. Here it names the topics.
+/// In Kafka 4.4.0, an application that may not create its internal topics still joins, and only the heartbeat status
+/// reports the problem. Thalweg's status names the topics.
 #[test]
-fn kafka_4_4_0_an_application_without_the_right_to_create_is_told_in_its_status() {
+fn kafka_4_4_0_missing_create_acl_is_reported_in_heartbeat_status() {
     let (_node, mut admin, mut asker) = secured("no-internal-topics");
     admin.topic("own", 1, &[]);
     grant(&mut admin, &rights(&["GROUP:READ", "TOPIC:DESCRIBE"]));
     let joins = joining("own.streams2", "member".to_owned(), &["own"], &["own.new"]);
-    // The first one makes the topic that groups are in.
+    // The first FindCoordinator creates the offsets topic.
     let mut said = (-1, String::new());
     while said.0 != 0 {
         let request = FindCoordinatorRequest {

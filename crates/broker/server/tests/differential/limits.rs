@@ -1,5 +1,4 @@
-//! ACLs and quotas at work in one node: what Apache Kafka 4.4.0 was seen to do with them beyond the answers of single
-//! requests.
+//! ACLs and quotas on a single node: behavior observed in Apache Kafka 4.4.0 that goes beyond individual responses.
 
 use crate::batches::batch;
 use crate::node::OwnNode;
@@ -53,7 +52,7 @@ fn rights(of: &[&str]) -> BTreeSet<String> {
 }
 
 #[test]
-fn s41_an_acl_that_goes_takes_no_other_with_it() {
+fn s41_deleting_an_acl_leaves_the_others_intact() {
     let mut node = OwnNode::start_with("s41", &[("authorizer.class.name", STANDARD)], &first_rights());
     let (mut admin, mut asker) = (Script::new(&node.address()), Wire::from_host(&node.address(), ASKER));
     admin.topic("own", 1, &[]);
@@ -78,7 +77,7 @@ fn s41_an_acl_that_goes_takes_no_other_with_it() {
         permission_type: 1,
         ..DescribeAclsRequest::default()
     };
-    // READ on each of the asker's own topics.
+    // READ on each of the client's own topics.
     assert_eq!(admin.look(3, &everything, |response| response.resources.len()), 5);
 }
 
@@ -103,7 +102,7 @@ fn envelope(principal: &str) -> EnvelopeRequest<'static> {
     }
 }
 
-/// The error of the topic in an envelope, or of the envelope.
+/// Returns the error code of the enveloped CreateTopics request, or `Err` with that of the envelope itself.
 fn outcome(wire: &mut Wire, principal: &str) -> Result<i16, i16> {
     look(wire, 0, &envelope(principal), |response| {
         let inner = response.response_data.ok_or(response.error_code)?;
@@ -119,7 +118,7 @@ fn outcome(wire: &mut Wire, principal: &str) -> Result<i16, i16> {
 }
 
 #[test]
-fn s43_only_brokers_speak_for_others_and_give_them_no_rights() {
+fn s43_envelope_needs_cluster_action_and_uses_client_acls() {
     let node = OwnNode::start_with("s43", &[("authorizer.class.name", STANDARD)], &first_rights());
     let mut admin = Script::new(&node.address());
     let controller = controller(&mut admin);
@@ -130,7 +129,7 @@ fn s43_only_brokers_speak_for_others_and_give_them_no_rights() {
     assert_eq!(outcome(&mut asker, "User:mallory"), Ok(TOPIC_DENIED));
 }
 
-/// The address of the controllers' listener.
+/// Returns the address of the controller listener.
 fn controller(admin: &mut Script) -> String {
     let topic = TopicData {
         topic_name: "__cluster_metadata".into(),
@@ -144,9 +143,9 @@ fn controller(admin: &mut Script) -> String {
     })
 }
 
-/// S44: what nodes ask each other is for nodes, on their own listener only.
+/// S44: inter-node requests are accepted only from nodes, and only on their own listener.
 #[test]
-fn s44_clients_are_no_nodes() {
+fn s44_clients_cannot_send_inter_node_requests() {
     let node = OwnNode::start_with("s44", &[("authorizer.class.name", STANDARD)], &first_rights());
     let mut admin = Script::new(&node.address());
     grant(&mut admin, &rights(&["CLUSTER:ALTER", "CLUSTER:DESCRIBE", "TOPIC:ALL any"]));
@@ -155,7 +154,7 @@ fn s44_clients_are_no_nodes() {
     assert_eq!(look(&mut asker, 1, &BrokerHeartbeatRequest::default(), |said| said.error_code), CLUSTER_DENIED);
     assert_eq!(look(&mut asker, 2, &VoteRequest::default(), |said| said.error_code), CLUSTER_DENIED);
     assert_eq!(look(&mut asker, 17, &FetchRequest::default(), |said| said.error_code), CLUSTER_DENIED);
-    // Clients are told of no such request, and none is answered.
+    // The client listener neither advertises nor responds to these requests.
     let mut client = Wire::new(&node.address());
     let told = look(&mut client, 4, &ApiVersionsRequest::default(), |said| {
         said.api_keys.iter().any(|api| api.api_key == ApiKey::Vote.code())
@@ -164,10 +163,10 @@ fn s44_clients_are_no_nodes() {
     assert!(matches!(client.ask(2, &VoteRequest::default()), Answer::Closed));
 }
 
-/// S39: who may not look at a topic cannot find out whether there is one. By id it is refused as in Kafka: nobody
-/// guesses one, and its name is not told.
+/// S39: a user who may not describe a topic cannot tell whether it exists. A lookup by ID is denied as in Kafka: IDs
+/// cannot be guessed, and the name is not revealed.
 #[test]
-fn s39_a_topic_that_is_hidden_looks_like_none() {
+fn s39_unauthorized_topic_looks_like_a_missing_one() {
     let node = OwnNode::start_with("s39", &[("authorizer.class.name", STANDARD)], &first_rights());
     let (mut admin, mut asker) = (Script::new(&node.address()), Wire::from_host(&node.address(), ASKER));
     let there = admin.topic("there", 1, &[]);
@@ -182,10 +181,10 @@ fn s39_a_topic_that_is_hidden_looks_like_none() {
     assert_eq!((by_id(there), by_id(Uuid(7))), ((TOPIC_DENIED, false), (UNKNOWN_ID, false)));
 }
 
-/// Seen in Kafka 4.4.0: with WRITE allowed and DESCRIBE denied, a client is refused the topic's metadata, so that it
-/// writes nothing, and the topic is in no list.
+/// As in Kafka 4.4.0: with WRITE allowed and DESCRIBE denied, a client cannot get the topic's metadata, so it cannot
+/// produce, and the topic is not listed.
 #[test]
-fn kafka_4_4_0_who_may_write_and_not_describe_finds_no_topic() {
+fn kafka_4_4_0_denied_describe_hides_a_writable_topic() {
     let node = OwnNode::start_with("blind-writer", &[("authorizer.class.name", STANDARD)], &first_rights());
     let (mut admin, mut asker) = (Script::new(&node.address()), Wire::from_host(&node.address(), ASKER));
     admin.topic("own", 1, &[]);
@@ -199,7 +198,7 @@ fn kafka_4_4_0_who_may_write_and_not_describe_finds_no_topic() {
     assert_eq!((error_of_topic(&mut asker, "own"), listed(&mut asker)), (TOPIC_DENIED, 0));
 }
 
-/// Sets a quota of every client id.
+/// Sets a default quota for all client IDs.
 fn limit(admin: &mut Script, name: &'static str, value: f64) {
     let ops = vec![quota::OpData { key: name.into(), value, ..quota::OpData::default() }];
     let entity =
@@ -210,11 +209,10 @@ fn limit(admin: &mut Script, name: &'static str, value: f64) {
     assert_eq!(admin.look(1, &request, |response| response.entries[0].error_code), 0);
 }
 
-/// Seen in Kafka 4.4.0: with `producer_byte_rate=1000`, a request of 100,000 bytes is answered at once, with a throttle
-/// time of a minute and a half. A consumer's first batch always gets through here, where Kafka can hold one back for
-/// good.
+/// As in Kafka 4.4.0: with `producer_byte_rate=1000`, a 100,000-byte request gets an immediate response with a throttle
+/// time of 90 s. In Thalweg a consumer's first batch always gets through, whereas Kafka can withhold one forever.
 #[test]
-fn kafka_4_4_0_one_large_request_is_answered_and_waited_for_afterwards() {
+fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
     let node = OwnNode::start("throttled");
     let mut admin = Script::new(&node.address());
     admin.topic("t", 1, &[]);
@@ -226,7 +224,7 @@ fn kafka_4_4_0_one_large_request_is_answered_and_waited_for_afterwards() {
         PartitionProduceData { records: Records::Bytes(records.clone().into()), ..PartitionProduceData::default() };
     let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    // As many seconds as there are thousands of bytes, but for the ten that the rate looks at.
+    // One second per thousand bytes, minus the ten-second rate window.
     let owed = |bytes: usize| i32::try_from(bytes).expect("few") - 10_000;
     let (mut producer, mut consumer) = (Wire::new(&node.address()), Wire::new(&node.address()));
     let (code, wait) = look(&mut producer, 9, &request, |response| {
@@ -246,11 +244,12 @@ fn kafka_4_4_0_one_large_request_is_answered_and_waited_for_afterwards() {
     });
     assert_eq!(read, records.len());
     assert!((owed(read)..owed(read) + 200).contains(&wait), "{wait} for {read} bytes");
-    // Another client goes on meanwhile.
+    // Other clients are not blocked.
     assert_eq!(error_of_topic(&mut Wire::new(&node.address()), "t"), 0);
 }
 
-/// Seen in Kafka 4.4.0: with `controller_mutation_rate=1`, 100 partitions are made, and then not one more.
+/// As in Kafka 4.4.0: with `controller_mutation_rate=1`, creating 100 partitions succeeds, and the next creation is
+/// throttled.
 #[test]
 fn kafka_4_4_0_the_last_tokens_buy_any_change() {
     let node = OwnNode::start("mutations");
@@ -271,10 +270,10 @@ fn kafka_4_4_0_the_last_tokens_buy_any_change() {
     assert!(wait > 0);
 }
 
-/// Seen in Kafka 4.4.0: each topic of a request is paid for by itself. Of 100 partitions and two topics of one, the
-/// first are made, and the others are refused; also when all of it is only tried.
+/// As in Kafka 4.4.0, each topic in a request is charged separately. Given one topic with 100 partitions and two with
+/// one, the first is created and the others are throttled. Validate-only requests are throttled too.
 #[test]
-fn kafka_4_4_0_each_topic_of_a_request_has_its_price() {
+fn kafka_4_4_0_mutation_quota_is_charged_per_topic() {
     let node = OwnNode::start("prices");
     let mut admin = Script::new(&node.address());
     limit(&mut admin, "controller_mutation_rate", 1.0);

@@ -1,13 +1,14 @@
-//! Every served API in every stable version, with sound and with hostile requests, line by line against what Apache
-//! Kafka 4.4.0 answered.
+//! Differential tests: sends valid and hostile requests for every stable version of every supported API, and compares
+//! the responses line by line with those of Apache Kafka 4.4.0.
 //!
-//! `kafka-4.4.0.txt` is Kafka's transcript. Differences that are wanted stand in `differences.rs`, and nowhere else;
-//! what is answered instead stands in `thalweg.txt`, so that a reason covers that one answer and no other. To record
-//! Kafka again: `THALWEG_DIFFERENTIAL_RECORD=1 THALWEG_CONFORMANCE_TARGET=kafka cargo run -p conformance -- every_api`;
-//! without the first variable, Kafka is compared with what was recorded. `THALWEG_DIFFERENTIAL_TARGET=HOST:PORT`
-//! compares a fresh node that runs there. With `THALWEG_DIFFERENTIAL_PAGE=FILE`, two live brokers are compared, that
-//! one and the Kafka at `THALWEG_DIFFERENTIAL_KAFKA`: `cargo xtask diff`. The page that it writes must be fresh:
-//! `book.rs`.
+//! `kafka-4.4.0.txt` is Kafka's transcript. Expected differences are listed only in `differences.rs`. Thalweg's
+//! responses for those steps are pinned in `thalweg.txt`, so that each reason covers exactly one response.
+//!
+//! - To record Kafka again: `THALWEG_DIFFERENTIAL_RECORD=1 THALWEG_CONFORMANCE_TARGET=kafka cargo run -p conformance --
+//!   every_api`. Without the first variable, Kafka is compared with the recording.
+//! - `THALWEG_DIFFERENTIAL_TARGET=HOST:PORT` tests a fresh node running at that address.
+//! - With `THALWEG_DIFFERENTIAL_PAGE=FILE`, that node is compared with the live Kafka at `THALWEG_DIFFERENTIAL_KAFKA`,
+//!   as `cargo xtask diff` does. `book.rs` checks that the resulting page is up to date.
 
 #![expect(
     clippy::type_complexity,
@@ -56,7 +57,7 @@ const HEARD: &str = "kafka-4.4.0-heard.txt";
 const HEADER: &str =
     "# What Apache Kafka 4.4.0 answers to the steps in this folder; recorded as main.rs says, not written.\n";
 
-/// Everything that a broker has answered.
+/// All responses from one broker.
 struct Answers {
     lines: report::Lines,
     heard: heard::All,
@@ -116,7 +117,7 @@ fn played(address: &str) -> Script {
     groups::other_coordinators(&mut script);
     transactions::transactions(&mut script);
     telemetry::telemetry(&mut script);
-    // Last: a topic is made for them, and Kafka lists it.
+    // Run last, because these steps create a topic that Kafka would then list.
     shares::shares(&mut script);
     script
 }
@@ -150,7 +151,8 @@ fn every_api_and_version_answers_as_kafka_does() {
     book::check(&kafka, &ours, &we_serve);
 }
 
-/// Two live brokers, and a page about them. This needs a quiet machine, since it also fails on an answer that is late.
+/// Compares two live brokers and writes the differences page. Needs an idle machine, because a late response also
+/// fails.
 fn live(page: &str) {
     let address = |name: &str| std::env::var(name).expect("the address of a fresh broker");
     let (kafka, target) = (address("THALWEG_DIFFERENTIAL_KAFKA"), address("THALWEG_DIFFERENTIAL_TARGET"));
@@ -163,7 +165,8 @@ fn live(page: &str) {
     assert!(late.is_empty(), "Kafka answers these at once: {late:?}");
 }
 
-/// Nothing may differ that is not wanted, everything wanted must, and each as it is pinned.
+/// Asserts that there are no unexpected differences, and that every expected difference occurs and matches its pinned
+/// response.
 fn judge(kafka: &Answers, ours: &Answers) {
     let Compared { found, used, wanted } = compare(&kafka.lines, &ours.lines);
     let stale: Vec<_> = (0..differences::WANTED.len()).filter(|at| !used.contains(at)).collect();
@@ -175,8 +178,8 @@ fn judge(kafka: &Answers, ours: &Answers) {
     assert!(too_soon.is_empty(), "Kafka holds these answers back: {too_soon:?}");
 }
 
-/// Whether our line is Kafka's, but for an error text where Kafka gives only a code: the text helps the reader of a
-/// client's log.
+/// Returns whether our line equals Kafka's except for an error message where Kafka returns only a code. Such messages
+/// help anyone reading a client's log.
 fn explains_more(theirs: &str, ours: &str) -> bool {
     let same = |(theirs, ours): (&str, &str)| {
         let wordless = ["error_message=null", "error_message=\"\""];
@@ -186,7 +189,8 @@ fn explains_more(theirs: &str, ours: &str) -> bool {
     theirs.len() == ours.len() && theirs.into_iter().zip(ours).all(same)
 }
 
-/// Served APIs of which Kafka's answers are not recorded yet: `tests/recovery/moves.rs` has its own two log dirs.
+/// Supported APIs whose Kafka responses are not recorded yet. `tests/recovery/moves.rs` tests this one with two log
+/// directories.
 const UNRECORDED: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs];
 
 #[test]
@@ -202,13 +206,13 @@ fn every_version_of_every_api_has_steps() {
     }
 }
 
-/// How ours compares with Kafka.
+/// The result of comparing our responses with Kafka's.
 struct Compared {
-    /// Differences that are not wanted.
+    /// Unexpected differences.
     found: Vec<String>,
-    /// Which of the wanted differences were seen.
+    /// Indexes of the expected differences that occurred.
     used: BTreeSet<usize>,
-    /// Our answers where a difference is wanted.
+    /// Our responses for the expected differences.
     wanted: BTreeMap<(String, i16), String>,
 }
 

@@ -1,5 +1,5 @@
-//! ElectLeaders, AlterPartitionReassignments, ListPartitionReassignments and UnregisterBroker, as far as one node can
-//! answer them.
+//! ElectLeaders, AlterPartitionReassignments, ListPartitionReassignments and UnregisterBroker, to the extent that a
+//! single node can exercise them.
 
 use crate::script::Script;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;

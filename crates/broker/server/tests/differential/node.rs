@@ -1,4 +1,4 @@
-//! Our node in this process, with the configuration that the recorded Kafka had.
+//! An in-process Thalweg node with the same configuration as the recorded Kafka.
 
 use config::{NodeConfig, Properties};
 use controller::VersionedRecord;
@@ -12,10 +12,10 @@ use types::{Clock, Monotonic, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 
-/// The day on which every test's node is made.
+/// The wall clock time at which every test node is created.
 pub(crate) const BIRTHDAY: Timestamp = Timestamp(1_790_000_000_000);
 
-/// A real clock, but for the date: what a node answers must not depend on when the test is run.
+/// A real clock with a fixed start date, so that responses do not depend on when the test runs.
 #[derive(Debug)]
 struct SameDay(Arc<dyn Clock>);
 
@@ -29,9 +29,9 @@ impl Clock for SameDay {
     }
 }
 
-/// A running node; its folder goes with it.
+/// A running node. Its directory is deleted on drop.
 pub(crate) struct OwnNode {
-    /// Dropped first: it writes to the folder until its end.
+    /// Dropped first, because it writes to the directory until it stops.
     node: Option<Node>,
     folder: Scratch,
     clock: Arc<dyn Clock>,
@@ -44,7 +44,7 @@ impl OwnNode {
         Self::start_with(name, &[], &[])
     }
 
-    /// With more settings, and more in the cluster's first records.
+    /// Starts a node with extra configs and extra bootstrap metadata records.
     pub(crate) fn start_with(
         name: &str,
         settings: &'static [(&'static str, &'static str)],
@@ -60,7 +60,7 @@ impl OwnNode {
 
     fn run(&mut self) {
         let mut properties = properties(&self.folder);
-        // Its topic would be there at some times of the day only.
+        // Otherwise the lag history topic would exist or not depending on the time of day.
         properties.set("thalweg.group.lag.history", "false");
         self.settings.iter().for_each(|(name, value)| properties.set(*name, *value));
         let startup = NodeConfig::from_properties(&properties).expect("a sound configuration");
@@ -73,20 +73,20 @@ impl OwnNode {
         self.node.as_ref().expect("a running node").bound().to_string()
     }
 
-    /// Stops it cleanly and starts it again.
+    /// Stops the node cleanly and restarts it.
     pub(crate) fn restart(&mut self) {
         self.node.take().expect("a running node").shutdown().expect("a clean stop");
         self.run();
     }
 
-    /// Leaves it as after a kill and starts it again.
+    /// Stops the node as if it were killed, and restarts it.
     pub(crate) fn kill(&mut self) {
         drop(self.node.take());
         self.run();
     }
 }
 
-/// As `tests/conformance/src/node.rs` configures both kinds of broker.
+/// Returns the configuration that `tests/conformance/src/node.rs` uses for both implementations.
 pub(crate) fn properties(folder: &Path) -> Properties {
     let mut properties = Properties::default();
     for (name, value) in [
@@ -122,7 +122,7 @@ pub(crate) fn format(folder: &Path, further: &[VersionedRecord]) {
         kraft_version_min: 0,
         kraft_version_max: 1,
     };
-    // The recorded answers are of a Kafka cluster that was formatted without eligible leader replicas.
+    // The responses were recorded from a Kafka cluster formatted without eligible leader replicas.
     let levels = [
         ("metadata.version", 33),
         ("group.version", 1),

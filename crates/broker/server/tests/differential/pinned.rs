@@ -1,5 +1,5 @@
-//! `thalweg.txt`: what this node answers where it differs from Kafka on purpose. A reason in `differences.rs` covers a
-//! step's label; that the difference is still the one that was meant is seen here, version by version.
+//! `thalweg.txt` pins this node's responses where they intentionally differ from Kafka's. A reason in `differences.rs`
+//! covers a step label; this module checks, per version, that the difference is still the intended one.
 
 use crate::report::Lines;
 use crate::script::{parse, transcript};
@@ -13,13 +13,13 @@ fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/differential/thalweg.txt")
 }
 
-/// Writes the file.
+/// Rewrites the pinned responses.
 pub(crate) fn renew(wanted: &Lines) {
     let lines: Vec<_> = wanted.iter().map(|((label, version), line)| (label.clone(), *version, line.clone())).collect();
     std::fs::write(path(), HEADER.to_owned() + &transcript(&lines)).expect("the answers are written");
 }
 
-/// Fails when an answer that differs is not the one in the file, or one of the file's differs no more.
+/// Fails if a differing response does not match the pinned one, or if a pinned response no longer differs.
 pub(crate) fn check(wanted: &Lines) {
     let pinned = parse(&std::fs::read_to_string(path()).expect("the answers are there"));
     let changed = changed(&pinned, wanted);
@@ -35,9 +35,9 @@ fn changed(pinned: &Lines, wanted: &Lines) -> Vec<String> {
     shown.collect()
 }
 
-/// The negative control: a reason covers no other answer, and no version that answers as Kafka does by now.
+/// Negative control: a reason covers neither a different response nor a version that now matches Kafka.
 #[test]
-fn a_reason_covers_one_answer() {
+fn reason_covers_only_the_pinned_response() {
     let lines = |lines: &[(&str, i16, &str)]| -> Lines {
         lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
     };

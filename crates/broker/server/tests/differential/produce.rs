@@ -1,4 +1,4 @@
-//! Produce, InitProducerId and DescribeProducers: batches that are taken, and every way in which one is not.
+//! Produce, InitProducerId and DescribeProducers: accepted batches, and every way a batch can be rejected.
 
 use crate::batches::{
     FIRST_TIME, batch_at, compressed, from_offset, idempotent, keyless, old_message, plain, with_header,
@@ -36,7 +36,7 @@ pub(crate) fn request(
     ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![data], ..ProduceRequest::default() }
 }
 
-/// A step that sends `bytes` to partition 0 of this version's topic.
+/// Runs a step that sends `bytes` to partition 0 of each version's topic.
 fn step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
     for v in VERSIONS {
         let request = request(script, v, &format!("p-v{v}"), vec![(0, Some(bytes()))]);
@@ -44,8 +44,8 @@ fn step(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
     }
 }
 
-/// Sends records that Kafka takes and this node refuses, to a topic of their own, so that offsets stay the same
-/// elsewhere.
+/// Sends records that Kafka accepts and this node rejects. They go to a separate topic so that offsets elsewhere stay
+/// equal.
 fn odd(script: &mut Script, label: &str, bytes: &dyn Fn() -> Vec<u8>) {
     for v in VERSIONS {
         let request = request(script, v, &format!("odd-v{v}"), vec![(0, Some(bytes()))]);
@@ -109,7 +109,7 @@ fn acks(script: &mut Script) {
         unanswered(script, "acks-0", v, &asked);
         let asked = ProduceRequest { acks: 0, ..request(script, v, "absent", vec![(0, Some(plain(1)))]) };
         unanswered(script, "acks-0-unknown-topic", v, &asked);
-        // Not tried: acks=0 without records, after which Kafka leaves its connection for dead.
+        // Not tested: acks=0 without records, after which Kafka stops serving the connection.
         let asked = ProduceRequest { topic_data: vec![], ..request(script, v, &topic, vec![]) };
         script.one("no-topics", v, &asked);
         let asked = request(script, v, &topic, vec![]);
@@ -122,7 +122,7 @@ fn acks(script: &mut Script) {
     }
 }
 
-/// A request that is not answered: what the connection does is seen by the next one.
+/// Sends a request that gets no response, then sends another to see whether the connection is still open.
 fn unanswered(script: &mut Script, label: &str, v: i16, request: &ProduceRequest<'_>) {
     let line = if script.wire.send(v, request) {
         script.wire.send(0, &ApiVersionsRequest::default());
@@ -159,7 +159,7 @@ fn targets(script: &mut Script) {
 }
 
 fn malformed(script: &mut Script) {
-    // Kafka 4.4.0 stumbles over null records and leaves the connection for dead, so one version is enough to show it.
+    // Kafka 4.4.0 fails on null records and stops serving the connection, so one version is enough.
     let asked = request(script, 9, "p-v9", vec![(0, None)]);
     script.one("null", 9, &asked);
     step(script, "empty", &Vec::new);
@@ -247,7 +247,7 @@ fn topic_rules(script: &mut Script) {
 }
 
 fn sequences(script: &mut Script) {
-    // Producer ids are the client's word: ones that no broker gave out are taken from a first batch on.
+    // Producer IDs are not validated: one that no broker allocated is accepted from its first batch.
     step(script, "sequence-first", &|| idempotent(7_000, 0, 0, 2));
     step(script, "sequence-next", &|| idempotent(7_000, 0, 2, 3));
     step(script, "sequence-repeated", &|| idempotent(7_000, 0, 2, 3));
@@ -298,7 +298,7 @@ pub(crate) fn init_producer_id(script: &mut Script) {
         producer_epoch,
         ..InitProducerIdRequest::default()
     };
-    // A broker gets its ids in blocks, and until the first has come it says so.
+    // A broker obtains producer IDs in blocks, and returns an error until it has the first.
     while script.look(4, &asked(None, -1, -1), |response| response.error_code) != 0 {}
     script.all("idempotent", |_| asked(None, -1, -1));
     script.all("empty-transactional-id", |_| asked(Some(""), -1, -1));

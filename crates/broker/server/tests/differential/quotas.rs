@@ -1,10 +1,10 @@
-//! AlterClientQuotas and DescribeClientQuotas: of clients that take no part in the other steps.
+//! AlterClientQuotas and DescribeClientQuotas, using clients that the other steps do not use.
 
 use crate::script::Script;
 use protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
 
-/// Kinds and names of an entity.
+/// The types and names that make up a quota entity.
 type Entity = &'static [(&'static str, Option<&'static str>)];
 
 fn alter(entity: Entity, key: &'static str, value: Option<f64>) -> AlterClientQuotasRequest<'static> {

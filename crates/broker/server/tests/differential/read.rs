@@ -1,4 +1,4 @@
-//! Fetch, ListOffsets, OffsetForLeaderEpoch and DeleteRecords on a log whose every offset is known.
+//! Fetch, ListOffsets, OffsetForLeaderEpoch and DeleteRecords on a log with known offsets.
 
 use crate::batches::{FIRST_TIME, batch_at, compressed, idempotent, plain};
 use crate::script::Script;
@@ -14,10 +14,10 @@ use protocol::wire::Records;
 use record::{Batches, Codec};
 use types::Uuid;
 
-/// Records of the past stay: Kafka would look for what is too old half a minute after its start.
+/// Disables retention. Kafka would otherwise delete the old test records half a minute after startup.
 pub(crate) const KEPT: &[(&str, &str)] = &[("retention.ms", "-1")];
 
-/// Appends a batch without noting it.
+/// Appends a batch without recording a step.
 pub(crate) fn append(script: &mut Script, topic: &str, index: i32, bytes: Vec<u8>) {
     let partition =
         PartitionProduceData { index, records: Records::Bytes(bytes.into()), ..PartitionProduceData::default() };
@@ -33,7 +33,8 @@ pub(crate) fn append(script: &mut Script, topic: &str, index: i32, bytes: Vec<u8
     });
 }
 
-/// Offsets 0-2 plain, 3-5 gzip, 6-10 of an idempotent producer; partition 1 is empty.
+/// Fills partition 0 with offsets 0-2 uncompressed, 3-5 gzip, and 6-10 from an idempotent producer. Partition 1 stays
+/// empty.
 fn fill(script: &mut Script, topic: &str) {
     script.topic(topic, 2, KEPT);
     append(script, topic, 0, plain(3));
@@ -67,7 +68,7 @@ fn records(response: &FetchResponse<'_>) -> String {
     out
 }
 
-/// A full fetch of one partition that waits for nothing.
+/// Builds a full, non-waiting fetch of one partition.
 fn fetch(script: &Script, v: i16, topic: &str, partition: FetchPartition) -> FetchRequest<'static> {
     fetch_all(script, v, &[(topic, vec![partition])])
 }
@@ -118,7 +119,7 @@ pub(crate) fn fetches(script: &mut Script) {
             script.one(&format!("replica-{replica_id}"), v, &asked);
         }
     }
-    // The last version with names of topics, and the newest with ids.
+    // The last version with topic names, and the newest with topic IDs.
     for v in [12, *FETCH.end()] {
         waits(script, v);
     }
@@ -186,7 +187,7 @@ fn limits(script: &mut Script, v: i16) {
     script.one_with("max-wait-negative", v, &asked, records);
 }
 
-/// When the answer comes. A fetch that is to be answered at once may wait for longer than the script does.
+/// Tests response timing. A fetch that must return immediately has a wait time longer than the script's timeout.
 fn waits(script: &mut Script, v: i16) {
     const HELD_MS: i32 = 400;
     const FOR_GOOD_MS: i32 = i32::MAX;
@@ -226,7 +227,7 @@ fn epochs(script: &mut Script, v: i16) {
     }
 }
 
-/// A session with both partitions of `s`; its id.
+/// Opens a fetch session with both partitions of `s` and returns its ID.
 fn open_session(script: &mut Script, v: i16) -> i32 {
     let second = FetchPartition { partition: 1, ..from(0) };
     let asked = FetchRequest { session_epoch: 0, ..fetch_all(script, v, &[("s", vec![from(0), second])]) };

@@ -1,5 +1,5 @@
-//! Writes the answers of two live brokers into the part of `docs/book/differences.md` that `cargo xtask diff` makes:
-//! API x version, and the differences with their reasons.
+//! Renders the section of `docs/book/differences.md` that `cargo xtask diff` generates from two live brokers: an
+//! API-by-version table, and the differences with their reasons.
 
 use crate::wire::{Answer, Wire, body};
 use crate::{compare, differences};
@@ -7,13 +7,13 @@ use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A step and a version, to what was answered.
+/// Response lines by step label and version.
 pub(crate) type Lines = BTreeMap<(String, i16), String>;
 
-/// The APIs that a broker says it serves, with their versions.
+/// The APIs that a broker advertises, with their version ranges.
 pub(crate) type Served = BTreeMap<i16, (i16, i16)>;
 
-/// Asks a broker what it serves.
+/// Queries a broker's supported APIs.
 pub(crate) fn served(address: &str) -> Served {
     let software = ApiVersionsRequest {
         client_software_name: "rig".into(),
@@ -25,7 +25,7 @@ pub(crate) fn served(address: &str) -> Served {
     response.api_keys.iter().map(|row| (row.api_key, (row.min_version, row.max_version))).collect()
 }
 
-/// The page's part.
+/// Renders the Requests section of the page.
 pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &Served, we_serve: &Served) -> String {
     let differing: BTreeMap<&(String, i16), &str> = kafka
         .keys()
@@ -55,14 +55,14 @@ pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &Served, we_serve:
     out
 }
 
-/// Whether both answered alike, or ours says more about an error.
+/// Returns whether both responses are equal, apart from extra error messages in ours.
 fn same(kafka: &Lines, ours: &Lines, key: &(String, i16)) -> bool {
     let one = |lines: &Lines| lines.get(key).map(|line| (key.clone(), line.clone())).into_iter().collect::<Lines>();
     let compared = compare(&one(kafka), &one(ours));
     compared.found.is_empty() && compared.wanted.is_empty()
 }
 
-/// A line an API, a column a version.
+/// Renders the table with one row per API and one column per version.
 fn versions(
     steps: &BTreeSet<&(String, i16)>,
     differing: &BTreeMap<&(String, i16), &str>,
@@ -102,7 +102,7 @@ fn versions(
     out
 }
 
-/// The words of two lines between their common beginning and their common end.
+/// Returns the words of two lines that remain after removing their common prefix and suffix.
 fn apart(theirs: &str, ours: &str) -> (String, String) {
     let (theirs, ours): (Vec<&str>, Vec<&str>) = (theirs.split(' ').collect(), ours.split(' ').collect());
     let shorter = theirs.len().min(ours.len());
@@ -113,7 +113,7 @@ fn apart(theirs: &str, ours: &str) -> (String, String) {
     (words(&theirs), words(&ours))
 }
 
-/// A cell of the page.
+/// Escapes and truncates text for a table cell.
 fn shortened(text: &str) -> String {
     const SHOWN: usize = 160;
     let text = text.replace('|', "\\|");
@@ -123,7 +123,7 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// `1-3, 5` for 1, 2, 3 and 5.
+/// Formats versions as ranges: 1, 2, 3 and 5 become `1-3, 5`.
 fn ranges(versions: &[i16]) -> String {
     let runs = versions.chunk_by(|one, next| one + 1 == *next);
     let shown = runs.map(|run| match run {
@@ -134,7 +134,7 @@ fn ranges(versions: &[i16]) -> String {
 }
 
 #[test]
-fn the_page_tells_same_from_different_and_from_not_served() {
+fn page_distinguishes_equal_different_and_unsupported() {
     let lines = |lines: &[(&str, i16, &str)]| -> Lines {
         lines.iter().map(|(label, version, line)| (((*label).to_owned(), *version), (*line).to_owned())).collect()
     };

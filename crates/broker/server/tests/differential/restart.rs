@@ -1,5 +1,5 @@
-//! Every kind of metadata that clients can change survives a clean stop and a kill: topics, partitions, configs of
-//! topics, brokers and groups, feature levels, producer ids; and a broker's config takes effect while it runs.
+//! All client-modifiable metadata survives a clean shutdown and a kill: topics, partitions, topic, broker and group
+//! configs, feature levels and producer IDs. Dynamic broker configs take effect without a restart.
 
 use crate::canon::canonical;
 use crate::configs::{BROKER, DELETE, GROUP, SET, TOPIC, change, describe};
@@ -30,14 +30,14 @@ fn new_producer_id(script: &mut Script) -> i64 {
     })
 }
 
-/// Everything that a client can see of the metadata, ids and all.
+/// Returns all metadata that a client can see, including IDs.
 fn seen(address: &str) -> Vec<String> {
     let mut script = Script::new(address);
     let mut seen = Vec::new();
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
     seen.push(script.look(13, &all, |response| {
         let mut topics = response.topics.clone();
-        // A restart is an election, so epochs go on.
+        // A restart causes an election, so leader epochs increase.
         topics.iter_mut().flat_map(|topic| &mut topic.partitions).for_each(|partition| partition.leader_epoch = 0);
         format!("{topics:?}")
     }));
@@ -78,7 +78,7 @@ fn fill(script: &mut Script) {
 }
 
 #[test]
-fn metadata_survives_a_stop_and_a_kill() {
+fn metadata_survives_clean_shutdown_and_kill() {
     let mut node = OwnNode::start("restart");
     let mut script = Script::new(&node.address());
     fill(&mut script);
@@ -95,7 +95,7 @@ fn metadata_survives_a_stop_and_a_kill() {
 }
 
 #[test]
-fn a_limit_of_connections_takes_effect_while_the_node_runs() {
+fn connection_limit_takes_effect_without_restart() {
     let mut node = OwnNode::start("limits");
     let mut script = Script::new(&node.address());
     change_now(&mut script, BROKER, "", &[("max.connections.per.ip", SET, Some("1"))]);
@@ -109,7 +109,7 @@ fn a_limit_of_connections_takes_effect_while_the_node_runs() {
 }
 
 #[test]
-fn defaults_of_topics_take_effect_while_the_node_runs() {
+fn topic_defaults_take_effect_without_restart() {
     let node = OwnNode::start("defaults");
     let mut script = Script::new(&node.address());
     script.topic("t", 1, &[]);

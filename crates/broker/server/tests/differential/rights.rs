@@ -1,12 +1,15 @@
-//! Rights: every served API under every kind of right, line by line against what Apache Kafka 4.4.0 answered
-//! (S38). `rights/kafka-4.4.0.tsv` was recorded from four fresh nodes with StandardAuthorizer, metadata.version
-//! 4.4-IV2, and has one version or two of each request under every right that changes something. In
-//! `rights/every-version.tsv`, recorded from another one, stands each request in all its versions: without rights, with
-//! a wrong one, and with the right ones by name, by prefix, for all names, and denied.
+//! Authorization: every supported API under every kind of ACL, compared line by line with the responses of Apache Kafka
+//! 4.4.0 (S38).
 //!
-//! A line says: this request, under each of these rights, is answered so. Topics, groups and transactional ids come in
-//! fours: `own` (the asker has the rights), `own.missing` (also, but there is none), `other` and `other.missing` (no
-//! rights). The asker and the admin are both anonymous and differ in their addresses, which their ACLs name.
+//! `rights/kafka-4.4.0.tsv` was recorded from four fresh nodes with StandardAuthorizer and metadata.version 4.4-IV2. It
+//! has one or two versions of each request under every ACL that affects the result. `rights/every-version.tsv`,
+//! recorded from another node, has each request in all its versions: with no ACLs, with a wrong one, and with the
+//! required ones by name, by prefix, by wildcard, and denied.
+//!
+//! Each line gives the response to a request under each listed set of ACLs. Topics, groups and transactional IDs come
+//! in fours: `own` (the client is authorized), `own.missing` (authorized, but nonexistent), and `other` and
+//! `other.missing` (not authorized). The client and the admin are both anonymous; their ACLs distinguish them by source
+//! address.
 
 mod questions;
 mod seen;
@@ -30,18 +33,18 @@ pub(crate) const ASKER: &str = "127.0.0.2";
 pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
 pub(crate) const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// A line of the table of rights.
+/// A line of the recorded authorization table.
 #[derive(Clone)]
 struct Line {
-    /// API, version and request. Which question it is depends on the version in a few cases.
+    /// The API, version and request name. In a few cases the version selects a different request.
     question: (String, i16, String),
-    /// The version that is asked.
+    /// The version to send.
     version: i16,
     rights: String,
     seen: String,
 }
 
-/// Each line of a table, once for each of its versions.
+/// Parses a table, expanding each line once per version.
 fn lines(table: &str) -> Vec<Line> {
     let of_line = |line: &str| {
         let [api, versions, request, rights, seen] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
@@ -61,8 +64,8 @@ fn lines(table: &str) -> Vec<Line> {
     table.lines().skip(1).flat_map(of_line).collect()
 }
 
-/// Both tables, the second without what stands in the first. Its requests are asked as the first one has them in the
-/// nearest version.
+/// Merges both tables, skipping lines of the second that the first covers. Requests of the second table are built like
+/// the first table's nearest version.
 fn table() -> Vec<Line> {
     let first = lines(include_str!("rights/kafka-4.4.0.tsv"));
     let mut asked: BTreeMap<(&str, &str), BTreeSet<i16>> = BTreeMap::new();
@@ -83,10 +86,10 @@ fn table() -> Vec<Line> {
     [first, others].concat()
 }
 
-/// One ACL of the asker's: `TYPE:OPERATION`, with `deny ` before it, and ` any` or ` prefixed` after it.
+/// One of the client's ACLs: `TYPE:OPERATION`, optionally preceded by `deny` and followed by `any` or `prefixed`.
 type Right = String;
 
-/// The sets of rights that a line is about: `A:X + B:Y|Z any; C:V` are three. `None` is a super user's.
+/// Expands a line's ACL sets: `A:X + B:Y|Z any; C:V` yields three. `None` means a super user.
 fn sets(rights: &str) -> Vec<Option<BTreeSet<Right>>> {
     let expand = |part: &str| -> Vec<Right> {
         let (start, operations) = part.rsplit_once(':').expect("a type and operations");
@@ -115,7 +118,7 @@ fn sets(rights: &str) -> Vec<Option<BTreeSet<Right>>> {
     rights.split("; ").flat_map(one).collect()
 }
 
-/// `any` stands for all rights of a set but its denials.
+/// Applies `any` to all allow ACLs of a set if one of them has it.
 fn everywhere(set: BTreeSet<Right>) -> BTreeSet<Right> {
     let is_any = |right: &Right| right.ends_with(" any");
     if !set.iter().any(|right| !right.starts_with("deny ") && is_any(right)) {
@@ -125,7 +128,7 @@ fn everywhere(set: BTreeSet<Right>) -> BTreeSet<Right> {
     set.into_iter().map(wide).collect()
 }
 
-/// The names that are the asker's own, by type.
+/// Returns the resource names of this type that the client is authorized for.
 fn own(kind: ResourceType) -> &'static [&'static str] {
     match kind {
         ResourceType::Topic => &["own", "own.missing", "own.new", "own.old", "own.log"],
@@ -176,7 +179,7 @@ fn creations(right: &str) -> Vec<AclCreation<'static>> {
     names.iter().map(creation).collect()
 }
 
-/// Gives the asker exactly these rights. They hold once the answer is there.
+/// Replaces the client's ACLs with exactly these. They are in effect when this returns.
 pub(crate) fn grant(admin: &mut Script, rights: &BTreeSet<Right>) {
     remove_those(admin, None);
     let creations: Vec<_> = rights.iter().flat_map(|right| creations(right)).collect();
@@ -184,7 +187,7 @@ pub(crate) fn grant(admin: &mut Script, rights: &BTreeSet<Right>) {
     assert!(admin.look(3, &request, |response| response.results.iter().all(|result| result.error_code == 0)));
 }
 
-/// Takes the asker's rights on resources of this name back.
+/// Deletes the client's ACLs on resources with this name.
 pub(crate) fn remove(admin: &mut Script, name: &str) {
     remove_those(admin, Some(name));
 }
@@ -204,7 +207,7 @@ fn remove_those(admin: &mut Script, name: Option<&str>) {
     assert_eq!(admin.look(3, &request, |response| response.filter_results[0].error_code), 0);
 }
 
-/// The admin's rights stand in the cluster's first records.
+/// Returns the admin's ACLs as bootstrap metadata records.
 pub(crate) fn first_rights() -> Vec<controller::VersionedRecord> {
     let right = |kind: &ResourceType| AccessControlEntryRecord {
         id: types::Uuid(kind.code() as u128 + 1),
@@ -221,11 +224,11 @@ pub(crate) fn first_rights() -> Vec<controller::VersionedRecord> {
 }
 
 #[test]
-fn s38_every_api_answers_under_every_right_as_kafka_does() {
+fn s38_every_api_matches_kafka_under_every_acl() {
     let node = OwnNode::start_with("rights", &[("authorizer.class.name", STANDARD)], &first_rights());
     let (mut admin, mut asker) = (Script::new(&node.address()), Wire::from_host(&node.address(), ASKER));
     let mut world = World::made(&mut admin);
-    // Every set of rights once, and all requests of interest under it.
+    // Apply each ACL set once, and send all relevant requests under it.
     let table = table();
     let mut by_rights: BTreeMap<Option<BTreeSet<Right>>, Vec<(&Line, Question)>> = BTreeMap::new();
     for line in &table {

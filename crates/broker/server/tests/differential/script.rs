@@ -1,4 +1,5 @@
-//! Runs the steps. A step is a request in every version that can carry it, and its answers as canonical lines.
+//! Runs steps. A step sends a request in every version that can encode it, and records the responses as canonical
+//! lines.
 
 use crate::canon::canonical;
 use crate::heard::{self, Heard};
@@ -11,7 +12,7 @@ use std::ops::RangeInclusive;
 use std::time::Instant;
 use types::Uuid;
 
-/// The steps so far and what was answered: `(API.step, version)` to the line.
+/// The steps run so far, with the response line for each `(API.step, version)`.
 pub(crate) struct Script {
     pub(crate) wire: Wire,
     pub(crate) lines: Vec<(String, i16, String)>,
@@ -24,7 +25,7 @@ impl Script {
         Self { wire: Wire::new(address), lines: Vec::new(), heard: heard::All::new(), ids: BTreeMap::new() }
     }
 
-    /// A step in all stable versions.
+    /// Runs a step in all stable versions.
     pub(crate) fn all<R>(&mut self, label: &str, make: impl Fn(i16) -> R)
     where
         R: Request + Encode,
@@ -34,7 +35,7 @@ impl Script {
         self.within(label, versions, make);
     }
 
-    /// A step in some versions.
+    /// Runs a step in the given versions.
     pub(crate) fn within<R>(&mut self, label: &str, versions: RangeInclusive<i16>, make: impl Fn(i16) -> R)
     where
         R: Request + Encode,
@@ -45,7 +46,7 @@ impl Script {
         }
     }
 
-    /// A step in one version.
+    /// Runs a step in one version.
     pub(crate) fn one<R>(&mut self, label: &str, version: i16, request: &R)
     where
         R: Request + Encode,
@@ -54,7 +55,7 @@ impl Script {
         self.one_with(label, version, request, |_| String::new());
     }
 
-    /// A step in one version, with something that is looked up in its response.
+    /// Runs a step in one version, and appends the text that `also` extracts from the response.
     #[expect(clippy::disallowed_methods, reason = "an answer may be too soon, which no load on the machine causes")]
     pub(crate) fn one_with<R>(
         &mut self,
@@ -82,13 +83,13 @@ impl Script {
         self.note::<R>(label, version, line);
     }
 
-    /// Notes a line.
+    /// Records a line.
     pub(crate) fn note<R: Request>(&mut self, label: &str, version: i16, line: String) {
         let name = R::KEY.name();
         self.lines.push((format!("{name}.{label}"), version, line));
     }
 
-    /// Makes a topic without noting it, and returns its id.
+    /// Creates a topic without recording a step, and returns its ID.
     pub(crate) fn topic(&mut self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Uuid {
         let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
             name: (*name).into(),
@@ -112,12 +113,12 @@ impl Script {
         id
     }
 
-    /// A topic's id; zero for one that was never made.
+    /// Returns a topic's ID, or zero if it was never created.
     pub(crate) fn id(&self, name: &str) -> Uuid {
         self.ids.get(name).copied().unwrap_or(Uuid::ZERO)
     }
 
-    /// Asks without noting, and looks something up in the response.
+    /// Sends a request without recording a step, and extracts a value from the response.
     pub(crate) fn look<R, T>(
         &mut self,
         version: i16,
@@ -134,7 +135,7 @@ impl Script {
         }
     }
 
-    /// A new topic's partitions come up one after the other; a broker may answer before they lead.
+    /// Waits until a partition has a leader. A broker may acknowledge a new topic before all its partitions are online.
     fn await_leader(&mut self, name: &str, partition_index: i32) {
         use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
         let partition = ListOffsetsPartition { partition_index, timestamp: -1, ..ListOffsetsPartition::default() };
@@ -149,7 +150,7 @@ impl Script {
     }
 }
 
-/// Lines as they are checked in: versions with the same answer stand together, in the order of the steps.
+/// Formats lines as a transcript, in step order. Consecutive versions with the same response are merged.
 pub(crate) fn transcript(lines: &[(String, i16, String)]) -> String {
     let mut steps: Vec<(&str, Vec<(i16, &str)>)> = Vec::new();
     let mut places: BTreeMap<&str, usize> = BTreeMap::new();
@@ -171,7 +172,7 @@ pub(crate) fn transcript(lines: &[(String, i16, String)]) -> String {
     out
 }
 
-/// The lines of a transcript, one a version.
+/// Parses a transcript into one line per version.
 pub(crate) fn parse(transcript: &str) -> BTreeMap<(String, i16), String> {
     let mut all = BTreeMap::new();
     for line in transcript.lines().filter(|line| !line.starts_with('#')) {

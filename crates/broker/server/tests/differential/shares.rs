@@ -1,7 +1,8 @@
-//! Share groups (KIP-932): the life of a member that takes and acknowledges records, where a group is, and what the
-//! share coordinator is asked.
+//! Share groups (KIP-932): the lifecycle of a member that acquires and acknowledges records, group offsets, and share
+//! coordinator requests.
 //!
-//! A group has one member. Work that Kafka does later, such as the first state of a partition, is waited for.
+//! Each group has one member. The steps wait for work that Kafka does asynchronously, such as initializing a
+//! partition's state.
 
 use crate::batches::plain;
 use crate::groups::{described, join};
@@ -35,14 +36,14 @@ use types::Uuid;
 
 const TOPIC: &str = "of-shares";
 const MEMBER: &str = "a-member-of-its-own";
-/// The type of a group's configs.
+/// The config resource type for groups.
 const GROUP_RESOURCE: i8 = 32;
 
 pub(crate) fn shares(script: &mut Script) {
     script.topic(TOPIC, 1, KEPT);
-    // Offsets 0-11, three a batch.
+    // Offsets 0-11, three per batch.
     (0..4).for_each(|_| append(script, TOPIC, 0, plain(3)));
-    // First: a coordinator learns of a group's configs some moments later.
+    // Set these first, because a coordinator learns of group configs with a short delay.
     (1..=2).for_each(|v| configure(script, &format!("shares-v{v}"), Some("earliest")));
     refused_entries(script);
     (1..=2).for_each(|v| life_of_a_member(script, v));
@@ -55,7 +56,7 @@ pub(crate) fn shares(script: &mut Script) {
     (1..=2).for_each(|v| configure(script, &format!("shares-v{v}"), None));
 }
 
-/// Sets where a group begins, or takes that back.
+/// Sets or deletes a group's `share.auto.offset.reset`.
 fn configure(script: &mut Script, name: &str, reset: Option<&'static str>) {
     let config = AlterableConfig {
         name: "share.auto.offset.reset".into(),
@@ -110,10 +111,10 @@ fn refused_entries(script: &mut Script) {
     }
 }
 
-/// Joins, and waits until the group may read the topic.
+/// Joins and waits until the topic is assigned. Returns the member epoch.
 fn enter(script: &mut Script, group: &str) -> i32 {
     let (mut epoch, mut has_all) = (0, false);
-    // Kafka's coordinator may be on its way after a refusal of its own.
+    // Kafka's coordinator may be temporarily unavailable after rejecting a request.
     let is_moving = |code: i16| [14, 15, 16].contains(&code);
     while !has_all {
         let asked = if epoch == 0 { entry(group) } else { beat(group, MEMBER, epoch) };
@@ -127,7 +128,7 @@ fn enter(script: &mut Script, group: &str) -> i32 {
     epoch
 }
 
-/// A fetch that waits for nothing.
+/// Builds a non-waiting fetch.
 fn fetch(script: &Script, group: &str, share_session_epoch: i32) -> ShareFetchRequest<'static> {
     let partition = FetchPartition::default();
     let topic = FetchTopic { topic_id: script.id(TOPIC), partitions: vec![partition], ..FetchTopic::default() };
@@ -209,7 +210,7 @@ fn life_of_a_member(script: &mut Script, v: i16) {
         epoch += 1;
         epoch
     };
-    // Of the twelve records, all are held now.
+    // All twelve records are now acquired.
     let steps: [(&str, Vec<AcknowledgementBatch>); 14] = [
         ("accepts", vec![said(0, 1, &[1])]),
         ("accepts-again", vec![said(0, 1, &[1])]),
@@ -373,7 +374,7 @@ fn forget(group: &str, topic: &str) -> DeleteShareGroupOffsetsRequest<'static> {
     }
 }
 
-/// `shares-v1` is empty by now, and at rest.
+/// Tests the share group offset APIs. By now `shares-v1` is empty and idle.
 fn offsets(script: &mut Script) {
     let group = "shares-v1";
     script.all("all", |_| offsets_of(group, None));
@@ -404,7 +405,7 @@ fn offsets(script: &mut Script) {
 
 type WriteRequest = m::write_share_group_state_request::WriteShareGroupStateRequest<'static>;
 
-/// `epochs` are those of the state and of the leader.
+/// Builds a WriteShareGroupState request. `epochs` is the state epoch and the leader epoch.
 fn write(topic_id: Uuid, epochs: [i32; 2], start_offset: i64, batches: &[(i64, i64, i8, i16)]) -> WriteRequest {
     use m::write_share_group_state_request as r;
     let batches = batches.iter().map(|(first, last, state, count)| r::StateBatch {
@@ -426,7 +427,8 @@ fn write(topic_id: Uuid, epochs: [i32; 2], start_offset: i64, batches: &[(i64, i
     r::WriteShareGroupStateRequest { group_id: "by-hand".into(), topics: vec![topic], ..Default::default() }
 }
 
-/// The requests of brokers to the share coordinator. The topic's id is this run's; the group is one that nobody is in.
+/// Tests the requests that brokers send to the share coordinator, using this run's topic ID and a group with no
+/// members.
 fn states(script: &mut Script) {
     let id = script.id(TOPIC);
     let key = format!("by-hand:{id}:0");

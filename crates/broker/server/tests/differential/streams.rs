@@ -1,6 +1,6 @@
-//! Streams groups (KIP-1071): the life of a member, topologies that lack topics, and requests that are refused.
+//! Streams groups (KIP-1071): the lifecycle of a member, topologies with missing topics, and rejected requests.
 //!
-//! A group has one member, and its first assignment waits for nobody, so that no answer depends on time.
+//! Each group has one member and no initial rebalance delay, so that no response depends on timing.
 
 use crate::groups::{commit, described, join};
 use crate::script::Script;
@@ -15,14 +15,14 @@ use protocol::messages::streams_group_heartbeat_request::{
 };
 use protocol::messages::streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest;
 
-/// A topic of two partitions.
+/// A topic with two partitions.
 const TOPIC: &str = "of-groups";
 const MEMBER: &str = "a-member-of-its-own";
-/// The type of a group's configs.
+/// The config resource type for groups.
 const GROUP_RESOURCE: i8 = 32;
 
 pub(crate) fn streams_groups(script: &mut Script) {
-    // First: a coordinator learns of a group's configs some moments later.
+    // Set these first, because a coordinator learns of group configs with a short delay.
     for v in 0..=1 {
         ["streams", "streams-lacks", "streams-makes"].iter().for_each(|name| at_once(script, &format!("{name}-v{v}")));
     }
@@ -38,7 +38,7 @@ pub(crate) fn streams_groups(script: &mut Script) {
     script.all("same-twice", |_| describe(&["absent", "absent"]));
 }
 
-/// The first member of this group gets its tasks at once.
+/// Disables the group's initial rebalance delay, so that its first member gets tasks immediately.
 fn at_once(script: &mut Script, name: &str) {
     let config = AlterableConfig {
         name: "streams.initial.rebalance.delay.ms".into(),
@@ -69,7 +69,7 @@ fn reads(topic: &'static str) -> Subtopology<'static> {
     Subtopology { subtopology_id: "0".into(), source_topics: vec![topic.into()], ..Subtopology::default() }
 }
 
-/// A first heartbeat.
+/// Builds a member's first heartbeat.
 fn entry(group: &str, subtopologies: Vec<Subtopology<'static>>) -> StreamsGroupHeartbeatRequest<'static> {
     StreamsGroupHeartbeatRequest {
         rebalance_timeout_ms: 30_000,
@@ -141,7 +141,7 @@ fn life_of_a_member(script: &mut Script, v: i16) {
     script.one(&format!("streams-v{v}-empty"), 2, &deletes());
 }
 
-/// The status tells why an application cannot run; internal topics are made afterwards.
+/// The heartbeat status reports why an application cannot run. Internal topics are created afterward.
 fn lacking_topics(script: &mut Script, v: i16) {
     let lacks = format!("streams-lacks-v{v}");
     script.one("source-missing", v, &entry(&lacks, vec![reads("no-such-topic")]));

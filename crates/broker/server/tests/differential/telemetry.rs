@@ -1,5 +1,5 @@
-//! GetTelemetrySubscriptions and PushTelemetry (KIP-714). Kafka answers them without a plug-in that takes metrics,
-//! though it does not advertise them then.
+//! GetTelemetrySubscriptions and PushTelemetry (KIP-714). Kafka responds to them even without a metrics plugin,
+//! although it then does not advertise them.
 
 use crate::script::Script;
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;

@@ -1,4 +1,4 @@
-//! Delegation tokens where nobody logs in: there are none for clients that may be anybody.
+//! Delegation tokens on a listener without authentication. Anonymous clients cannot use them.
 
 use crate::script::Script;
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
@@ -6,7 +6,7 @@ use protocol::messages::describe_delegation_token_request::DescribeDelegationTok
 use protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
 use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 
-/// The steps.
+/// Runs the delegation token steps.
 pub(crate) fn tokens(script: &mut Script) {
     let hmac = || b"secret"[..].into();
     script.all("anonymous", |_| CreateDelegationTokenRequest::default());

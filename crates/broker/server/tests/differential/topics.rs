@@ -1,4 +1,4 @@
-//! CreateTopics, DeleteTopics, CreatePartitions: what is made, and what is refused.
+//! CreateTopics, DeleteTopics and CreatePartitions: accepted and rejected requests.
 
 use crate::script::Script;
 use protocol::messages::create_partitions_request::{
@@ -161,7 +161,7 @@ fn delete_states(states: Vec<(Option<String>, Uuid)>) -> DeleteTopicsRequest<'st
 }
 
 pub(crate) fn delete_topics(script: &mut Script) {
-    // Version 6 names topics in another field, which older versions cannot carry.
+    // Version 6 names topics in a different field, which older versions cannot encode.
     let by_name = |v: i16, names: Vec<String>| {
         if v >= 6 {
             delete_states(names.into_iter().map(|name| (Some(name), Uuid::ZERO)).collect())

@@ -1,4 +1,5 @@
-//! Transactions, each in an id of its own: a broker that still tells partitions of one refuses the next for a while.
+//! Transactions. Each uses its own transactional ID, because a broker that is still writing one transaction's markers
+//! temporarily rejects the next.
 
 use crate::batches::batch;
 use crate::script::Script;
@@ -23,7 +24,7 @@ use types::{ProducerEpoch, ProducerId};
 
 const TOPIC: &str = "transactions";
 
-/// A producer and its epoch.
+/// A producer ID and epoch.
 type Producer = (i64, i16);
 
 pub(crate) fn transactions(script: &mut Script) {
@@ -47,7 +48,7 @@ fn asked(id: &str, timeout_ms: i32, (producer_id, producer_epoch): Producer) -> 
     }
 }
 
-/// A new producer of a transactional id. Until the id has a coordinator there is none.
+/// Initializes a producer for a transactional ID, retrying until its coordinator is available.
 fn begin(script: &mut Script, id: &str) -> Producer {
     loop {
         let (code, producer) = script.look(4, &asked(id, 60_000, (-1, -1)), |response| {
@@ -189,7 +190,7 @@ fn ending(id: &str, (producer_id, producer_epoch): Producer, committed: bool) ->
     }
 }
 
-/// Waits until all partitions know of the end.
+/// Waits until all partitions have the transaction's marker.
 fn await_end(script: &mut Script, id: &str) {
     let request = DescribeTransactionsRequest {
         transactional_ids: vec![id.to_owned().into()],
@@ -198,7 +199,7 @@ fn await_end(script: &mut Script, id: &str) {
     while !script.look(0, &request, |said| said.transaction_states[0].transaction_state.starts_with("Complete")) {}
 }
 
-/// Aborts, so that the next steps read a log in which nothing is open.
+/// Aborts the transaction, so that later steps read a log with no open transaction.
 fn end_now(script: &mut Script, id: &str, producer: Producer) {
     assert_eq!(script.look(5, &ending(id, producer, false), |said| said.error_code), 0);
     await_end(script, id);

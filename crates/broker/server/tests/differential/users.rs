@@ -1,4 +1,4 @@
-//! SaslHandshake and SaslAuthenticate where nobody has to log in, and the credentials of users that log in by SCRAM.
+//! SaslHandshake and SaslAuthenticate on a listener without authentication, and SCRAM credential management.
 
 use crate::script::Script;
 use protocol::messages::alter_user_scram_credentials_request::{
@@ -8,7 +8,7 @@ use protocol::messages::describe_user_scram_credentials_request::{DescribeUserSc
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 
-/// The numbers of the mechanisms.
+/// Protocol codes of the SCRAM mechanisms.
 const SHA_256: i8 = 1;
 const SHA_512: i8 = 2;
 
@@ -47,7 +47,7 @@ fn describe(users: &[&'static str]) -> DescribeUserScramCredentialsRequest<'stat
     }
 }
 
-/// The steps.
+/// Runs the SASL and SCRAM steps.
 pub(crate) fn users(script: &mut Script) {
     let handshake = |mechanism: &'static str| SaslHandshakeRequest { mechanism: mechanism.into() };
     script.all("plain", |_| handshake("PLAIN"));

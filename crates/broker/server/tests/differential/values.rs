@@ -1,7 +1,6 @@
-//! Every config of a topic and of a group, and every one of a broker that can change while it runs, with values at and
-//! beyond each edge.
+//! Tests every topic config, group config and dynamic broker config with values at and beyond each bound.
 //!
-//! Only tried (validate-only), so that nothing of it is in force for the steps after it.
+//! All requests are validate-only, so they do not affect later steps.
 
 use crate::configs::{BROKER, GROUP, SET, TOPIC, change};
 use crate::script::Script;
@@ -75,7 +74,7 @@ const WORDS: &[&str] = &[
 
 pub(crate) fn values(script: &mut Script) {
     script.topic("valued", 1, &[]);
-    // Kafka has no config with our name before it.
+    // Kafka has no configs with the `thalweg.` prefix.
     let is_kafkas = |row: &&Row| !row.name.starts_with("thalweg.");
     for row in topic_rows().iter().filter(is_kafkas) {
         try_values(script, "topic", TOPIC, "valued", row);
@@ -84,7 +83,8 @@ pub(crate) fn values(script: &mut Script) {
     for row in group_rows().iter().filter(|row| row.name != "share.key.order.enable") {
         try_values(script, "group", GROUP, "valued", row);
     }
-    // A config that protects is refused here whatever the value; the other dynamic ones are checked as Kafka does.
+    // Security-related configs are rejected here whatever the value. The other dynamic configs are validated as in
+    // Kafka.
     let dynamic = |row: &&Row| row.update == Update::ClusterWide && row.honoured != Honoured::Protects;
     for row in node_rows().iter().filter(dynamic).filter(is_kafkas) {
         try_values(script, "broker", BROKER, "", row);

@@ -1,5 +1,4 @@
-//! One connection to a broker, requests and responses typed by the protocol crate. A deadline on every read; no
-//! retries.
+//! A single broker connection with typed requests and responses. Every read has a deadline, and nothing is retried.
 
 use protocol::ApiKey;
 use protocol::frame::{decode_response_header, encode_request};
@@ -10,26 +9,26 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// The machine may be busy; a step that is not answered by then never is.
+/// Response timeout. Generous because the machine may be busy; a later response is treated as missing.
 const REPLY_DEADLINE: Duration = Duration::from_secs(60);
 
 /// The outcome of a request.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    /// A response frame without its size.
+    /// A response frame without its size prefix.
     Frame(Vec<u8>),
-    /// Nothing came in time.
+    /// No response arrived in time.
     Silent,
     /// The broker closed the connection.
     Closed,
-    /// This version cannot carry the request.
+    /// This version cannot encode the request.
     Unwritable,
 }
 
-/// A connection that is opened again when the broker has closed it.
+/// A connection that is reopened after the broker closes it.
 pub(crate) struct Wire {
     address: String,
-    /// The address on this machine that connections come from.
+    /// The local address to connect from.
     host: Option<IpAddr>,
     open: Option<TcpStream>,
     correlation_id: i32,
@@ -40,7 +39,7 @@ impl Wire {
         Self { address: address.to_owned(), host: None, open: None, correlation_id: 0 }
     }
 
-    /// Connects from another address of this machine, as another client would.
+    /// Connects from a different local address, to appear as another client.
     pub(crate) fn from_host(address: &str, host: &str) -> Self {
         Self { host: Some(host.parse().expect("an address")), ..Self::new(address) }
     }
@@ -75,25 +74,25 @@ impl Wire {
         answer
     }
 
-    /// Whether a request on this connection is answered.
+    /// Returns whether a request on this connection gets a response.
     pub(crate) fn answers(&mut self) -> bool {
         matches!(self.ask(0, &ApiVersionsRequest::default()), Answer::Frame(_))
     }
 
-    /// Sends a request; false when the version cannot carry it.
+    /// Sends a request. Returns false if this version cannot encode it.
     pub(crate) fn send<R: Request + Encode>(&mut self, version: i16, request: &R) -> bool {
         self.correlation_id += 1;
         let frame = encode_request(R::KEY, version, self.correlation_id, Some("differential"), request);
         frame.map(|frame| self.send_frame(&frame)).is_ok()
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub(crate) fn send_frame(&mut self, frame: &[u8]) {
-        // A broker may close while it is written to; the read then says so.
+        // The broker may close the connection during the write; the next read reports that.
         drop(self.stream().write_all(frame));
     }
 
-    /// The next frame.
+    /// Reads the next frame.
     pub(crate) fn receive(&mut self) -> Answer {
         let mut size = [0; 4];
         let stream = self.stream();
@@ -122,12 +121,12 @@ fn connect_from(host: IpAddr, address: &str) -> std::io::Result<TcpStream> {
     Ok(socket.into())
 }
 
-/// A request frame with any bytes as its body.
+/// Builds a request frame with an arbitrary body.
 pub(crate) fn frame(key: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
     let mut request = key.code().to_be_bytes().to_vec();
     request.extend(version.to_be_bytes());
     request.extend(0_i32.to_be_bytes());
-    // No client id.
+    // Null client ID.
     request.extend((-1_i16).to_be_bytes());
     if key.request_header_version(version) >= 2 {
         request.push(0);
@@ -137,7 +136,7 @@ pub(crate) fn frame(key: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
     [&size.to_be_bytes()[..], &request].concat()
 }
 
-/// The body of a response frame.
+/// Decodes the body of a response frame.
 pub(crate) fn body<'f, R: Request>(version: i16, frame: &'f [u8]) -> R::Response<'f> {
     let mut reader = Reader::new(frame);
     decode_response_header(&mut reader, R::KEY, version).expect("a response header");

@@ -1,10 +1,11 @@
-//! Opens topics that Kafka's cleaner has compacted before their policy became `delete`.
+//! Opening topics that Kafka's cleaner compacted before their policy changed to `delete`.
 
 use super::*;
 
 const CHECKPOINT: &str = "/d1/cleaner-offset-checkpoint";
 
-/// A log dir, cleanly stopped, with a topic of offsets 0 and 2 whose middle segment, of offset 1, is empty.
+/// Returns a cleanly shut down log directory with a topic that has offsets 0 and 2. The middle segment, at offset 1, is
+/// empty.
 fn emptied() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
@@ -31,7 +32,7 @@ fn stop(driven: Driven) {
 }
 
 #[tokio::test]
-async fn a_segment_below_what_was_compacted_may_be_empty_whatever_the_policy_is_now() {
+async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
     for (compacted_to, outcome) in [(None, STORAGE_ERROR), (Some(1), STORAGE_ERROR), (Some(2), 0)] {
         let disk = emptied();
         if let Some(offset) = compacted_to {
@@ -46,9 +47,9 @@ async fn a_segment_below_what_was_compacted_may_be_empty_whatever_the_policy_is_
     }
 }
 
-/// A hole in the log of a new topic is damage, wherever an older one of the name was compacted (R30).
+/// A gap in a new topic's log is corruption, however far an older topic of the same name was compacted.
 #[tokio::test]
-async fn what_was_compacted_of_an_older_topic_is_not_believed_of_a_new_one() {
+async fn recreated_topic_does_not_inherit_cleaner_checkpoint() {
     let disk = emptied();
     disk.replace(Path::new(CHECKPOINT), b"0\n2\nt 0 2\nother 0 7\n").expect("a write");
     let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);

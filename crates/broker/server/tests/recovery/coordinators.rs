@@ -1,4 +1,4 @@
-//! Requests that reach a coordinator before its own thread has followed a change of the metadata.
+//! Requests that reach a coordinator before its thread has applied a metadata change.
 
 use super::{Driven, format};
 use partition_log::FaultyMemDisk;
@@ -9,7 +9,7 @@ use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRe
 use std::sync::Arc;
 
 impl Driven {
-    /// Commits `offset` of the first partition of topic `t` for group `g`.
+    /// Commits `offset` for the first partition of topic `t` in group `g`.
     fn commit_offset(&mut self, offset: i64) {
         let partitions = vec![OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
         let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
@@ -17,7 +17,7 @@ impl Driven {
         assert_eq!(self.ask(8, &request, |response| response.topics[0].partitions[0].error_code), 0);
     }
 
-    /// The offset that group `g` has committed there; -1 for none.
+    /// Returns group `g`'s committed offset for that partition, or -1 if there is none.
     fn committed_offset(&mut self) -> i64 {
         let topic = OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
         let request = OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
@@ -26,7 +26,7 @@ impl Driven {
 }
 
 #[tokio::test]
-async fn a_request_does_not_overtake_a_change_of_topics_that_was_confirmed_before_it() {
+async fn coordinator_request_sees_earlier_acknowledged_topic_changes() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let mut driven = Driven::start(Arc::new(disk), &["/d1"]);
@@ -36,7 +36,7 @@ async fn a_request_does_not_overtake_a_change_of_topics_that_was_confirmed_befor
     driven.commit_offset(5);
     assert_eq!(driven.committed_offset(), 5);
 
-    // From here on the coordinators' thread does not run.
+    // From here on, the coordinator thread does not run.
     driven.delete("t");
     driven.create("t", 1);
     assert_eq!(driven.committed_offset(), -1, "a consumer would skip five records of the new topic");

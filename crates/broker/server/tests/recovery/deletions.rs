@@ -1,5 +1,5 @@
-//! Deleted records and topics give their disk space back: after `file.delete.delay.ms` their files are removed, and no
-//! descriptor of them is left, even if a consumer was reading them. And a producer is remembered by the node's clock.
+//! Deleting records and topics frees disk space: after `file.delete.delay.ms` their files are removed and no descriptor
+//! stays open, even if a consumer was reading them. Also tests that producer state expires by the node's clock.
 
 use super::*;
 use network::{Outgoing, SendFile};
@@ -9,10 +9,10 @@ use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic
 use std::sync::Weak;
 
 const DELAY_MS: u64 = 5_000;
-/// Bytes that a record has: an answer that holds one is sent from the file.
+/// Record size in bytes. Large enough that a response containing one is sent from the file.
 const RECORD: usize = 20_000;
 
-/// A disk that knows which files are open.
+/// A disk that tracks open files.
 #[derive(Debug)]
 struct Watched {
     inner: FaultyMemDisk,
@@ -42,14 +42,14 @@ impl Watched {
         Arc::new(Watched { inner, opened: Mutex::default(), is_full: AtomicBool::new(false) })
     }
 
-    /// Files of the partition that are open.
+    /// Returns the number of open files in the partition.
     fn open_of(&self, partition: &str) -> usize {
         let folder = Path::new("/d1").join(partition);
         let opened = self.opened.lock().expect("the files");
         opened.iter().filter(|(path, file)| path.starts_with(&folder) && file.strong_count() > 0).count()
     }
 
-    /// Names that wait for their removal, in the log dir and in the partition's folder.
+    /// Returns the number of entries pending deletion in the log directory and the partition's directory.
     fn waiting(&self, partition: &str) -> usize {
         let names = |folder: &Path| self.inner.names(folder).unwrap_or_default();
         let all = names(Path::new("/d1")).into_iter().chain(names(&Path::new("/d1").join(partition)));
@@ -57,7 +57,7 @@ impl Watched {
     }
 }
 
-/// A node whose segments are bounded as they really are, with a topic of four segments in partition 0.
+/// Starts a node that bounds its open segments as in production, with a topic that has four segments in partition 0.
 fn with_segments(disk: &Arc<Watched>) -> Driven {
     let bounded = BoundedDisk::new(Arc::clone(disk) as Arc<dyn Disk>, 1_000);
     let mut driven = Driven::start(Arc::new(bounded), &["/d1"]);
@@ -77,7 +77,7 @@ fn with_segments(disk: &Arc<Watched>) -> Driven {
     driven
 }
 
-/// Produces a record; its error code and offset.
+/// Produces a record and returns its error code and offset.
 pub(super) fn send(driven: &mut Driven, producer_id: i64, base_sequence: i32, dated: i64) -> (i16, i64) {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: types::ProducerId(producer_id),
@@ -95,7 +95,7 @@ pub(super) fn send(driven: &mut Driven, producer_id: i64, base_sequence: i32, da
     })
 }
 
-/// An answer to a Fetch that is not sent yet: as of a consumer that reads slowly.
+/// Returns an unsent Fetch response, simulating a slow consumer.
 fn fetch(driven: &mut Driven, fetch_offset: i64) -> Outgoing {
     let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
@@ -111,7 +111,7 @@ fn can_be_read(file: &dyn SendFile) -> bool {
 }
 
 #[tokio::test]
-async fn a_deleted_topic_leaves_the_disk_after_its_delay_whoever_reads_it() {
+async fn deleted_topic_is_removed_after_delay_despite_readers() {
     let disk = Watched::new();
     let mut driven = with_segments(&disk);
     let slow = fetch(&mut driven, 0);
@@ -125,7 +125,7 @@ async fn a_deleted_topic_leaves_the_disk_after_its_delay_whoever_reads_it() {
 }
 
 #[tokio::test]
-async fn deleted_records_leave_the_disk_after_the_delay() {
+async fn deleted_records_are_removed_after_the_delay() {
     let disk = Watched::new();
     let mut driven = with_segments(&disk);
     let (end, open) = (driven.ends("t")[0].1, disk.open_of("t-0"));
@@ -135,14 +135,15 @@ async fn deleted_records_leave_the_disk_after_the_delay() {
     driven.wait(DELAY_MS);
     assert_eq!((disk.waiting("t-0"), can_be_read(&*slow.files[0].file)), (0, false));
     assert!(disk.open_of("t-0") < open && disk.open_of("t-0") <= 1);
-    // All that is left was deleted, too.
+    // Delete all remaining records too.
     assert!(driven.delete_records("t", end).is_ready());
     assert_eq!(send(&mut driven, -1, -1, 0), (0, end));
 }
 
-/// Where the node refuses producers and advises to delete, nobody shall wait a minute for what that gives back.
+/// When a full disk makes the node reject producers and advise deletion, the space must be freed without the usual
+/// delay.
 #[tokio::test]
-async fn on_a_full_disk_what_nobody_reads_is_removed_at_once() {
+async fn full_disk_removes_unread_deleted_files_immediately() {
     let disk = Watched::new();
     let mut driven = with_segments(&disk);
     let slow = fetch(&mut driven, 0);
@@ -156,9 +157,9 @@ async fn on_a_full_disk_what_nobody_reads_is_removed_at_once() {
     assert_eq!((disk.waiting("t-0"), disk.open_of("t-0")), (0, 0));
 }
 
-/// Kafka forgets a producer by the time in its records, at the next housekeeping: then the retry is appended once more.
+/// Kafka expires a producer by its records' timestamps at the next cleanup, so the retry is appended again.
 #[tokio::test]
-async fn a_retry_of_old_records_is_appended_once_however_often_housekeeping_ran() {
+async fn retry_with_old_timestamps_is_deduplicated_after_housekeeping() {
     let disk = Watched::new();
     let mut driven = with_segments(&disk);
     let day = 86_400_000;

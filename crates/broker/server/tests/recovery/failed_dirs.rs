@@ -1,4 +1,4 @@
-//! Log dirs that fail, at the start or later, while the others go on.
+//! Log directories that fail at startup or later, while the others keep serving.
 
 use super::*;
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
@@ -6,11 +6,12 @@ use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic
 use thalweg_server::StartError;
 
 const DIRS: [&str; 2] = ["/d1", "/d2"];
-/// Partitions of the topic `t`, over both log dirs.
+/// Number of partitions of topic `t`, spread over both log directories.
 const PARTITIONS: i32 = 8;
 const LEADER_NOT_AVAILABLE: i16 = 5;
 
-/// A node with two log dirs and a record in each partition of `t`, and which partitions are in the second one.
+/// Starts a node with two log directories and one record in each partition of `t`. Also returns which partitions are in
+/// the second directory.
 fn with_two_dirs(disk: &FaultyMemDisk) -> (Driven, Vec<bool>) {
     format(disk, &DIRS);
     let mut driven = Driven::start(Arc::new(disk.clone()), &DIRS);
@@ -32,7 +33,7 @@ pub(super) fn stop(driven: Driven) {
     node.stop().expect("a clean stop");
 }
 
-/// The error code of each log dir.
+/// Returns the error code of each log directory.
 fn dir_codes(driven: &mut Driven) -> Vec<(String, i16)> {
     let request = DescribeLogDirsRequest { topics: None, ..DescribeLogDirsRequest::default() };
     driven.ask(4, &request, |response| {
@@ -40,7 +41,7 @@ fn dir_codes(driven: &mut Driven) -> Vec<(String, i16)> {
     })
 }
 
-/// Error code, leader, ISR and offline replicas of each partition, as clients are told.
+/// Returns the error code, leader, ISR and offline replicas of each partition from a Metadata response.
 fn told(driven: &mut Driven, topic: &str) -> Vec<(i16, i32, Vec<i32>, Vec<i32>)> {
     let name = Some(topic.to_owned().into());
     let topics = Some(vec![MetadataRequestTopic { name, ..MetadataRequestTopic::default() }]);
@@ -52,7 +53,8 @@ fn told(driven: &mut Driven, topic: &str) -> Vec<(i16, i32, Vec<i32>, Vec<i32>)>
     })
 }
 
-/// The metadata that clients get when some partitions are offline. As in Kafka, the last replica in sync stays so.
+/// Returns the expected metadata when some partitions are offline. As in Kafka, the last in-sync replica stays in the
+/// ISR.
 fn with_lost(lost: &[bool]) -> Vec<(i16, i32, Vec<i32>, Vec<i32>)> {
     let of = |is_lost: &bool| match is_lost {
         true => (LEADER_NOT_AVAILABLE, -1, vec![1], vec![1]),
@@ -61,7 +63,7 @@ fn with_lost(lost: &[bool]) -> Vec<(i16, i32, Vec<i32>, Vec<i32>)> {
     lost.iter().map(of).collect()
 }
 
-/// The fault of the second log dir.
+/// A fault to inject into a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Damage {
     IdentityUnreadable,
@@ -78,7 +80,7 @@ impl Damage {
         Damage::WriteAheadUnreadable,
     ];
 
-    /// Damages a log dir; a disk on which that is so, and what puts it right again.
+    /// Damages a log directory. Returns the faulty disk and a function that repairs the damage.
     fn strike(self, disk: &FaultyMemDisk, dir: &str) -> (Arc<OwnDisk>, impl FnOnce() + use<>) {
         let own = own_disk(disk, "");
         let path = Path::new(dir).join(match self {
@@ -104,9 +106,9 @@ impl Damage {
     }
 }
 
-/// As when a disk is unmounted under the node: what it wrote into the folder beneath would be hidden by the next mount.
+/// Simulates a disk unmounted under the node. Anything written to the mount point would be hidden by the next mount.
 #[tokio::test]
-async fn a_log_dir_that_is_no_longer_there_goes_offline_and_nothing_is_made_in_its_place() {
+async fn vanished_log_dir_goes_offline_and_is_not_recreated() {
     let disk = FaultyMemDisk::new(1);
     let (mut driven, on_second) = with_two_dirs(&disk);
     disk.remove_file(Path::new("/d2/meta.properties")).expect("a removal");
@@ -121,7 +123,7 @@ async fn a_log_dir_that_is_no_longer_there_goes_offline_and_nothing_is_made_in_i
 }
 
 #[tokio::test]
-async fn a_log_dir_that_fails_at_the_start_is_offline_and_the_others_are_served() {
+async fn log_dir_failing_at_startup_is_offline_and_others_are_served() {
     for (damage, clean) in Damage::ALL.into_iter().flat_map(|damage| [(damage, false), (damage, true)]) {
         if damage == Damage::WriteAheadUnreadable && clean {
             continue;
@@ -163,7 +165,7 @@ async fn a_log_dir_that_fails_at_the_start_is_offline_and_the_others_are_served(
 }
 
 #[tokio::test]
-async fn the_partitions_of_a_log_dir_that_fails_have_no_leader_until_it_is_back() {
+async fn partitions_of_failed_log_dir_have_no_leader_until_it_returns() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &DIRS);
     let own = own_disk(&disk, "");
@@ -175,7 +177,7 @@ async fn the_partitions_of_a_log_dir_that_fails_have_no_leader_until_it_is_back(
     let on_second: Vec<bool> = (0..PARTITIONS).map(|index| is_in(&disk, "/d2", "t", index)).collect();
     let expected: Vec<i16> = on_second.iter().map(|second| if *second { STORAGE_ERROR } else { 0 }).collect();
     assert_eq!(driven.produce("t", PARTITIONS, -1), expected);
-    // The controller is told at the next turn of housekeeping, not only with the next heartbeat.
+    // The controller is notified on the next housekeeping tick, without waiting for the next heartbeat.
     driven.wait(1);
     assert_eq!(told(&mut driven, "t"), with_lost(&on_second));
     assert_eq!(driven.produce("t", PARTITIONS, -1), expected, "why there is no leader is said");
@@ -190,7 +192,7 @@ fn start(disk: Arc<dyn Disk>, dirs: &[&str]) -> Result<SteppedNode, StartError> 
 }
 
 #[tokio::test]
-async fn a_node_does_not_start_without_its_metadata_dir() {
+async fn node_does_not_start_without_its_metadata_dir() {
     for damage in Damage::ALL {
         let disk = FaultyMemDisk::new(1);
         drop(with_two_dirs(&disk));
@@ -204,7 +206,7 @@ async fn a_node_does_not_start_without_its_metadata_dir() {
 }
 
 #[test]
-fn a_dir_that_is_not_formatted_or_another_nodes_or_in_use_is_a_mistake_and_no_failure() {
+fn unformatted_foreign_or_locked_log_dir_prevents_startup() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &DIRS);
     let store = |cluster_id: &str, node_id: i32| {
@@ -225,7 +227,7 @@ fn a_dir_that_is_not_formatted_or_another_nodes_or_in_use_is_a_mistake_and_no_fa
 }
 
 #[test]
-fn healthz_and_the_metrics_tell_of_a_log_dir_that_failed_at_the_start() {
+fn healthz_and_metrics_report_log_dir_that_failed_at_startup() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &DIRS);
     let (own, _) = Damage::IdentityUnreadable.strike(&disk, "/d2");

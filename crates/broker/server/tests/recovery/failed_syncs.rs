@@ -1,6 +1,6 @@
-//! A sync that failed, beside syncs that would succeed without the lost bytes (R25): by another descriptor, of another
-//! kind, or by another thread. The disk behaves as Linux: an error is told once, and what it was about is then taken
-//! for written.
+//! After a sync fails, no other sync may count as making the lost bytes durable, whether it uses another descriptor,
+//! another kind of sync or another thread. The disk behaves like Linux: it reports an error once and then treats the
+//! affected pages as written.
 
 use super::{DEADLINE, Driven, ManualClock, config, environment, format};
 use network::Reply;
@@ -27,14 +27,14 @@ fn driven(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> Driven {
     Driven { node, connection, clock }
 }
 
-/// The end of `t-0` after a power cut.
+/// Returns the log end offset of `t-0` after a power loss.
 fn end_after_a_cut(disk: &FaultyMemDisk) -> Option<i64> {
     driven(&disk.crash(), &[]).ends("t").first().map(|(_, end)| *end)
 }
 
 #[tokio::test]
-async fn r25_what_only_the_write_ahead_file_held_survives_a_round_that_fails_beside_a_flush() {
-    // With and without a flush before the file's space is given back.
+async fn wal_only_records_survive_a_failed_commit_during_a_flush() {
+    // With and without a flush before the write-ahead log's space is reclaimed.
     for flush_interval in ["60000000", "5000"] {
         for seed in 0..20 {
             let disk = FaultyMemDisk::new(seed);
@@ -47,7 +47,7 @@ async fn r25_what_only_the_write_ahead_file_held_survives_a_round_that_fails_bes
             assert!(driven.node.begin_commit(0));
             disk.inject(DiskFault::Sync, 0);
             driven.node.sync_commit(0);
-            // The flusher's thread gets a turn before the committer has told anyone.
+            // The flusher runs before the committer has reported the failure.
             driven.node.housekeep();
             driven.node.finish_commit(0);
             driven.node.publish();
@@ -60,7 +60,7 @@ async fn r25_what_only_the_write_ahead_file_held_survives_a_round_that_fails_bes
 }
 
 #[tokio::test]
-async fn r25_a_round_that_was_begun_when_a_flush_failed_confirms_nothing() {
+async fn commit_in_progress_during_failed_flush_acknowledges_nothing() {
     let mut shown = 0;
     for seed in 0..40 {
         let disk = FaultyMemDisk::new(seed);
@@ -87,7 +87,7 @@ async fn r25_a_round_that_was_begun_when_a_flush_failed_confirms_nothing() {
 }
 
 #[tokio::test]
-async fn r25_a_flush_of_the_metadata_log_beside_a_round_that_fails_leaves_a_log_that_opens() {
+async fn metadata_log_opens_after_flush_during_a_failed_commit() {
     for seed in 0..40 {
         let disk = FaultyMemDisk::new(seed);
         format(&disk, &["/d1"]);
@@ -115,7 +115,7 @@ async fn r25_a_flush_of_the_metadata_log_beside_a_round_that_fails_leaves_a_log_
     }
 }
 
-/// A disk on which the flusher's syncs of the file system wait, and then fail.
+/// A disk on which the flusher's file system syncs block and then fail.
 #[derive(Debug)]
 struct SlowFlush {
     inner: FaultyMemDisk,
@@ -126,10 +126,10 @@ struct SlowFlush {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flush {
     Free,
-    /// The next one waits.
+    /// The next sync will block.
     Armed,
     Waits,
-    /// It goes on, and fails.
+    /// The blocked sync resumes and fails.
     Fails,
 }
 
@@ -177,7 +177,7 @@ fn ask<R: Request + Encode, T>(
     read(R::Response::decode(&mut reader, version).expect("a response"))
 }
 
-/// Whether this process has a thread of this name, with a deadline for its end.
+/// Returns whether this process still has a thread with this name after `deadline`.
 fn outlives(name: &str, deadline: Duration) -> bool {
     let until = Instant::now() + deadline;
     let is_there = || {
@@ -195,7 +195,7 @@ fn outlives(name: &str, deadline: Duration) -> bool {
 }
 
 #[test]
-fn r25_a_flush_that_fails_while_the_node_stops_leaves_no_marker_of_a_clean_stop() {
+fn failed_flush_during_shutdown_leaves_no_clean_shutdown_marker() {
     let disk = FaultyMemDisk::new(3);
     format(&disk, &["/d1"]);
     let own = Arc::new(SlowFlush { inner: disk.clone(), state: Mutex::new(Flush::Free), told: Condvar::new() });
@@ -223,7 +223,7 @@ fn r25_a_flush_that_fails_while_the_node_stops_leaves_no_marker_of_a_clean_stop(
     own.wait_for(Flush::Waits);
     let stopped = std::thread::scope(|scope| {
         let stopping = scope.spawn(|| node.shutdown());
-        // A committer that ends before the flusher leaves nobody to tell of what fails there.
+        // If the committer exited before the flusher, nothing would report a failed flush.
         let outlives = outlives("committer-0", Duration::from_secs(2));
         own.set(Flush::Fails);
         (outlives, stopping.join().expect("the stop"))

@@ -1,4 +1,4 @@
-//! A voter that follows a scripted leader of the metadata quorum, and crashes.
+//! A voter that follows a scripted metadata quorum leader, and crashes.
 
 use super::{CLUSTER_ID, ManualClock, directory_id, environment};
 use config::{NodeConfig, Properties};
@@ -25,14 +25,14 @@ use types::{LeaderEpoch, Offset, Timestamp};
 
 const LEADER: i32 = 2;
 
-/// The leader of the newest epoch in its log.
+/// A scripted leader for the newest epoch in its log.
 #[derive(Debug, Default)]
 struct Leader {
     log: Mutex<Vec<u8>>,
     high_watermark: AtomicI64,
-    /// The epoch and the offset of each fetch.
+    /// The epoch and offset of each fetch received.
     asked: Mutex<Vec<(i32, i64)>>,
-    /// Whether each heartbeat wanted to stop.
+    /// Whether each heartbeat requested shutdown.
     heartbeats: Mutex<Vec<bool>>,
 }
 
@@ -47,7 +47,7 @@ fn batch(epoch: i32, from: i64, to: i64) -> Vec<u8> {
 }
 
 impl Leader {
-    /// Replaces the log: batches of an epoch, from an offset to another.
+    /// Replaces the log with batches given as (epoch, start offset, end offset).
     fn write(&self, batches: &[(i32, i64, i64)], high_watermark: i64) {
         *self.log.lock().expect("the log") =
             batches.iter().flat_map(|(epoch, from, to)| batch(*epoch, *from, *to)).collect();
@@ -172,7 +172,7 @@ fn start(disk: &FaultyMemDisk, leader: &Arc<impl Peers + 'static>, clock: &Arc<M
     SteppedNode::start(config, &environment).expect("the node starts")
 }
 
-/// Lets the quorum go on, and its log be synced, until the node has asked for what follows `offset`.
+/// Runs the quorum and syncs its log until the node fetches at `offset`. Returns that fetch's last fetched epoch.
 fn follow(node: &mut SteppedNode, leader: &Leader, clock: &ManualClock, offset: i64) -> i32 {
     for _ in 0..2_000 {
         let asked = leader.asked.lock().expect("the fetches").last().copied();
@@ -189,7 +189,7 @@ fn follow(node: &mut SteppedNode, leader: &Leader, clock: &ManualClock, offset: 
     panic!("the node does not get to offset {offset}: {:?}", leader.asked.lock().expect("the fetches").last());
 }
 
-/// A disk with a formatted log dir of node 1.
+/// Returns a disk with a formatted log directory for node 1.
 fn formatted() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d1")).expect("a folder");
@@ -201,10 +201,10 @@ fn formatted() -> FaultyMemDisk {
     disk
 }
 
-/// Seen beside controllers of Apache Kafka, which let a broker serve again that they had fenced for its stop: the
-/// process was gone before its session was over.
+/// Apache Kafka controllers unfence a broker that heartbeats after being fenced for shutdown. Its process was then gone
+/// before its session expired.
 #[tokio::test]
-async fn a_broker_that_may_stop_says_nothing_more() {
+async fn broker_stops_heartbeating_once_allowed_to_shut_down() {
     let (disk, leader, clock) = (formatted(), Arc::new(Leader::default()), Arc::new(ManualClock::default()));
     leader.write(&[(1, 0, 9)], 9);
     let mut node = start(&disk, &leader, &clock);
@@ -227,15 +227,15 @@ async fn a_broker_that_may_stop_says_nothing_more() {
     assert_eq!(heartbeats.last(), Some(&true));
 }
 
-/// A voter that has lost the epochs of its last records is told to cut them, or as a leader tells others to.
+/// A voter that has lost the epochs of its last records is told to truncate them or, as leader, makes others truncate.
 #[tokio::test]
-async fn r04_a_voter_knows_the_epochs_of_what_it_got_in_the_place_of_records_that_it_cut() {
+async fn voter_keeps_epochs_of_records_fetched_after_truncation() {
     let disk = formatted();
     let (leader, clock) = (Arc::new(Leader::default()), Arc::new(ManualClock::default()));
     leader.write(&[(1, 0, 4), (1, 4, 9)], 4);
     let mut node = start(&disk, &leader, &clock);
     assert_eq!(follow(&mut node, &leader, &clock, 9), 1);
-    // The checkpoint says that all of it is on disk.
+    // The checkpoint now marks the whole log as flushed.
     clock.advance(5_000);
     node.housekeep();
     leader.write(&[(1, 0, 4), (3, 4, 12)], 12);
@@ -247,9 +247,9 @@ async fn r04_a_voter_knows_the_epochs_of_what_it_got_in_the_place_of_records_tha
     assert_eq!(follow(&mut node, &leader, &clock, 12), 3, "its last record is of epoch 3");
 }
 
-/// A leader that writes its own records after it has resigned takes them for fetched ones, and applies them twice.
+/// A leader that writes its own records after resigning treats them as fetched, and applies them twice.
 #[tokio::test]
-async fn a_leader_writes_its_deferred_records_before_it_resigns() {
+async fn leader_writes_deferred_records_before_resigning() {
     let clock = Arc::new(ManualClock::default());
     let mut node = start(&formatted(), &Arc::new(Electors), &clock);
     let is_elected = (0..2_000).any(|_| {
@@ -259,7 +259,7 @@ async fn a_leader_writes_its_deferred_records_before_it_resigns() {
     });
     assert!(is_elected);
     let before = node.quorum().log_end;
-    // The heartbeat thread registers the broker. Only the quorum's thread would write that record.
+    // The heartbeat thread registers the broker. Only the quorum thread would write that record.
     node.housekeep();
     assert_eq!(node.quorum().log_end, before);
     node.resign();

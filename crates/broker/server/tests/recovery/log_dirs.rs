@@ -1,4 +1,4 @@
-//! Log dirs that come and go, and folders of one name in several of them.
+//! Log directories that are added and removed, and same-named partition directories in several of them.
 
 use super::{CLUSTER_ID, Driven, ManualClock, STORAGE_ERROR, config, directory_id, environment, format, format_with};
 use partition_log::{Disk, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode};
@@ -13,14 +13,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use thalweg_server::{Environment, SteppedNode};
 use types::Uuid;
 
-/// Where the metadata log is, in every order of the log dirs.
+/// Pins the metadata log directory, whatever the order of `log.dirs`.
 const METADATA_DIR: (&str, &str) = ("metadata.log.dir", "/d1");
 
 fn start(disk: &FaultyMemDisk, dirs: &[&str]) -> Driven {
     start_seeded(disk, dirs, 5)
 }
 
-/// A start with a seed of its own makes topics whose ids no earlier start gave.
+/// Starts a node with the given seed. A new seed yields topic IDs that no earlier start used.
 fn start_seeded(disk: &FaultyMemDisk, dirs: &[&str], seed: u64) -> Driven {
     let clock = Arc::new(ManualClock::default());
     let environment = Environment { seed, ..environment(Arc::new(disk.clone()), &clock) };
@@ -33,12 +33,12 @@ fn is_there(disk: &FaultyMemDisk, folder: &str) -> bool {
     disk.list(Path::new(folder)).is_ok()
 }
 
-/// Which partitions of `t` are in `dir`.
+/// Returns which partitions of `t` are in `dir`.
 fn of_t_in(disk: &FaultyMemDisk, dir: &str, partitions: i32) -> Vec<bool> {
     (0..partitions).map(|index| is_there(disk, &format!("{dir}/t-{index}"))).collect()
 }
 
-/// How many replicas of each partition of `t` the metadata calls offline.
+/// Returns the number of offline replicas that Metadata reports for each partition of `t`.
 fn offline_replicas(driven: &mut Driven) -> Vec<usize> {
     let topic = MetadataRequestTopic { name: Some("t".into()), ..MetadataRequestTopic::default() };
     let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
@@ -49,12 +49,12 @@ fn offline_replicas(driven: &mut Driven) -> Vec<usize> {
     })
 }
 
-/// Copies a folder with its files.
+/// Copies a directory and its files.
 fn copy(disk: &FaultyMemDisk, from: &str, to: &str) {
     copy_to(disk, from, disk, to);
 }
 
-/// Copies a folder with its files to another disk.
+/// Copies a directory and its files to another disk.
 fn copy_to(disk: &FaultyMemDisk, from: &str, other: &FaultyMemDisk, to: &str) {
     other.create_dir(Path::new(to)).expect("a folder");
     for entry in disk.list(Path::new(from)).expect("a list") {
@@ -65,8 +65,8 @@ fn copy_to(disk: &FaultyMemDisk, from: &str, other: &FaultyMemDisk, to: &str) {
     other.sync_filesystem(Path::new("/")).expect("a sync");
 }
 
-/// A topic of four partitions in two log dirs, each with five records that were confirmed; and which of them are in the
-/// second.
+/// Creates a topic with four partitions across two log directories, each with five acknowledged records. Also returns
+/// which partitions are in the second directory.
 fn four_partitions(disk: &FaultyMemDisk) -> (Driven, Vec<bool>) {
     format(disk, &["/d1", "/d2"]);
     let mut driven = start(disk, &["/d1", "/d2"]);
@@ -77,9 +77,9 @@ fn four_partitions(disk: &FaultyMemDisk) -> (Driven, Vec<bool>) {
     (driven, in_second)
 }
 
-/// A request to another node that is under way may hold on to this one a moment longer than its threads do.
+/// An in-flight request to another node may hold a reference to this node slightly longer than its threads run.
 #[tokio::test]
-async fn a_node_that_has_ended_leaves_its_log_dirs_to_the_next_whoever_still_holds_it() {
+async fn stopped_node_releases_log_dirs_while_still_referenced() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let Driven { node, connection: still_held, .. } = start(&disk, &["/d1"]);
@@ -91,7 +91,7 @@ async fn a_node_that_has_ended_leaves_its_log_dirs_to_the_next_whoever_still_hol
 }
 
 #[tokio::test]
-async fn partitions_of_a_log_dir_that_is_left_out_are_offline_and_come_back_with_it() {
+async fn partitions_of_omitted_log_dir_are_offline_until_it_returns() {
     for the_controller_was_told in [true, false] {
         let disk = FaultyMemDisk::new(1);
         let (mut driven, in_second) = four_partitions(&disk);
@@ -101,7 +101,7 @@ async fn partitions_of_a_log_dir_that_is_left_out_are_offline_and_come_back_with
         drop(driven);
         let mut disk = disk.crash();
         let expected: Vec<i16> = in_second.iter().map(|second| if *second { STORAGE_ERROR } else { 0 }).collect();
-        // The second start without it knows no more of the dir than the metadata does.
+        // On the second start without the directory, only the metadata refers to it.
         for _ in 0..2 {
             let mut driven = start_seeded(&disk, &["/d1"], 6);
             assert_eq!(driven.produce("t", 4, -1), expected, "not made anew: told before {the_controller_was_told}");
@@ -126,7 +126,7 @@ async fn partitions_of_a_log_dir_that_is_left_out_are_offline_and_come_back_with
 }
 
 #[tokio::test]
-async fn a_topic_whose_log_dir_is_left_out_can_be_deleted_and_made_again_r30() {
+async fn topic_in_omitted_log_dir_can_be_deleted_and_recreated() {
     let disk = FaultyMemDisk::new(1);
     let (mut driven, in_second) = four_partitions(&disk);
     driven.wait(2_000);
@@ -148,7 +148,7 @@ async fn a_topic_whose_log_dir_is_left_out_can_be_deleted_and_made_again_r30() {
     }
 }
 
-/// A disk that renames no folder of partition 0 of `t`, as long as that is so.
+/// A disk that fails to rename the directory of `t-0` while `fails` is set.
 #[derive(Debug)]
 struct NoRename {
     inner: FaultyMemDisk,
@@ -168,7 +168,7 @@ impl DiskWrapper for NoRename {
 }
 
 #[tokio::test]
-async fn of_folders_of_one_name_in_two_log_dirs_the_topics_own_is_taken_r30() {
+async fn same_named_directories_are_resolved_by_topic_id() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let own = Arc::new(NoRename { inner: disk.clone(), fails: AtomicBool::new(true) });
@@ -192,7 +192,7 @@ async fn of_folders_of_one_name_in_two_log_dirs_the_topics_own_is_taken_r30() {
 }
 
 #[tokio::test]
-async fn two_folders_of_one_partition_are_refused_before_anything_is_touched() {
+async fn duplicate_partition_directories_fail_startup_without_changes() {
     let disk = FaultyMemDisk::new(1);
     let (driven, in_second) = four_partitions(&disk);
     let Driven { node, connection, .. } = driven;
@@ -211,7 +211,7 @@ async fn two_folders_of_one_partition_are_refused_before_anything_is_touched() {
 }
 
 #[tokio::test]
-async fn a_folder_that_was_moved_to_another_log_dir_is_found_and_the_metadata_follows() {
+async fn manually_moved_partition_is_found_and_metadata_is_updated() {
     let disk = FaultyMemDisk::new(1);
     let (mut driven, in_second) = four_partitions(&disk);
     driven.wait(2_000);
@@ -230,7 +230,7 @@ async fn a_folder_that_was_moved_to_another_log_dir_is_found_and_the_metadata_fo
 }
 
 #[tokio::test]
-async fn a_log_dir_that_is_emptied_and_formatted_anew_gets_none_of_its_partitions_back() {
+async fn reformatted_log_dir_does_not_recreate_its_partitions() {
     let disk = FaultyMemDisk::new(1);
     let (mut driven, in_second) = four_partitions(&disk);
     driven.wait(2_000);
@@ -246,7 +246,7 @@ async fn a_log_dir_that_is_emptied_and_formatted_anew_gets_none_of_its_partition
 }
 
 #[tokio::test]
-async fn a_deleted_topics_folder_that_cannot_be_renamed_takes_its_log_dir_offline_r21() {
+async fn failed_rename_of_deleted_partition_takes_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let own = Arc::new(NoRename { inner: disk.clone(), fails: AtomicBool::new(true) });
@@ -263,7 +263,7 @@ async fn a_deleted_topics_folder_that_cannot_be_renamed_takes_its_log_dir_offlin
 }
 
 #[tokio::test]
-async fn a_folder_that_is_in_the_way_of_a_new_partition_is_put_aside_r30() {
+async fn directory_blocking_a_new_partition_is_marked_stray() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
     let mut driven = start(&disk, &["/d1"]);
@@ -279,7 +279,7 @@ async fn a_folder_that_is_in_the_way_of_a_new_partition_is_put_aside_r30() {
     assert_eq!(disk.file_len(&log).ok(), disk.file_len(Path::new("/d1/x-0/00000000000000000000.log")).ok());
 }
 
-/// A disk on which no folder of a partition of `t` can be made, as long as that is so.
+/// A disk that fails to create the directories of `t-0` and `t-1`.
 #[derive(Debug)]
 struct NoFolder(FaultyMemDisk);
 
@@ -294,7 +294,7 @@ impl DiskWrapper for NoFolder {
 }
 
 #[tokio::test]
-async fn a_partition_that_cannot_be_made_takes_its_log_dir_offline_r21() {
+async fn failed_partition_creation_takes_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut driven = Driven::start(Arc::new(NoFolder(disk.clone())), &["/d1", "/d2"]);
@@ -307,7 +307,7 @@ async fn a_partition_that_cannot_be_made_takes_its_log_dir_offline_r21() {
 }
 
 #[tokio::test]
-async fn a_partition_that_was_never_made_is_made_in_its_log_dir_once_that_is_back() {
+async fn uncreated_partition_is_created_when_its_log_dir_returns() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut driven = Driven::start(Arc::new(NoFolder(disk.clone())), &["/d1", "/d2"]);
@@ -330,15 +330,15 @@ async fn a_partition_that_was_never_made_is_made_in_its_log_dir_once_that_is_bac
     }
 }
 
-/// Found by the simulator: a clean stop gives each partition a new leader epoch, which was taken for a move.
+/// Found by the simulator: a clean shutdown bumps each partition's leader epoch, which was mistaken for a move.
 #[tokio::test]
-async fn a_partition_that_was_never_made_is_not_lost_for_a_new_leader_epoch() {
+async fn uncreated_partition_is_not_lost_after_a_leader_epoch_bump() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut driven = start(&disk, &["/d1", "/d2"]);
     driven.create("t", 2);
     super::failed_dirs::stop(driven);
-    // As if the topic was decided while the node stopped, too late for its folders.
+    // Simulate a topic that was committed during shutdown, too late to create its directories.
     let in_second = of_t_in(&disk, "/d2", 2);
     for (index, is_second) in in_second.iter().enumerate() {
         let folder = format!("/d{}/t-{index}", 1 + usize::from(*is_second));
@@ -352,9 +352,10 @@ async fn a_partition_that_was_never_made_is_not_lost_for_a_new_leader_epoch() {
     assert_eq!(driven.produce("t", 2, -1), [0; 2]);
 }
 
-/// Found by the simulator: the partitions were left in no log dir, so a start without one of them called them lost.
+/// Found by the simulator: the partitions were assigned to no log directory, so a start without one directory marked
+/// them lost.
 #[tokio::test]
-async fn a_partition_that_is_decided_while_all_log_dirs_are_offline_waits_for_one_of_them() {
+async fn partition_created_while_all_log_dirs_are_offline_waits_for_one() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut driven = Driven::start(Arc::new(NoFolder(disk.clone())), &["/d1", "/d2"]);
@@ -370,7 +371,7 @@ async fn a_partition_that_is_decided_while_all_log_dirs_are_offline_waits_for_on
 }
 
 #[tokio::test]
-async fn partitions_that_are_decided_at_the_same_time_are_spread_over_the_log_dirs() {
+async fn concurrently_created_partitions_are_spread_over_log_dirs() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut driven = start(&disk, &["/d1", "/d2"]);
@@ -382,8 +383,8 @@ async fn partitions_that_are_decided_at_the_same_time_are_spread_over_the_log_di
     drop(begun);
 }
 
-/// Two log dirs and a topic of two partitions, as a controller leaves them that waits for the broker to say where it
-/// has put them (KIP-858).
+/// Returns a disk with two log directories and a two-partition topic whose directories are unassigned, as a controller
+/// leaves them until the broker reports its placement (KIP-858).
 fn unassigned() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     let topic_id = Uuid(1 << 100);
@@ -408,7 +409,7 @@ fn unassigned() -> FaultyMemDisk {
 }
 
 #[tokio::test]
-async fn a_partition_that_is_in_no_log_dir_is_not_made_while_one_is_missing() {
+async fn unassigned_partition_is_not_created_while_a_log_dir_is_missing() {
     let disk = unassigned();
     let mut driven = start(&disk, &["/d1", "/d2"]);
     assert_eq!(driven.produce("t", 2, -1), [0; 2], "with all of them here it is made, as in Kafka");
@@ -437,7 +438,7 @@ async fn a_partition_that_is_in_no_log_dir_is_not_made_while_one_is_missing() {
 }
 
 #[tokio::test]
-async fn a_dir_for_the_metadata_log_alone_gets_no_partition() {
+async fn metadata_only_log_dir_gets_no_partitions() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
     let mut driven = start(&disk, &["/d2"]);

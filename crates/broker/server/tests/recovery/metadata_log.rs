@@ -1,4 +1,4 @@
-//! How long the metadata log and its snapshots are kept.
+//! Retention of the metadata log and its snapshots.
 
 use super::{Driven, ManualClock, config, environment, format};
 use partition_log::{Disk, FaultyMemDisk, offset_of_file};
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use thalweg_server::{Environment, SteppedNode};
 
 const FOLDER: &str = "/d1/__cluster_metadata-0";
-/// Topics that are made, one after the other, with seconds in between.
+/// Number of topics to create, a few seconds apart.
 const TOPICS: usize = 40;
 const BETWEEN_MS: u64 = 3_000;
-/// Snapshots and segments come often.
+/// Configs for frequent snapshots and segment rolls.
 const OFTEN: [(&str, &str); 2] =
     [("metadata.log.max.record.bytes.between.snapshots", "1500"), ("metadata.log.segment.ms", "5000")];
 
@@ -26,7 +26,7 @@ fn start(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<Driven, Str
     Ok(Driven { node, connection, clock })
 }
 
-/// A disk on which a node made all topics, one after the other, and was then cut off from power.
+/// Returns a disk on which a node created all topics in sequence and then lost power.
 fn grown(retention: &[(&str, &str)]) -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
@@ -39,7 +39,7 @@ fn grown(retention: &[(&str, &str)]) -> FaultyMemDisk {
     disk.crash()
 }
 
-/// The base offsets of the segments, the end offsets of the snapshots, and the bytes of both.
+/// Returns the segment base offsets, the snapshot end offsets, and their total size in bytes.
 fn kept(disk: &FaultyMemDisk) -> (Vec<i64>, Vec<i64>, u64) {
     let (mut segments, mut snapshots, mut bytes) = (Vec::new(), Vec::new(), 0);
     for (name, _) in disk.names(Path::new(FOLDER)).expect("a list") {
@@ -64,7 +64,7 @@ fn assert_all_topics(disk: &FaultyMemDisk, retention: &[(&str, &str)]) {
 }
 
 #[tokio::test]
-async fn without_a_limit_nothing_of_the_metadata_log_goes() {
+async fn unlimited_retention_keeps_the_whole_metadata_log() {
     let unlimited = [("metadata.max.retention.ms", "-1"), ("metadata.max.retention.bytes", "-1")];
     let disk = grown(&unlimited);
     let (segments, snapshots, _) = kept(&disk);
@@ -74,7 +74,7 @@ async fn without_a_limit_nothing_of_the_metadata_log_goes() {
 }
 
 #[tokio::test]
-async fn what_newer_snapshots_hold_goes_when_it_is_old() {
+async fn time_retention_deletes_data_covered_by_newer_snapshots() {
     let ten_seconds = [("metadata.max.retention.ms", "10000"), ("metadata.max.retention.bytes", "-1")];
     let disk = grown(&ten_seconds);
     let (segments, snapshots, _) = kept(&disk);
@@ -84,18 +84,18 @@ async fn what_newer_snapshots_hold_goes_when_it_is_old() {
 }
 
 #[tokio::test]
-async fn what_newer_snapshots_hold_goes_when_it_is_too_much() {
+async fn size_retention_deletes_data_covered_by_newer_snapshots() {
     let few_bytes = [("metadata.max.retention.ms", "-1"), ("metadata.max.retention.bytes", "20000")];
     let disk = grown(&few_bytes);
     let (segments, snapshots, bytes) = kept(&disk);
     assert!(segments[0] > 0 && segments[0] <= snapshots[0], "{snapshots:?} of {segments:?}");
-    // Records that were written after the last snapshot are counted with the next one.
+    // Records written after the last snapshot are counted only with the next one.
     assert!(bytes < 25_000, "{bytes} bytes: {segments:?} and {snapshots:?}");
     assert_all_topics(&disk, &few_bytes);
 }
 
 #[tokio::test]
-async fn a_log_whose_beginning_no_snapshot_holds_refuses_a_start() {
+async fn missing_snapshot_for_trimmed_log_prevents_startup() {
     let ten_seconds = [("metadata.max.retention.ms", "10000"), ("metadata.max.retention.bytes", "-1")];
     let disk = grown(&ten_seconds);
     for (name, _) in disk.names(Path::new(FOLDER)).expect("a list") {
@@ -107,7 +107,7 @@ async fn a_log_whose_beginning_no_snapshot_holds_refuses_a_start() {
     assert!(why.contains("no snapshot holds") && why.contains("put the .checkpoint files back"), "{why}");
 }
 
-/// Each start says how this controller is reached, as Kafka's does (KIP-919).
+/// Each start registers the controller's endpoints, as in Kafka (KIP-919).
 #[tokio::test]
 async fn each_start_registers_the_controller() {
     let disk = FaultyMemDisk::new(1);

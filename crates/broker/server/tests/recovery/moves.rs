@@ -1,4 +1,4 @@
-//! Replicas that move between the log dirs of a node, and crashes at every moment of that.
+//! Replica moves between a node's log directories, with crashes at every point.
 
 use super::deletions::send;
 use super::{Driven, config, directory_id, format};
@@ -27,7 +27,7 @@ fn ask_to_move(driven: &mut Driven, to: &'static str) -> i16 {
     driven.ask(2, &request, |response| response.results[0].partitions[0].error_code)
 }
 
-/// The folders of the partition, whatever they are called.
+/// Returns the partition's directories, including those with suffixes.
 fn folders(disk: &FaultyMemDisk) -> Vec<String> {
     let of = |dir: &&str| {
         let names = disk.list(Path::new(dir)).expect("a list").into_iter().map(|entry| entry.name);
@@ -36,7 +36,7 @@ fn folders(disk: &FaultyMemDisk) -> Vec<String> {
     DIRS.iter().flat_map(of).collect()
 }
 
-/// A topic with some deleted records, whose partition is to move to the log dir that it is not in.
+/// Creates a topic with some deleted records and requests a move of its partition to the other log directory.
 fn begin(disk: &FaultyMemDisk) -> (Driven, &'static str) {
     format(disk, &DIRS);
     let mut driven = start(disk);
@@ -51,14 +51,14 @@ fn begin(disk: &FaultyMemDisk) -> (Driven, &'static str) {
     (driven, to)
 }
 
-/// A turn of the move, and of everything else.
+/// Runs one step of the move and of all other background work.
 fn turn(driven: &mut Driven) {
     driven.node.move_replicas();
     driven.wait(25);
 }
 
 #[tokio::test]
-async fn a_replica_moves_to_another_log_dir_while_it_is_written_to() {
+async fn replica_moves_between_log_dirs_during_writes() {
     let disk = FaultyMemDisk::new(1);
     let (mut driven, to) = begin(&disk);
     driven.node.move_replicas();
@@ -79,7 +79,7 @@ async fn a_replica_moves_to_another_log_dir_while_it_is_written_to() {
     }
     assert_eq!(driven.produce("t", 1, -1), [0]);
     assert_eq!((driven.ends("t"), folders(&disk)), (vec![(2, written + 1)], vec![format!("{to}/t-0")]));
-    // And it stays there.
+    // The replica stays there after a crash.
     assert_eq!(ask_to_move(&mut driven, to), 0);
     drop(driven);
     let disk = disk.crash();
@@ -97,7 +97,7 @@ async fn a_replica_moves_to_another_log_dir_while_it_is_written_to() {
     assert_eq!(codes, [57, 57, 0, 3], "LOG_DIR_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION");
 }
 
-/// Cuts the power before the disk's operation `at` since the move began; false when the move was over before.
+/// Cuts the power before disk operation number `at` of the move. Returns false if the move finished first.
 fn cut_at(at: u64) -> bool {
     let disk = FaultyMemDisk::new(at);
     let (mut driven, to) = begin(&disk);
@@ -111,7 +111,7 @@ fn cut_at(at: u64) -> bool {
             return false;
         }
         let codes = driven.produce("t", 1, -1);
-        // Records that are confirmed after the power went do not count.
+        // Records acknowledged after the power loss do not count.
         if let Some(left) = disk.take_cut() {
             break left;
         }
@@ -125,13 +125,13 @@ fn cut_at(at: u64) -> bool {
         }
     };
     drop(driven);
-    // With the seed of the first start, the later topic would get the id of the first.
+    // With the original seed, the later topic would get the same ID as the first.
     let mut driven = Driven::start_seeded(Arc::new(left.clone()), &DIRS, 77);
     let ends = driven.ends("t");
     let is_whole = matches!(ends[..], [(2, end)] if end >= confirmed);
     assert!(is_whole, "cut at {at}: {confirmed} were confirmed, and there is {ends:?} in {:?}", folders(&left));
     assert_eq!(driven.produce("t", 1, -1), [0], "cut at {at}");
-    // A leftover copy must not count for a later topic of the same name.
+    // A leftover replica must not be mistaken for a later topic of the same name.
     driven.delete("t");
     driven.create("t", 1);
     assert_eq!(driven.produce("t", 1, -1), [0], "cut at {at}: a new topic beside {:?}", folders(&left));
@@ -139,15 +139,16 @@ fn cut_at(at: u64) -> bool {
 }
 
 #[tokio::test]
-async fn a_power_cut_at_any_moment_of_a_move_loses_nothing() {
-    // Else replies are kept waiting when one poll of the test has gone on for long.
+async fn power_loss_at_any_point_of_a_move_loses_nothing() {
+    // Disable tokio's cooperative budget, which would stall responses during this one long poll.
     let cuts = tokio::task::unconstrained(async { (0..).take_while(|at| cut_at(*at)).count() }).await;
     assert!(cuts > 50, "a move takes more operations of the disk than {cuts}");
 }
 
-/// The copy has no batch of such a producer, and its snapshots did not tell of it.
+/// Regression test: the future replica has no batch from such a producer, and its snapshots did not include the
+/// producer.
 #[tokio::test]
-async fn i12_a_crash_after_a_move_forgets_no_producer_whose_records_were_deleted() {
+async fn i12_crash_after_move_keeps_producers_with_deleted_records() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &DIRS);
     let mut driven = start(&disk);
@@ -167,7 +168,7 @@ async fn i12_a_crash_after_a_move_forgets_no_producer_whose_records_were_deleted
     assert_eq!(driven.ends("t"), [(1, 2)]);
 }
 
-/// A partition in `/d2` that has many small segments. The metadata log is in `/d1`.
+/// Creates a partition in `/d2` with many small segments. The metadata log is in `/d1`.
 fn with_many_segments(disk: &FaultyMemDisk) -> Driven {
     format(disk, &DIRS);
     let small = [("log.index.interval.bytes", "50"), ("log.index.size.max.bytes", "32")];
@@ -181,15 +182,15 @@ fn with_many_segments(disk: &FaultyMemDisk) -> Driven {
     driven
 }
 
-/// The log dir that the metadata have for the replica.
+/// Returns the log directory that the metadata assigns to the replica.
 fn assigned(driven: &Driven) -> Uuid {
     let image = driven.node.metadata();
     image.topics().by_name("t").and_then(|topic| topic.partition(0)).expect("it is there").directory_of(NodeId(1))
 }
 
-/// While the metadata name the new log dir, the controller takes a failure of the old one for harmless.
+/// While the metadata names the new log directory, the controller considers a failure of the old one harmless.
 #[tokio::test]
-async fn the_metadata_name_the_new_log_dir_only_when_the_copy_is_complete_and_the_old_one_if_that_fails() {
+async fn assignment_changes_only_after_copy_and_reverts_on_failure() {
     let disk = FaultyMemDisk::new(1);
     let mut driven = with_many_segments(&disk);
     assert_eq!(ask_to_move(&mut driven, "/d1"), 0);
@@ -206,7 +207,7 @@ async fn the_metadata_name_the_new_log_dir_only_when_the_copy_is_complete_and_th
 }
 
 #[tokio::test]
-async fn a_throttled_move_goes_on_when_the_throttle_is_lifted() {
+async fn throttled_move_resumes_when_the_throttle_is_raised() {
     let disk = FaultyMemDisk::new(1);
     let mut driven = with_many_segments(&disk);
     for (rate, log_dir) in [("1", 1), ("1000000000", 0)] {

@@ -1,4 +1,4 @@
-//! Batches with acks=1 that arrive together share a write. None of them is confirmed before that write has succeeded.
+//! Pipelined `acks=1` batches share one write. None of them is acknowledged before that write succeeds.
 
 use super::{Driven, STORAGE_ERROR, format};
 use network::Reply;
@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker};
 
 const VERSION: i16 = 11;
 
-/// A node with one batch in `t-0` that is written and not committed.
+/// Starts a node with one written but uncommitted batch in `t-0`.
 fn begin(disk: &FaultyMemDisk) -> Driven {
     format(disk, &["/d1"]);
     let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
@@ -27,7 +27,7 @@ fn segment_bytes(disk: &FaultyMemDisk) -> u64 {
     disk.file_len(Path::new("/d1/t-0/00000000000000000000.log")).expect("the segment is there")
 }
 
-/// Hands the node a batch like the first one, and polls its answer once as a connection does.
+/// Sends a batch like the first one, and polls its response once as a connection would.
 fn send(driven: &mut Driven, is_followed: bool) -> Reply {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
@@ -43,7 +43,7 @@ fn send(driven: &mut Driven, is_followed: bool) -> Reply {
     reply
 }
 
-/// The error code and the offset that a reply tells when its turn has come.
+/// Polls a reply and returns its error code and base offset.
 fn answer(reply: Reply) -> (i16, i64) {
     let outgoing = match reply {
         Reply::Now(outgoing) => outgoing,
@@ -61,7 +61,7 @@ fn answer(reply: Reply) -> (i16, i64) {
 }
 
 #[tokio::test]
-async fn a_buffered_batch_is_in_its_file_when_it_is_confirmed_even_if_no_other_follows() {
+async fn buffered_batch_is_written_before_ack_even_if_none_follows() {
     let disk = FaultyMemDisk::new(1);
     let mut driven = begin(&disk);
     let batch_bytes = segment_bytes(&disk);
@@ -73,9 +73,9 @@ async fn a_buffered_batch_is_in_its_file_when_it_is_confirmed_even_if_no_other_f
 }
 
 #[tokio::test]
-async fn r25_a_shared_write_that_fails_confirms_none_of_its_batches() {
+async fn failed_shared_write_acknowledges_none_of_its_batches() {
     for fault in [DiskFault::Write, DiskFault::ShortWrite] {
-        // The write is made by the last append, or else by the first answer.
+        // The write is triggered by the last append, or else by the first response.
         for is_last_followed in [false, true] {
             let disk = FaultyMemDisk::new(1);
             let mut driven = begin(&disk);

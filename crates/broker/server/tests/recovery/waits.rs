@@ -1,4 +1,4 @@
-//! Requests that wait: for a sync, when they ask for records that acks=1 has confirmed, and for bytes.
+//! Requests that wait: for a sync, when they need records acknowledged with `acks=1`, or for data.
 
 use super::{Driven, format};
 use network::Reply;
@@ -21,7 +21,7 @@ use types::ErrorCode;
 const LATEST: i64 = -1;
 const MAX_TIMESTAMP: i64 = -3;
 
-/// A node with topic `t`, to whose only partition one record was produced with acks=1.
+/// Starts a node with topic `t`, whose only partition has one record produced with `acks=1`.
 fn with_a_confirmed_record() -> Driven {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
@@ -37,7 +37,7 @@ fn list_offsets(timestamp: i64) -> ListOffsetsRequest<'static> {
     ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..ListOffsetsRequest::default() }
 }
 
-/// From the start of the first partition of each topic, with time to wait for a byte.
+/// Builds a fetch from the start of each topic's first partition that waits up to `max_wait_ms` for one byte.
 fn fetch(topics: &[&'static str], max_wait_ms: i32) -> FetchRequest<'static> {
     let topics = topics.iter().map(|topic| FetchTopic {
         topic: (*topic).into(),
@@ -55,7 +55,7 @@ fn fetch(topics: &[&'static str], max_wait_ms: i32) -> FetchRequest<'static> {
 }
 
 impl Driven {
-    /// Whether the request is still not answered when the node has done all that it can do without a sync.
+    /// Returns whether the request is still pending after the node has done everything it can without a sync.
     fn waits<R: Request + Encode>(&mut self, version: i16, request: &R) -> bool {
         let frame = encode_request(R::KEY, version, 7, Some("test"), request).expect("a request");
         match self.connection.call(&frame[4..]) {
@@ -66,7 +66,7 @@ impl Driven {
 }
 
 #[tokio::test]
-async fn who_asks_for_the_end_is_told_of_what_acks_1_has_confirmed() {
+async fn list_offsets_includes_records_acked_with_acks_1() {
     for (timestamp, offset) in [(LATEST, 1), (MAX_TIMESTAMP, 0), (0, 0)] {
         let mut driven = with_a_confirmed_record();
         let found = driven.ask(8, &list_offsets(timestamp), |response| response.topics[0].partitions[0].offset);
@@ -76,7 +76,7 @@ async fn who_asks_for_the_end_is_told_of_what_acks_1_has_confirmed() {
 }
 
 #[tokio::test]
-async fn records_that_acks_1_has_confirmed_can_be_deleted() {
+async fn records_acked_with_acks_1_can_be_deleted() {
     for offset in [1, -1] {
         let mut driven = with_a_confirmed_record();
         let partition = DeleteRecordsPartition { partition_index: 0, offset, ..DeleteRecordsPartition::default() };
@@ -92,15 +92,16 @@ async fn records_that_acks_1_has_confirmed_can_be_deleted() {
 }
 
 #[tokio::test]
-async fn a_fetch_gets_what_acks_1_has_confirmed_however_short_it_waits() {
+async fn fetch_with_no_wait_returns_records_acked_with_acks_1() {
     let mut driven = with_a_confirmed_record();
     let bytes = driven.ask(11, &fetch(&["t"], 0), |response| response.responses[0].partitions[0].records.len());
     assert!(bytes > 0, "nothing, as if the record were not there");
 }
 
-/// Clients fetch again as soon as they are answered, so they asked for a deleted topic thousands of times a second.
+/// Regression test: clients fetch again as soon as they get a response, so they fetched a deleted topic thousands of
+/// times a second.
 #[tokio::test]
-async fn a_deleted_topic_does_not_cut_the_wait_for_the_others_short() {
+async fn deleted_topic_does_not_end_fetch_wait_early() {
     let mut driven = with_a_confirmed_record();
     driven.create("idle", 1);
     driven.delete("t");
@@ -110,9 +111,9 @@ async fn a_deleted_topic_does_not_cut_the_wait_for_the_others_short() {
     assert!(!driven.waits(11, &fetch(&["t", "idle"], 0)));
 }
 
-/// A Java consumer of a deleted topic asked 600 times a second.
+/// Regression test: a Java consumer of a deleted topic fetched 600 times a second.
 #[tokio::test]
-async fn a_session_is_told_of_a_deleted_topic_at_once_and_then_waits() {
+async fn fetch_session_reports_deleted_topic_once_and_then_waits() {
     let mut driven = with_a_confirmed_record();
     driven.delete("t");
     let begin = FetchRequest { session_epoch: 0, ..fetch(&["t"], 500) };
@@ -124,10 +125,10 @@ async fn a_session_is_told_of_a_deleted_topic_at_once_and_then_waits() {
     assert!(session_id != 0 && driven.waits(11, &again));
 }
 
-/// Bytes counted only when they were on disk. While a sync was slow, a client with many requests in flight wrote 1.4
-/// times its quota.
+/// Regression test: bytes counted only once they were on disk. During a slow sync, a client with many requests in
+/// flight wrote 1.4 times its quota.
 #[tokio::test]
-async fn records_count_against_a_quota_while_they_wait_for_their_sync() {
+async fn records_count_against_quota_while_awaiting_sync() {
     let mut driven = with_a_confirmed_record();
     let entity = EntityData { entity_type: "client-id".into(), entity_name: None, ..EntityData::default() };
     let ops = vec![OpData { key: "producer_byte_rate".into(), value: 1_000.0, ..OpData::default() }];
@@ -146,10 +147,10 @@ async fn records_count_against_a_quota_while_they_wait_for_their_sync() {
     assert!((40_000..41_000).contains(&wait_ms), "{wait_ms}");
 }
 
-/// The answer had a code of group coordinators. Upon such a code a coordinator of Kafka 4.4.0 never sends the marker
-/// again, and its transaction never ends (seen in a takeover with kills).
+/// Regression test: the response had a group coordinator error code. On such a code, a Kafka 4.4.0 transaction
+/// coordinator never resends the marker, so the transaction never ends (seen during a migration with kills).
 #[tokio::test]
-async fn a_marker_for_groups_that_are_not_here_yet_is_to_be_sent_again() {
+async fn marker_for_unloaded_offsets_partition_gets_retriable_error() {
     let (name, partition_indexes) = ("__consumer_offsets".into(), vec![0]);
     let topics = vec![WritableTxnMarkerTopic { name, partition_indexes, ..WritableTxnMarkerTopic::default() }];
     let markers = vec![WritableTxnMarker { topics, ..WritableTxnMarker::default() }];

@@ -1,4 +1,4 @@
-//! The prompt: statements over several lines, with a history and completion.
+//! Interactive SQL prompt with multi-line statements, history and completion.
 
 use cli_common::output::Failure;
 use rustyline::completion::Completer;
@@ -12,7 +12,7 @@ use sql_planner::{Catalog, Outcome};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// The words of the language that begin or divide statements.
+/// SQL keywords that start statements or clauses.
 const KEYWORDS: &[&str] = &[
     "ADVANCE BY",
     "ALL",
@@ -87,21 +87,21 @@ const KEYWORDS: &[&str] = &[
     "WITH",
     "WITHIN",
 ];
-/// The file of the history, in the user's home.
+/// Name of the history file in the user's home directory.
 const HISTORY: &str = ".thalweg_sql_history";
 
 pub(super) struct Prompt {
     editor: Editor<Words, FileHistory>,
-    /// `None` for a user without a home.
+    /// Path of the history file. `None` if the user has no home directory.
     history: Option<PathBuf>,
 }
 
-/// The input of a user.
+/// The result of reading from the prompt.
 pub(super) enum Typed {
     Text(String),
-    /// He has given up what he had begun.
+    /// The user discarded the current input (Ctrl-C).
     Nothing,
-    /// He has said farewell.
+    /// End of input (Ctrl-D).
     End,
 }
 
@@ -116,7 +116,7 @@ impl Prompt {
         Ok(Prompt { editor, history })
     }
 
-    /// Reads statements up to a semicolon. Names are completed by what `catalog` has.
+    /// Reads statements up to a semicolon, completing names from `catalog`.
     pub(super) fn read(&mut self, catalog: &Catalog) -> Result<Typed, Failure> {
         self.editor.set_helper(Some(Words::of(catalog)));
         let text = match self.editor.readline("sql> ") {
@@ -128,7 +128,7 @@ impl Prompt {
         if !text.trim().is_empty() {
             self.editor.add_history_entry(text.trim_end()).map_err(failed)?;
             if let Some(history) = &self.history {
-                // Kept at once: a terminal may be closed at any time.
+                // Save immediately, because the terminal may be closed at any time.
                 self.editor.append_history(history).map_err(failed)?;
             }
         }
@@ -140,7 +140,7 @@ fn failed(error: ReadlineError) -> Failure {
     Failure::said(format!("the interactive prompt failed: {error}"))
 }
 
-/// The words that may be completed.
+/// Completion candidates.
 #[derive(Default)]
 struct Words(BTreeSet<String>);
 
@@ -157,10 +157,10 @@ impl Words {
         Words(words)
     }
 
-    /// Where the word before the cursor begins, and what it may become, in the case in which it was begun.
+    /// Returns the start of the word before the cursor and its completions, in the letter case the user typed.
     fn completions(&self, text: &str) -> (usize, Vec<String>) {
         let start = text.rfind(|c: char| !c.is_alphanumeric() && c != '_').map_or(0, |at| at + 1);
-        // The character that is found may have more than one byte.
+        // The matched character may be longer than one byte.
         let start = (start..=text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
         let begun = &text[start..];
         if begun.is_empty() {
@@ -202,7 +202,7 @@ mod tests {
     use sql_planner::Catalog;
 
     #[test]
-    fn names_functions_and_keywords_are_completed_in_the_case_that_was_begun() {
+    fn completion_preserves_typed_letter_case() {
         let mut catalog = Catalog::new(|| 0);
         let rides = "CREATE STREAM rides (city STRING, km INT) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'JSON')";
         catalog.execute(rides).expect("a stream");

@@ -1,4 +1,4 @@
-//! Rows of an answer: a table for people, which grows as they come, or an object in each line.
+//! Prints query results as a streaming table or as one JSON object per line.
 
 use cli_common::options::Format;
 use cli_common::output::{Failure, plain};
@@ -6,13 +6,13 @@ use sql_planner::{Type, Value};
 use sql_server::{Error, Sink};
 use std::io::{self, Write};
 
-/// So many rows decide how wide the columns are.
+/// Number of rows sampled to determine column widths.
 const MEASURED: usize = 1000;
 
 pub(super) struct Rows<'a> {
     columns: &'a [(String, Type)],
     format: Format,
-    /// Cells that wait to be measured.
+    /// Rows buffered until the column widths are known.
     waiting: Vec<Vec<String>>,
     widths: Option<Vec<usize>>,
     out: String,
@@ -42,7 +42,7 @@ impl<'a> Rows<'a> {
         Ok(self.show()?)
     }
 
-    /// Writes what has come.
+    /// Writes the buffered rows to stdout.
     fn show(&mut self) -> io::Result<()> {
         if self.widths.is_none() && !self.waiting.is_empty() {
             let heads: Vec<String> = self.columns.iter().map(|(name, _)| name.clone()).collect();

@@ -15,14 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Subcommand)]
 pub(crate) enum AclCommand {
-    /// Show who may do what
+    /// List ACLs
     #[command(aliases = ["ls", "describe", "show"], after_help = examples!(
         "thalweg acl list",
         "thalweg acl list --user alice",
         "thalweg acl list --topic rides",
     ))]
     List {
-        /// Only what is said of this user
+        /// Only ACLs for this user
         #[arg(long)]
         user: Option<String>,
         #[command(flatten)]
@@ -30,23 +30,23 @@ pub(crate) enum AclCommand {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Let a user do something
+    /// Allow a user to perform operations
     #[command(aliases = ["add", "grant"], after_help = examples!(
         "thalweg acl allow alice consume --topic rides --group billing",
         "thalweg acl allow alice produce --topic 'orders-*'",
         "thalweg acl allow '*' describe --topic '*' --host 10.0.0.0/8",
     ))]
     Allow(Change),
-    /// Forbid a user something, whatever allows it
+    /// Deny operations to a user, overriding any allow
     #[command(after_help = examples!("thalweg acl deny alice write --topic orders"))]
     Deny(Change),
-    /// Take back what was allowed or denied
+    /// Remove allow or deny ACLs
     #[command(aliases = ["delete", "rm", "revoke"], after_help = examples!(
         "thalweg acl remove alice consume --topic rides --group billing",
         "thalweg acl remove alice",
     ))]
     Remove {
-        /// The user, or `*` for what holds for everybody
+        /// The user, or `*` for ACLs that apply to all users
         user: String,
         /// Operations, or a role [default: all]
         #[arg(value_delimiter = ',')]
@@ -56,7 +56,7 @@ pub(crate) enum AclCommand {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Say whether a user may do something, and which ACL decides that
+    /// Check whether a user may perform an operation, and show the deciding ACL
     #[command(aliases = ["check", "explain"], after_help = examples!("thalweg acl why alice read --topic rides"))]
     Why {
         /// The user
@@ -65,13 +65,13 @@ pub(crate) enum AclCommand {
         what: Rights,
         #[command(flatten)]
         of: Of,
-        /// Where the user's client is [default: this machine]
+        /// Address of the user's client [default: this machine]
         #[arg(long, value_name = "ADDRESS")]
         host: Option<std::net::IpAddr>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Show what roles stand for
+    /// List roles and their operations
     #[command(after_help = examples!("thalweg acl roles"))]
     Roles {
         #[command(flatten)]
@@ -81,38 +81,38 @@ pub(crate) enum AclCommand {
 
 #[derive(Args)]
 pub(crate) struct Change {
-    /// The user, or `*` for everybody
+    /// The user, or `*` for all users
     user: String,
     /// Operations, such as read,describe, or a role: consume, produce, observe, own, operate
     #[arg(value_delimiter = ',', required = true)]
     what: Vec<Rights>,
     #[command(flatten)]
     of: Of,
-    /// Only from this address, or this range of them
+    /// Only from this address or CIDR range
     #[arg(long, value_name = "ADDRESS[/BITS]", default_value = "*")]
     host: String,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// Resources. A name that ends with `*` stands for all that begin so.
+/// Resources. A name that ends with `*` matches by prefix.
 #[derive(Args)]
 pub(crate) struct Of {
-    /// Topics by name, `orders-*` for those that begin so, `*` for all
+    /// Topic name, `orders-*` for a prefix, or `*` for all
     #[arg(long, short, value_name = "NAME")]
     topic: Vec<String>,
-    /// Groups, likewise
+    /// Group name, prefix or `*`
     #[arg(long, short, value_name = "NAME")]
     group: Vec<String>,
-    /// Transactional ids, likewise
+    /// Transactional ID, prefix or `*`
     #[arg(long, visible_alias = "txn", value_name = "ID")]
     transactional_id: Vec<String>,
-    /// The cluster itself
+    /// The cluster resource
     #[arg(long)]
     whole_cluster: bool,
 }
 
-/// A resource of an ACL: its type, its name and how that is read.
+/// An ACL resource pattern: resource type, name and pattern type.
 type Named = (ResourceType, Box<str>, Pattern);
 
 impl Of {
@@ -165,7 +165,7 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
     }
 }
 
-/// `alice` is `User:alice`.
+/// Expands a bare user name to a principal: `alice` becomes `User:alice`.
 fn principal(user: &str) -> String {
     if user.contains(':') { user.to_owned() } else { format!("User:{user}") }
 }
@@ -245,13 +245,13 @@ async fn remove(
     }
 }
 
-/// The ACLs that differ in their operation only are one row.
+/// Prints ACLs, merging those that differ only in their operation into one row.
 fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[Named], format: Format) -> Result<(), Failure> {
     let is_wanted = |acl: &Acl| {
         user.is_none_or(|user| *acl.principal == *user)
             && (resources.is_empty()
                 || resources.iter().any(|(kind, name, pattern)| {
-                    // All that holds for a resource of this name, so also patterns that it matches.
+                    // Include every ACL that applies to this name, including matching prefix and wildcard patterns.
                     let pattern = if *pattern == Pattern::Literal { PatternFilter::Match } else { PatternFilter::Any };
                     Filter { kind: Some(*kind), name: Some(name.clone()), pattern, ..Filter::EVERYTHING }.has(acl)
                 }))

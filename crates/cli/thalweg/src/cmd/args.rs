@@ -1,4 +1,4 @@
-//! The command line as types. The commands themselves are in `cmd`.
+//! Command-line argument types. The commands are implemented in `cmd`.
 
 use crate::cmd::server::Server;
 use clap::{Args as _, FromArgMatches, Parser, Subcommand};
@@ -14,8 +14,8 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Reads a command line that starts a node, without building the other commands: they would take a sixth of its
-    /// start. `None` for all else, also for one that asks for help or has a mistake.
+    /// Parses a `server` command line without building the other subcommands, which would take a sixth of the node's
+    /// startup time. Returns `None` for any other command, a help request or invalid arguments.
     pub(crate) fn of_server(words: &[OsString]) -> Option<Args> {
         let words = words.get(1..).filter(|words| words.first().is_some_and(|word| word == "server"))?;
         let matches = Server::augment_args(clap::Command::new("server")).try_get_matches_from(words).ok()?;
@@ -33,41 +33,41 @@ pub(crate) enum Command {
     /// Show and change configs of topics, brokers and groups
     #[command(subcommand, visible_alias = "configs")]
     Config(crate::cmd::config::Config),
-    /// Send lines to a topic
+    /// Send lines of text to a topic as records
     Produce(crate::cmd::produce::Produce),
     /// Read records from topics
     Consume(crate::cmd::consume::Consume),
     Sql(cli_common::sql::ShellArgs),
-    /// List, describe, reset and delete groups of consumers
+    /// List, describe, reset and delete consumer groups
     #[command(subcommand, visible_alias = "groups")]
     Group(crate::cmd::group::Group),
-    /// Make a streams application begin anew
+    /// Reset a streams application
     #[command(subcommand)]
     Streams(crate::cmd::streams::Streams),
-    /// List and describe transactions, and end those that hang
+    /// List and describe transactions, and abort hanging ones
     #[command(subcommand, visible_alias = "txn", alias = "transactions")]
     Transaction(crate::cmd::transaction::Transaction),
-    /// Say who may do what, and why somebody may or may not
+    /// Manage ACLs and explain authorization decisions
     #[command(subcommand, visible_alias = "acls")]
     Acl(crate::cmd::acl::AclCommand),
-    /// Say how much a client may do
+    /// Manage client quotas
     #[command(subcommand, visible_alias = "quotas")]
     Quota(crate::cmd::quota::QuotaCommand),
-    /// Make, list, renew and end delegation tokens: logins for others, for a time
+    /// Create, list, renew and expire delegation tokens
     #[command(subcommand, visible_alias = "tokens")]
     Token(crate::cmd::token::Token),
-    /// Look at a cluster, and move replicas in it
+    /// Inspect a cluster and reassign replicas
     #[command(subcommand)]
     Cluster(crate::cmd::cluster::Cluster),
-    /// Take a running cluster of Apache Kafka over node by node, or give it back
+    /// Migrate a running Apache Kafka cluster node by node, or roll back
     Takeover(crate::cmd::takeover::Takeover),
-    /// Make certificates for a cluster's nodes and users
+    /// Create certificates for a cluster's nodes and users
     #[command(subcommand)]
     Security(crate::cmd::security::Security),
-    /// Format, look at and check log dirs on this machine
+    /// Format, inspect and check log directories on this machine
     #[command(subcommand)]
     Storage(crate::cmd::storage::Storage),
-    /// Register, check and compare schemas of records
+    /// Register, check and compare record schemas
     #[command(subcommand, visible_alias = "schemas")]
     Schema(crate::cmd::schema::Schema),
     /// Run a schema registry with Confluent's REST API, for any Kafka cluster
@@ -77,18 +77,18 @@ pub(crate) enum Command {
     /// Run the web console for any Kafka cluster
     Console(crate::cmd::services::Console),
     SqlServer(cli_common::sql::ServerArgs),
-    /// Run the schema registry, the REST proxy and the console as the child of a node
+    /// Run the schema registry, REST proxy and console as a child process of a node
     #[command(hide = true)]
     Services(cli_common::options::LogOptions),
-    /// Measure how much a cluster takes and gives, and how long that takes
+    /// Measure a cluster's throughput and latency
     #[command(subcommand, alias = "perf")]
     Bench(crate::cmd::bench::Bench),
-    /// Look for what is wrong with a cluster and this machine, and say what helps
+    /// Diagnose problems with a cluster and this machine, and suggest fixes
     Doctor(crate::cmd::doctor::Doctor),
-    /// Send a million ride events through a node, read them back and check every one
+    /// Produce a million ride events, read them back and verify each one
     #[command(after_help = examples!("thalweg demo --once --records 10000"))]
     Demo(crate::cmd::demo::Demo),
-    /// Print the completion of these commands for a shell
+    /// Print a shell completion script
     Completion(crate::cmd::shell::Completion),
     /// Print or write man pages
     Man(crate::cmd::shell::Man),

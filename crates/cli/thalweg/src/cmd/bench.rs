@@ -1,7 +1,7 @@
-//! `thalweg bench`: how much a cluster takes and gives, and how long that takes, measured from a client of it.
+//! `thalweg bench`: measures a cluster's throughput and latency from a client.
 //!
-//! Defaults and figures are those of Kafka's perf tools, so that both can be laid side by side. The latency of a record
-//! begins when the producer is given it, and ends when the broker's answer is read.
+//! Defaults and reported statistics match Kafka's perf tools, so results are comparable. A record's latency runs from
+//! when it is handed to the producer until the broker's response is read.
 
 mod consume;
 mod latencies;
@@ -17,12 +17,12 @@ use latencies::Latencies;
 use serde_json::json;
 use tokio::time::Duration;
 
-/// `batch.size` of Kafka's producers.
+/// Default `batch.size` of Kafka's producer.
 const BATCH_BYTES: usize = 16 * 1024;
 
 #[derive(Subcommand)]
 pub(crate) enum Bench {
-    /// Send records, as fast as they go or at a rate
+    /// Produce records at full speed or at a fixed rate
     #[command(after_help = examples!(
         "thalweg bench produce load -n 10000",
         "thalweg bench produce load -n 5000 --rate 10000 --size 100 --linger 0",
@@ -30,13 +30,13 @@ pub(crate) enum Bench {
     Produce {
         /// The topic
         topic: String,
-        /// How many records
+        /// Number of records
         #[arg(long, short = 'n', alias = "num-records", default_value_t = 1_000_000)]
         records: u64,
-        /// Bytes of a record's value: letters, other ones in each
+        /// Size of each record value in bytes (letters, different in each record)
         #[arg(long, short, alias = "record-size", default_value_t = 1024, value_name = "BYTES")]
         size: usize,
-        /// Records a second [default: as many as go]
+        /// Records per second [default: unlimited]
         #[arg(long, short, alias = "throughput", value_parser = clap::value_parser!(u64).range(1..))]
         rate: Option<u64>,
         #[command(flatten)]
@@ -44,26 +44,26 @@ pub(crate) enum Bench {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Read a topic from its beginning
+    /// Consume a topic from the beginning
     #[command(after_help = examples!("thalweg bench consume load", "thalweg bench consume load -n 1000 -o json"))]
     Consume {
         /// The topic
         topic: String,
-        /// How many records [default: all there are]
+        /// Number of records [default: all]
         #[arg(long, short = 'n', alias = "messages")]
         records: Option<u64>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Send one record at a time, and wait until a consumer has it
+    /// Measure end-to-end latency, one record at a time
     #[command(after_help = examples!("thalweg bench latency load -n 100"))]
     Latency {
         /// The topic
         topic: String,
-        /// How many records
+        /// Number of records
         #[arg(long, short = 'n', alias = "num-records", default_value_t = 10_000)]
         records: u64,
-        /// Bytes of a record's value
+        /// Size of each record value in bytes
         #[arg(long, short, alias = "record-size", default_value_t = 1024, value_name = "BYTES")]
         size: usize,
         #[command(flatten)]
@@ -84,11 +84,11 @@ impl Bench {
 /// The result of a measurement.
 struct Figures {
     records: u64,
-    /// Of keys and values.
+    /// Total size of keys and values.
     bytes: u64,
     took: Duration,
     latencies: Latencies,
-    /// The wait that the latencies are of, in words.
+    /// Label describing what the latencies measure.
     of: &'static str,
 }
 

@@ -23,7 +23,7 @@ pub(crate) enum Cluster {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Say what is wrong, and why; fails when something is
+    /// Report cluster problems and their causes; fails if there are any
     #[command(after_help = examples!("thalweg cluster health"))]
     Health {
         #[command(flatten)]
@@ -32,18 +32,18 @@ pub(crate) enum Cluster {
     /// Move all replicas off a broker
     #[command(after_help = examples!("thalweg cluster drain 3", "thalweg cluster drain 3 --execute"))]
     Drain {
-        /// The broker's id
+        /// The broker ID
         broker: i32,
-        /// Carry the plan out; it is only shown otherwise
+        /// Execute the plan instead of only showing it
         #[arg(long)]
         execute: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Give all brokers the same share of replicas and leaders
+    /// Balance replicas and leaders evenly across brokers
     #[command(after_help = examples!("thalweg cluster balance --execute"))]
     Balance {
-        /// Carry the plan out; it is only shown otherwise
+        /// Execute the plan instead of only showing it
         #[arg(long)]
         execute: bool,
         #[command(flatten)]
@@ -54,120 +54,120 @@ pub(crate) enum Cluster {
     Move {
         /// The topic
         topic: String,
-        /// The partition's number [default: all of the topic]
+        /// The partition [default: all partitions]
         #[arg(long, short)]
         partition: Option<i32>,
-        /// Ids of the brokers, the preferred leader first
+        /// Broker IDs, preferred leader first
         #[arg(long, required = true, value_delimiter = ',', value_name = "BROKERS")]
         to: Vec<i32>,
-        /// Carry the plan out; it is only shown otherwise
+        /// Execute the plan instead of only showing it
         #[arg(long)]
         execute: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Show what is being moved
+    /// Show reassignments in progress
     #[command(after_help = examples!("thalweg cluster moves", "thalweg cluster moves --cancel"))]
     Moves {
-        /// Cancel all of it: partitions keep the replicas that they had before
+        /// Cancel all reassignments; partitions keep their original replicas
         #[arg(long)]
         cancel: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Give partitions back to their preferred leaders
+    /// Elect preferred leaders
     #[command(alias = "elect-leaders", after_help = examples!("thalweg cluster elect", "thalweg cluster elect --topic rides"))]
     Elect {
-        /// Of this topic only
+        /// Only this topic
         #[arg(long, short)]
         topic: Option<String>,
-        /// Of this partition only
+        /// Only this partition
         #[arg(long, short, requires = "topic")]
         partition: Option<i32>,
-        /// Let any replica lead where none that is in sync can; records may be lost
+        /// Elect an out-of-sync replica if no in-sync one is available; may lose records
         #[arg(long)]
         unclean: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Show the log dirs of brokers: their sizes, free space, and those that are offline
+    /// Show brokers' log directories: size, free space and offline status
     #[command(aliases = ["logdirs", "disks"], after_help = examples!(
         "thalweg cluster log-dirs",
         "thalweg cluster log-dirs 1 --replicas",
     ))]
     LogDirs {
-        /// Ids of brokers [default: all]
+        /// Broker IDs [default: all]
         broker: Vec<i32>,
-        /// Also each replica
+        /// Also show each replica
         #[arg(long)]
         replicas: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Show how far each controller and broker has the metadata
+    /// Show the metadata replication status of controllers and brokers
     #[command(after_help = examples!("thalweg cluster quorum"))]
     Quorum {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Show the features of the cluster, or change their levels
+    /// Show or change the cluster's feature levels
     #[command(after_help = examples!(
         "thalweg cluster features",
         "thalweg cluster features --release 4.4 --dry-run",
         "thalweg cluster features --set group.version=1",
     ))]
     Features {
-        /// Raise all features to those of this release
+        /// Upgrade all features to the levels of this release
         #[arg(long, alias = "release-version", value_parser = release)]
         release: Option<MetadataVersion>,
         /// Set the level of a feature; may be repeated
         #[arg(long, alias = "feature", value_name = "NAME=LEVEL", value_parser = feature)]
         set: Vec<(String, i16)>,
-        /// Go down to lower levels
+        /// Downgrade to lower levels
         #[arg(long)]
         downgrade: bool,
-        /// Only check whether they could be changed
+        /// Validate the change without applying it
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Show the APIs that brokers serve, and in which versions
+    /// Show the API versions that brokers support
     #[command(after_help = examples!("thalweg cluster api-versions"))]
     ApiVersions {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Let a controller that runs vote in the metadata quorum
+    /// Add a running controller to the metadata quorum as a voter
     #[command(after_help = examples!("thalweg cluster add-controller 4"))]
     AddController {
-        /// The controller's id
+        /// The controller ID
         controller: i32,
-        /// Where the other controllers reach it [default: where it says]
+        /// Address for other controllers to connect to [default: its advertised address]
         #[arg(long, value_name = "HOST:PORT")]
         at: Option<String>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Take a controller out of the voters of the metadata quorum
+    /// Remove a voter from the metadata quorum
     #[command(after_help = examples!("thalweg cluster remove-controller 4"))]
     RemoveController {
-        /// The controller's id
+        /// The controller ID
         controller: i32,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Take a broker that is gone for good out of the cluster
+    /// Unregister a permanently removed broker
     #[command(after_help = examples!("thalweg cluster unregister 3"))]
     Unregister {
-        /// The broker's id
+        /// The broker ID
         broker: i32,
         #[command(flatten)]
         connection: Connection,
     },
 }
 
-/// Reads a release, or a level of metadata.version by its name.
+/// Parses a release or a `metadata.version` name.
 fn release(text: &str) -> Result<MetadataVersion, String> {
     MetadataVersion::from_name(text).ok_or_else(|| "expected a Kafka release from 3.3 to 4.4".to_owned())
 }

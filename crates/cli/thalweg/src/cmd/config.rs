@@ -20,9 +20,9 @@ pub(crate) enum Config {
     Get {
         #[command(flatten)]
         resource: Resource,
-        /// Their names [default: those that are set]
+        /// Config names [default: all that are explicitly set]
         name: Vec<String>,
-        /// Also those that have their default value
+        /// Include configs that have their default value
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -42,7 +42,7 @@ pub(crate) enum Config {
         /// Configs and their values
         #[arg(value_name = "NAME=VALUE", value_parser = name_and_value)]
         set: Vec<(String, String)>,
-        /// Take a config back to its default; may be repeated
+        /// Reset a config to its default; may be repeated
         #[arg(long, value_name = "NAME")]
         unset: Vec<String>,
         #[command(flatten)]
@@ -53,19 +53,19 @@ pub(crate) enum Config {
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Resource {
-    /// Of this topic
+    /// Configs of this topic
     #[arg(long)]
     topic: Option<String>,
-    /// Of this broker, by id, or of all brokers: `default`
+    /// Configs of this broker ID, or `default` for all brokers
     #[arg(long, value_name = "ID|default", value_parser = broker)]
     broker: Option<Broker>,
-    /// Of this group
+    /// Configs of this group
     #[arg(long)]
     group: Option<String>,
-    /// Log levels of this broker, by id: a config is a logger, such as root or server, and its value the level
+    /// Log levels of this broker ID: each config is a logger, such as root or server, and its value is the level
     #[arg(long, value_name = "ID")]
     broker_loggers: Option<i32>,
-    /// Of this subscription to what clients measure: `metrics`, `interval.ms` and `match`
+    /// Configs of this client metrics subscription: `metrics`, `interval.ms` and `match`
     #[arg(long, value_name = "NAME")]
     client_metrics: Option<String>,
 }
@@ -113,7 +113,7 @@ pub(crate) async fn run(command: Config) -> Result<(), Failure> {
         Config::Get { resource, name, all, .. } => get(&admin, &resource.resource()?, &name, all, format).await,
         Config::Set { resource, set, unset, .. } => {
             let resource = resource.resource()?;
-            // Brokers know the levels in capitals only.
+            // Brokers accept log levels only in uppercase.
             let capitals = matches!(resource, ConfigResource::BrokerLoggers(_));
             let value = |value: String| if capitals { value.to_ascii_uppercase() } else { value };
             let mut changes: BTreeMap<String, Option<String>> =
@@ -131,7 +131,7 @@ pub(crate) async fn run(command: Config) -> Result<(), Failure> {
     }
 }
 
-/// Changes configs, and says which of them have no effect.
+/// Alters configs and warns about any that have no effect.
 pub(crate) async fn change(
     admin: &Admin,
     resource: &ConfigResource,

@@ -1,4 +1,4 @@
-//! `thalweg consume`: records become lines.
+//! `thalweg consume`: prints records as lines.
 
 mod print;
 mod reading;
@@ -15,7 +15,7 @@ use client::Isolation;
 use print::{Line, Printer};
 use reading::Reading;
 
-/// Output gathered before it is written.
+/// Number of output bytes buffered before writing.
 const OUT_BYTES: usize = 256 * 1024;
 
 #[derive(Args)]
@@ -29,33 +29,33 @@ const OUT_BYTES: usize = 256 * 1024;
     "thalweg consume rides -o json -n 3 | thalweg produce copy -i json",
 ))]
 pub(crate) struct Consume {
-    /// Topics, or patterns of their names such as 'rides.*'
+    /// Topic names or patterns, such as 'rides.*'
     #[arg(required = true)]
     topic: Vec<String>,
     /// Only these partitions; may be repeated [default: all]
     #[arg(long, short, alias = "partitions", value_delimiter = ',')]
     partition: Vec<i32>,
-    /// Where to begin: earliest, latest, an offset, -N for the last N of each partition, a duration back such as 1h, or
+    /// Where to start: earliest, latest, an offset, -N for the last N of each partition, a duration ago such as 1h, or
     /// a time such as 2026-11-24T10:00Z or @1795514400000
     #[arg(long, short, alias = "offset", default_value = "earliest", value_parser = position, allow_hyphen_values = true)]
     from: Position,
-    /// Read as a member of this group: go on where it has committed, and commit what was printed. Where it has not,
-    /// --from counts
+    /// Consume as a member of this group: resume from its committed offsets and commit what is printed. --from applies
+    /// where there is no committed offset
     #[arg(long, short, conflicts_with = "partition")]
     group: Option<String>,
-    /// Read as a member of this share group: each record goes to one of its members, and is done with when it is
-    /// printed. Where a new group begins is its config share.auto.offset.reset
+    /// Consume as a member of this share group: each record goes to one member and is acknowledged once printed. A new
+    /// group starts at its share.auto.offset.reset
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "from", "isolation"])]
     share: Option<String>,
     /// Stop after this many records
     #[arg(long, short = 'n', aliases = ["num", "max-messages"])]
     count: Option<u64>,
-    /// Go on at the end and wait for more; with --timeout, until nothing has come for so long
-    /// [default: stop at the end that the topics have now]
+    /// Keep waiting for new records; with --timeout, until none arrive for that long [default: stop at the current end
+    /// offsets]
     #[arg(long, short = 'F')]
     follow: bool,
-    /// How a record is printed, with %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %h headers, %%
-    /// and \n \t [default: %s\n]
+    /// Output format: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %h headers, %% and \n \t
+    /// [default: %s\n]
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["print_key", "print_headers"])]
     format: Option<String>,
     /// Print the key before the value
@@ -64,10 +64,10 @@ pub(crate) struct Consume {
     /// Print the headers first, as NAME=VALUE,NAME=VALUE
     #[arg(long, short = 'H')]
     print_headers: bool,
-    /// The text between headers, key and value
+    /// Separator between headers, key and value
     #[arg(long, default_value = "\\t", value_name = "TEXT")]
     key_separator: String,
-    /// Whether records of open and aborted transactions are seen
+    /// Whether to show records of open and aborted transactions
     #[arg(long, alias = "isolation-level", value_enum, default_value_t = IsolationArg::ReadUncommitted)]
     isolation: IsolationArg,
     #[command(flatten)]
@@ -78,10 +78,10 @@ pub(crate) struct Consume {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum IsolationArg {
-    /// They are
+    /// Show all records
     #[value(name = "read_uncommitted")]
     ReadUncommitted,
-    /// They are not
+    /// Hide records of open and aborted transactions
     #[value(name = "read_committed")]
     ReadCommitted,
 }

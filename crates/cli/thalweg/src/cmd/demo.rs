@@ -1,6 +1,5 @@
-//! `thalweg demo`: a million ride events of a surge-pricing service through a cluster and back, every one checked,
-//! while a node is killed. Then a group of consumers, and money that is moved in transactions. All of it is told on one
-//! screen.
+//! `thalweg demo`: produces and verifies a million ride events of a surge-pricing service while a node is killed, then
+//! demonstrates a consumer group rebalance and transactional money transfers. The report fits on one screen.
 
 mod accounts;
 mod group;
@@ -23,51 +22,51 @@ use server::Node;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 
-/// Names that are tried for a folder of our own.
+/// Maximum number of names tried for the temporary directory.
 const TEMPORARY_MAX: u32 = 100;
-/// Where commands look for a broker when they are not told.
+/// Default bootstrap address of the CLI commands.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
 const STOPPED: &str = "stopped by a signal before every record was checked";
 
 #[derive(Args)]
 pub(crate) struct Demo {
-    /// How many events
+    /// Number of events
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
-    /// How many producers, each a thread and a connection of its own
+    /// Number of producers, each with its own thread and connection
     #[arg(long, default_value_t = 2, value_parser = threads())]
     producers: u64,
-    /// How many consumers
+    /// Number of consumers
     #[arg(long, default_value_t = 2, value_parser = threads())]
     consumers: u64,
-    /// How many partitions
+    /// Number of partitions
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: i32,
     /// The topic
     #[arg(long, default_value = "rides")]
     topic: String,
-    /// How many nodes, each a process; with three or more one is killed in the middle [default: 3, or 1 with --listen]
+    /// Number of node processes; with three or more, one is killed halfway [default: 3, or 1 with --listen]
     #[arg(long, value_parser = nodes_max(), conflicts_with_all = ["listen", "bootstrap"])]
     nodes: Option<i32>,
-    /// Show surge pricing instead: a streams application makes prices of ride requests and drivers' locations
+    /// Run the surge pricing demo: a streams application computes prices from ride requests and driver locations
     #[arg(long, conflicts_with_all = ["records", "producers", "consumers", "partitions", "topic", "nodes"])]
     surge: bool,
-    /// The same in SQL: its statements, and the prices that they make
+    /// Run the surge pricing demo in SQL, showing statements and prices
     #[arg(long, conflicts_with_all = ["surge", "tiered", "records", "producers", "consumers", "partitions", "topic", "nodes"])]
     sql: bool,
-    /// Show tiered storage instead: most of the events lie in a folder that stands for S3, and are read from there
+    /// Run the tiered storage demo: most events are stored in and read from a directory that stands in for S3
     #[arg(long, conflicts_with_all = ["surge", "nodes", "bootstrap"])]
     tiered: bool,
-    /// End after the check instead of serving on
+    /// Exit after verification instead of staying up
     #[arg(long)]
     once: bool,
-    /// Where a single node listens; port 0 takes a free one [default: 127.0.0.1:9092, or a free port with --once]
+    /// Listen address of a single node; port 0 picks a free one [default: 127.0.0.1:9092, or a free port with --once]
     #[arg(long, short, value_name = "HOST:PORT")]
     listen: Option<String>,
     /// Set a config of a single node; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value, requires = "listen")]
     set: Vec<(String, String)>,
-    /// Where the node keeps its data [default: a folder of its own that goes away at the end]
+    /// Data directory [default: a temporary directory, deleted on exit]
     #[arg(long, short, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Use this cluster instead of starting a node
@@ -93,7 +92,7 @@ pub(crate) fn run(command: &Demo) -> Result<(), Failure> {
     if let Some(bootstrap) = &command.bootstrap {
         return tell(&play(&plan(command, bootstrap))?, None);
     }
-    // The story is to stay on one screen.
+    // Log only warnings so that the output fits on one screen.
     command.log.init("warn".parse().map_err(Failure::said)?);
     let data = Data::new(command.data.as_deref())?;
     if command.tiered {
@@ -123,7 +122,7 @@ fn run_one(command: &Demo, data: &Path) -> Result<(), Failure> {
     super::server::serve(node, || drop(console))
 }
 
-/// The events through a node that keeps only the newest on its disk.
+/// Runs the demo on a node with tiered storage, which keeps only the newest records on local disk.
 fn run_tiered(command: &Demo, data: &Path) -> Result<(), Failure> {
     let store = data.join("store");
     let node = start_node_with(command, &data.join("node"), |properties| tiered::set_store(properties, &store))?;
@@ -146,11 +145,11 @@ fn run_tiered(command: &Demo, data: &Path) -> Result<(), Failure> {
     super::server::serve(node, || {})
 }
 
-/// Surge pricing, on a node of its own or on a cluster.
+/// Runs the surge pricing demo on a new node or an existing cluster.
 fn run_surge(command: &Demo) -> Result<(), Failure> {
     let program = cli_common::sql::executable()?;
     let data = Data::new(command.data.as_deref())?;
-    // The node's folder is for topics alone.
+    // The node's directory must contain only topic data.
     let (topics, state) = (data.path.join("node"), data.path.join("streams"));
     let node = match command.bootstrap {
         Some(_) => None,
@@ -177,7 +176,7 @@ fn run_surge(command: &Demo) -> Result<(), Failure> {
     outcome.and(stopped)
 }
 
-/// The same on several nodes, one of which is killed.
+/// Runs the demo on several nodes, one of which is killed.
 fn run_several(command: &Demo, count: i32, data: &Path) -> Result<(), Failure> {
     let mut nodes = Nodes::start(count, data, super::storage::new_cluster_id()?, !command.once)?;
     let bootstrap = nodes.bootstrap();
@@ -201,10 +200,10 @@ fn run_several(command: &Demo, count: i32, data: &Path) -> Result<(), Failure> {
     super::server::on_a_signal_or(say, std::future::pending::<()>()).map(|_| drop(console))
 }
 
-/// The events of the story.
+/// The results of the demo.
 struct Played {
     rides: Report,
-    /// Key and value of one of them.
+    /// Key and value of a sample event.
     event: (String, String),
     group: group::Report,
     accounts: accounts::Report,
@@ -252,15 +251,15 @@ fn start_node_with(command: &Demo, data: &Path, set: impl FnOnce(&mut Properties
     super::server::start(config)
 }
 
-/// The node's folder; one that we made up goes away with us.
+/// The data directory. A temporary one is deleted on drop.
 struct Data {
     path: PathBuf,
     ours: bool,
 }
 
 impl Data {
-    /// The given folder, or a new one under the system's folder for such. An existing folder is never taken: a demo
-    /// that was killed or another user has left it there, so it is not ours to write to or to remove.
+    /// Uses the given directory, or creates one in the system's temporary directory. An existing temporary directory is
+    /// never reused: it belongs to a killed demo or another user, so it must not be written to or removed.
     fn new(given: Option<&Path>) -> Result<Data, Failure> {
         if let Some(path) = given {
             return Ok(Data { path: path.to_owned(), ours: false });
@@ -317,7 +316,7 @@ fn progress_bar(records: u64) -> ProgressBar {
     bar.with_message("sending and checking").with_finish(indicatif::ProgressFinish::AndClear)
 }
 
-/// The story, a line each.
+/// Prints the results, one line each.
 fn tell(
     Played { rides, event: (key, value), group, accounts }: &Played,
     killed: Option<&Killed>,
@@ -369,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_of_our_own_is_never_one_that_is_there() {
+    fn temporary_directory_is_never_reused() {
         let first = Data::new(None).expect("a folder");
         let second = Data::new(None).expect("another folder");
         assert_ne!(first.path, second.path);

@@ -1,4 +1,4 @@
-//! `thalweg doctor`: looks for what is wrong with a cluster and with this machine, and says what helps.
+//! `thalweg doctor`: diagnoses problems with a cluster and this machine, and suggests fixes.
 
 mod configs;
 mod machine;
@@ -13,15 +13,15 @@ use client::{Admin, Client};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Below this share of free room a disk is told of.
+/// A disk is reported if its free fraction is below this.
 const FREE_SHARE_MIN: f64 = 0.1;
-/// Clocks that are further apart are told of.
+/// Clock skew above this (ms) is reported.
 const CLOCKS_APART_MAX_MS: i64 = 1_000;
 
 #[derive(Args)]
 #[command(after_help = examples!("thalweg doctor", "thalweg doctor -c server.properties"))]
 pub(crate) struct Doctor {
-    /// Also look at the node of this server.properties, which is to run on this machine: its configs, log dirs, disks
+    /// Also check the configs, log directories and disks of the local node that this server.properties describes
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -32,11 +32,11 @@ pub(crate) struct Doctor {
 enum Weight {
     /// Something does not work.
     Error,
-    /// Something will not work one day, or not as its user thinks.
+    /// Something may fail later, or may not behave as the user expects.
     Warning,
 }
 
-/// A fault that the doctor has found, with its cause and its cure.
+/// A diagnosed problem, with its cause and suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Finding {
     weight: Weight,
@@ -55,14 +55,14 @@ impl Finding {
     }
 }
 
-/// Fails when there is an error; warnings alone are a success.
+/// Runs all checks. Fails if any finds an error; warnings alone do not fail the command.
 pub(crate) async fn run(command: Doctor) -> Result<(), Failure> {
     let mut findings = machine::look(command.config.as_deref())?;
     let bootstrap = command.connection.bootstrap()?;
     findings.extend(reach::bootstrap(&bootstrap, &command.connection.security()?, command.connection.timeout()).await);
     match command.connection.connect().await {
         Ok(client) => findings.extend(cluster(&client, &bootstrap).await?),
-        // Each address was told of above.
+        // The unreachable addresses were already reported above.
         Err(Failure::Said(why)) if findings.iter().any(|finding| finding.about.starts_with("address ")) => {
             tracing::debug!(why, "skipping the cluster checks");
         }
@@ -80,7 +80,7 @@ async fn cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failu
     if health.quorum.is_some() {
         findings.extend(clock(&admin).await?);
     }
-    // A broker that cannot be reached cannot be asked either.
+    // Unreachable brokers cannot be queried.
     if is_reached {
         findings.extend(disks(&admin).await?);
     }
@@ -88,7 +88,7 @@ async fn cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failu
     Ok(findings)
 }
 
-/// The active controller tells its own time as that of its last fetch.
+/// Checks for clock skew. The active controller reports its current time as its own last fetch timestamp.
 async fn clock(admin: &Admin) -> Result<Option<Finding>, Failure> {
     let asked = now_millis();
     let quorum = admin.describe_quorum().await?;
@@ -109,7 +109,8 @@ async fn clock(admin: &Admin) -> Result<Option<Finding>, Failure> {
     }))
 }
 
-/// How far a clock is ahead that was read at some moment between two of ours.
+/// Returns how far ahead the remote clock is (ms), given that it was read between the local times `asked` and
+/// `answered`.
 fn apart_ms(asked: i64, answered: i64, theirs: i64) -> i64 {
     theirs - theirs.clamp(asked, answered.max(asked))
 }
@@ -165,15 +166,15 @@ mod tests {
     use super::{apart_ms, nearly_full};
 
     #[test]
-    fn a_clock_that_was_read_in_between_is_not_apart() {
+    fn remote_time_within_round_trip_is_not_skew() {
         assert_eq!((apart_ms(100, 140, 100), apart_ms(100, 140, 120), apart_ms(100, 140, 140)), (0, 0, 0));
         assert_eq!((apart_ms(100, 140, 5_140), apart_ms(100, 140, 50)), (5_000, -50));
-        // Ours was set back in between.
+        // The local clock was set back during the request.
         assert_eq!(apart_ms(100, 40, 100), 0);
     }
 
     #[test]
-    fn a_disk_is_told_of_in_words_for_people() {
+    fn nearly_full_disk_uses_human_readable_sizes() {
         let finding = nearly_full("log dir /d of broker 1".to_owned(), 1 << 30, 100 << 30);
         assert_eq!(finding.cause, "1.0 GiB of 100.0 GiB are free, and a full disk stops its producers");
     }

@@ -20,10 +20,10 @@ pub(crate) enum Group {
     /// List groups
     #[command(alias = "ls", after_help = examples!("thalweg group list", "thalweg group list --state stable,empty"))]
     List {
-        /// Only those in one of these states, such as stable or empty; may be repeated
+        /// Only groups in these states, such as stable or empty; may be repeated
         #[arg(long, alias = "states", value_name = "STATE", value_delimiter = ',', value_parser = state)]
         state: Vec<String>,
-        /// Only those of one of these types, such as classic or consumer; may be repeated
+        /// Only groups of these types, such as classic or consumer; may be repeated
         #[arg(long = "type", value_name = "TYPE", value_delimiter = ',', value_parser = group_type)]
         types: Vec<String>,
         #[command(flatten)]
@@ -35,35 +35,35 @@ pub(crate) enum Group {
         "thalweg group describe billing --why",
     ))]
     Describe {
-        /// Their names [default: all]
+        /// Group names [default: all]
         group: Vec<String>,
-        /// Also the last rebalances, the newest first: who joined, left or was fenced, why, how long it took, which
-        /// partitions moved
+        /// Also show recent rebalances, newest first: who joined, left or was fenced, why, the duration and the moved
+        /// partitions
         #[arg(long)]
         why: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// How far a group is behind, since when, and where that is going
+    /// Show a group's lag, time lag and trend
     #[command(after_help = examples!(
         "thalweg group lag billing",
         "thalweg group lag billing --since 7d --topic rides",
     ))]
     Lag(lag::Lag),
-    /// Move the offsets of a group that has no members
+    /// Reset the offsets of a group that has no members
     #[command(alias = "seek", after_help = examples!(
         "thalweg group reset-offsets billing --all-topics --to earliest",
         "thalweg group reset-offsets billing --topic rides:0 --to 1h --execute",
     ))]
     ResetOffsets(Box<reset::Reset>),
-    /// Delete the offsets of topics that no member of the group reads
+    /// Delete a group's offsets for topics that no member subscribes to
     #[command(aliases = ["offset-delete", "delete-offset"], after_help = examples!(
         "thalweg group delete-offsets billing --topic rides",
     ))]
     DeleteOffsets {
         /// The group
         group: String,
-        /// Which partitions: a topic, or some of its partitions; may be repeated
+        /// A topic, or some of its partitions; may be repeated
         #[arg(long, short, required = true, value_name = "TOPIC[:P,P..]", value_parser = reset::topic)]
         topic: Vec<reset::Topic>,
         #[command(flatten)]
@@ -72,10 +72,10 @@ pub(crate) enum Group {
     /// Delete groups that have no members, and their offsets
     #[command(aliases = ["rm", "remove"], after_help = examples!("thalweg group delete billing --if-exists"))]
     Delete {
-        /// Their names
+        /// Group names
         #[arg(required = true)]
         group: Vec<String>,
-        /// Succeed when one is not there
+        /// Succeed even if a group does not exist
         #[arg(long)]
         if_exists: bool,
         #[command(flatten)]
@@ -83,13 +83,13 @@ pub(crate) enum Group {
     },
 }
 
-/// States of groups of all types, of any Kafka. A broker shows no group of a state that there is none of, which is how
-/// a slip looks.
+/// Group states across all group types and Kafka versions. Validated here because a broker returns an empty list for an
+/// unknown state, which would hide a typo.
 const STATES: [&str; 8] =
     ["Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling", "NotReady", "Dead"];
 const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
 
-/// The name that was meant, whatever its capitals are.
+/// Returns the name in `known` that matches `text`, ignoring case.
 pub(crate) fn one_of(known: &[&str], text: &str) -> Result<String, String> {
     let found = known.iter().find(|name| name.eq_ignore_ascii_case(text.trim()));
     found.map(|name| (*name).to_owned()).ok_or_else(|| format!("expected one of {}", known.join(", ")))
@@ -168,7 +168,7 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[reset::Topic], for
     }
 }
 
-/// A share group forgets whole topics.
+/// Deletes a share group's offsets, which is possible only for whole topics.
 async fn delete_share_offsets(
     admin: &Admin,
     group: &str,
@@ -204,7 +204,7 @@ async fn delete(admin: &Admin, groups: &[String], lenient: bool, format: Format)
     Ok(())
 }
 
-/// Says in a sentence how an operator can deal with a coordinator's refusal.
+/// Converts a group coordinator error into an actionable message.
 fn sentence(group: &str, error: client::Error) -> Failure {
     match error.code() {
         Some(ErrorCode::GroupIdNotFound) => Failure::said(format_args!("there is no group {group}")),
@@ -220,7 +220,7 @@ mod tests {
     use super::{group_type, state};
 
     #[test]
-    fn a_state_or_type_that_there_is_none_of_is_refused() {
+    fn unknown_state_or_type_is_rejected() {
         assert_eq!((state("stable"), group_type("Consumer")), (Ok("Stable".to_owned()), Ok("consumer".to_owned())));
         assert!(state("stabel").is_err_and(|why| why.contains("Stable")));
         assert!(group_type("clasic").is_err_and(|why| why.contains("classic")));

@@ -1,11 +1,11 @@
-//! Configs that a node of ours keeps and does not honour yet: a command that sets one says so.
+//! Warns when a command sets a config that Thalweg stores but does not implement yet.
 
 use cli_common::output::Failure;
 use client::{Admin, ConfigResource};
 use config::{Honoured, Row};
 
-/// Says which of the configs that were set have no effect. Only a cluster of ours has such configs, and it is known by
-/// a config that Kafka lacks.
+/// Warns about configs in `set` that have no effect. This applies only to Thalweg clusters, which are recognized by a
+/// config that Kafka does not have.
 pub(crate) async fn warn(
     admin: &Admin,
     resource: &ConfigResource,
@@ -23,7 +23,7 @@ pub(crate) async fn warn(
     Ok(())
 }
 
-/// The sentence about a config whose value has no effect yet.
+/// Returns a warning if this config value has no effect yet.
 fn no_effect(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
     let row: &Row = match resource {
         ConfigResource::Topic(_) => config::topic_row(name)?,
@@ -41,7 +41,7 @@ mod tests {
     use client::ConfigResource;
 
     #[test]
-    fn configs_without_effect_are_told() {
+    fn unimplemented_configs_produce_a_warning() {
         let topic = || ConfigResource::Topic("t".to_owned());
         let group = || ConfigResource::Group("g".to_owned());
         for (resource, name, value) in [

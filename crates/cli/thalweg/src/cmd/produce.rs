@@ -1,7 +1,7 @@
-//! `thalweg produce`: lines become records.
+//! `thalweg produce`: sends lines as records.
 //!
-//! One thread reads blocks of whole lines, the client's loop sends them: neither waits for the other until a bounded
-//! queue is full, so a pipe of any length runs in constant memory.
+//! One thread reads blocks of complete lines while the client's event loop sends them. They are connected by a bounded
+//! queue, so input of any length is processed in constant memory.
 
 mod json;
 mod sending;
@@ -23,15 +23,15 @@ use std::path::PathBuf;
 use tokio::sync::mpsc;
 use tokio::time::Duration;
 
-/// A batch of lines, before compression.
+/// Default batch size in bytes, before compression.
 const BATCH_BYTES: usize = 128 * 1024;
-/// One read of the input.
+/// Number of bytes per read of the input.
 const BLOCK_BYTES: usize = 256 * 1024;
-/// Blocks that wait for the sender.
+/// Maximum number of blocks queued for the sender.
 const BLOCKS_MAX: usize = 16;
-/// The longest that brokers allow by default (`transaction.max.timeout.ms`).
+/// The longest transaction timeout that brokers allow by default (`transaction.max.timeout.ms`).
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
-/// A longer line is no record: no broker would take it.
+/// Maximum line length. No broker would accept a larger record.
 const LINE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 #[derive(Args)]
@@ -44,23 +44,23 @@ const LINE_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub(crate) struct Produce {
     /// The topic
     topic: String,
-    /// Where the lines are; `-` is the standard input
+    /// Input file; `-` for standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// How the lines are read
+    /// Input format
     #[arg(long, short, value_enum, default_value_t = Input::Text)]
     input: Input,
-    /// Split each line into key and value here (`\t` for a tab); a line without it has no key
+    /// Separator between key and value (`\t` for a tab); a line without it has no key
     #[arg(long, short, value_name = "TEXT")]
     key_separator: Option<String>,
-    /// The key of every record
+    /// Key for every record
     #[arg(long, value_name = "TEXT", conflicts_with = "key_separator")]
     key: Option<String>,
-    /// A header of every record, after its own; may be repeated
+    /// Header to append to every record; may be repeated
     #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = name_and_value)]
     header: Vec<(String, String)>,
-    /// Send everything to this partition, or, with --input json, each record to the `same` that it has had
-    /// [default: the key decides]
+    /// Send all records to this partition; with --input json, `same` keeps each record's original partition [default:
+    /// by key]
     #[arg(long, short, value_name = "N|same", value_parser = partition)]
     partition: Option<To>,
     #[command(flatten)]
@@ -70,23 +70,23 @@ pub(crate) struct Produce {
     /// An empty value becomes a tombstone (with --key-separator)
     #[arg(long)]
     tombstones: bool,
-    /// Send everything in one transaction: readers of committed records see all of it, or nothing
+    /// Send all records in one transaction, so read_committed consumers see all or none
     #[arg(long)]
     transaction: bool,
     #[command(flatten)]
     pub(crate) connection: Connection,
 }
 
-/// The form of a line.
+/// The input line format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Input {
-    /// A value, or key and value
+    /// A value, or a key and a value
     Text,
-    /// A JSON object, as `thalweg consume --output json` prints it: with key, value, headers and timestamp
+    /// A JSON object with key, value, headers and timestamp, as printed by `thalweg consume --output json`
     Json,
 }
 
-/// The partition that records go to.
+/// The target partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum To {
     One(i32),
@@ -136,8 +136,9 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Commits what `sending` sends, or none of it: readers of committed records would wait for a transaction that is left
-/// open until it times out. A signal ends the sending; once all is sent, it comes too late.
+/// Runs `sending` in a transaction and commits it, or aborts on failure. A transaction left open would block
+/// `read_committed` consumers until it times out. A signal interrupts sending, but does not stop the commit once
+/// everything is sent.
 async fn in_a_transaction(
     producer: &Producer,
     sending: impl Future<Output = Result<(), Failure>>,
@@ -164,7 +165,7 @@ async fn in_a_transaction(
     committed
 }
 
-/// A transactional id of this process alone: one command must not fence another.
+/// Returns a transactional ID unique to this process, so that concurrent commands do not fence each other.
 fn transactional() -> Transactional {
     let id = format!("thalweg-produce-{}-{}", now_millis(), std::process::id());
     Transactional { id, timeout: TRANSACTION_TIMEOUT }
@@ -174,14 +175,14 @@ struct Lines<'a> {
     command: &'a Produce,
     encoder: Encoder,
     separator: Option<&'a [u8]>,
-    /// Of every record.
+    /// Headers added to every record.
     headers: Vec<Header<'a>>,
-    /// Of the line that was read last, from 1.
+    /// The 1-based number of the last line read.
     number: u64,
 }
 
 impl Lines<'_> {
-    /// Sends all lines of the input, and returns when they are appended.
+    /// Sends all input lines and waits until they are appended.
     async fn send_all(&mut self, producer: &Producer, progress: &mut Progress) -> Result<(), Failure> {
         let file = &self.command.file;
         let mut blocks = start_reading(file)?;
@@ -264,7 +265,7 @@ fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8
     Some((&line[..at], &line[at + separator.len()..]))
 }
 
-/// `\t`, `\n`, `\0` and `\\` as shells make them hard to type.
+/// Expands `\t`, `\n`, `\r`, `\0` and `\\`, since these characters are hard to type in a shell.
 pub(crate) fn unescape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();
@@ -286,7 +287,7 @@ pub(crate) fn unescape(text: &str) -> String {
 
 type Block = io::Result<Vec<u8>>;
 
-/// Starts a thread that reads blocks of whole lines.
+/// Starts a thread that reads blocks of complete lines.
 fn start_reading(file: &PathBuf) -> Result<mpsc::Receiver<Block>, Failure> {
     let input: Box<dyn Read + Send> = if file.as_os_str() == "-" {
         Box::new(io::stdin())
@@ -301,7 +302,7 @@ fn start_reading(file: &PathBuf) -> Result<mpsc::Receiver<Block>, Failure> {
     Ok(receiver)
 }
 
-/// Cuts the input at line ends; the last block may end without one.
+/// Splits the input into blocks at line ends. The last block may lack a trailing newline.
 fn read_blocks(mut input: impl Read, mut send: impl FnMut(Block) -> bool) {
     let mut held: Vec<u8> = Vec::with_capacity(BLOCK_BYTES);
     let mut chunk = vec![0; BLOCK_BYTES];
@@ -339,7 +340,7 @@ fn read_blocks(mut input: impl Read, mut send: impl FnMut(Block) -> bool) {
 mod tests {
     use super::*;
 
-    /// Gives its bytes in pieces of one length.
+    /// A reader that returns its bytes in fixed-size chunks.
     struct Pieces<'a>(&'a [u8], usize);
 
     impl Read for Pieces<'_> {
@@ -352,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_hold_whole_lines_however_the_input_is_cut() {
+    fn blocks_contain_complete_lines_for_any_read_size() {
         let text = b"one\n\ntwo and more\nlast without an end";
         for piece in 1..=text.len() {
             let mut blocks = Vec::new();
@@ -368,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn separators_are_typed_as_escapes() {
+    fn separators_support_escapes() {
         assert_eq!(unescape(r"\t"), "\t");
         assert_eq!(unescape(r"a\\b\0"), "a\\b\0");
         assert_eq!(split_once(b"k::v::w", b"::"), Some((&b"k"[..], &b"v::w"[..])));

@@ -8,7 +8,7 @@ use client::{Admin, QuotaEntity};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-/// The name of an entity that stands for all without a quota of their own.
+/// Name of the default entity, which applies to all clients without a quota of their own.
 const DEFAULT: &str = "default";
 
 #[derive(Subcommand)]
@@ -20,7 +20,7 @@ pub(crate) enum QuotaCommand {
         connection: Connection,
     },
     /// Set quotas: producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate, and
-    /// connection_creation_rate of an ip
+    /// connection_creation_rate for an IP address
     #[command(alias = "alter", after_help = examples!(
         "thalweg quota set --user alice producer_byte_rate=1000000 consumer_byte_rate=5000000",
         "thalweg quota set --user default --client-id default request_percentage=50",
@@ -30,10 +30,10 @@ pub(crate) enum QuotaCommand {
     Set {
         #[command(flatten)]
         of: Of,
-        /// Quotas and their values, a second
+        /// Quotas to set, as per-second rates
         #[arg(value_name = "NAME=VALUE", value_parser = name_and_number)]
         set: Vec<(String, f64)>,
-        /// Take a quota away; may be repeated
+        /// Remove a quota; may be repeated
         #[arg(long, value_name = "NAME")]
         unset: Vec<String>,
         #[command(flatten)]
@@ -41,17 +41,17 @@ pub(crate) enum QuotaCommand {
     },
 }
 
-/// The clients that a quota is for; `default` is each that has none of its own.
+/// The clients that a quota applies to; `default` means all without a quota of their own.
 #[derive(Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct Of {
-    /// Of this user
+    /// Apply to this user
     #[arg(long, value_name = "NAME|default")]
     user: Option<String>,
-    /// Of clients with this id
+    /// Apply to this client ID
     #[arg(long, value_name = "ID|default")]
     client_id: Option<String>,
-    /// Of this address
+    /// Apply to this IP address
     #[arg(long, value_name = "ADDRESS|default", conflicts_with_all = ["user", "client_id"])]
     ip: Option<String>,
 }

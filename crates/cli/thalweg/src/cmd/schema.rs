@@ -1,7 +1,7 @@
-//! `thalweg schema`: the schemas of a cluster, as its registry has them.
+//! `thalweg schema`: manages the schemas in a cluster's schema registry.
 //!
-//! The commands read and write `_schemas` themselves, so they work with any registry that keeps them there, and
-//! without one.
+//! The commands read and write the `_schemas` topic directly, so they work with any registry that stores schemas there,
+//! or with no registry running.
 
 mod diff;
 mod files;
@@ -24,9 +24,9 @@ pub(crate) enum Schema {
     /// List subjects with their versions
     #[command(alias = "ls", after_help = examples!("thalweg schema list", "thalweg schema list rides -o json"))]
     List {
-        /// Only subjects that begin so
+        /// Only subjects with this prefix
         prefix: Option<String>,
-        /// Deleted versions too
+        /// Include deleted versions
         #[arg(long)]
         deleted: bool,
         #[command(flatten)]
@@ -35,13 +35,13 @@ pub(crate) enum Schema {
     /// Print a schema
     #[command(alias = "get", after_help = examples!("thalweg schema show rides-value", "thalweg schema show --id 1"))]
     Show {
-        /// Its subject
+        /// The subject
         #[arg(required_unless_present = "id")]
         subject: Option<String>,
-        /// Its version
+        /// The version
         #[arg(default_value = "latest", value_parser = version, value_name = "VERSION")]
         which: WhichVersion,
-        /// The schema with this id instead
+        /// Show the schema with this ID instead
         #[arg(long, conflicts_with = "subject")]
         id: Option<i32>,
         #[command(flatten)]
@@ -55,7 +55,7 @@ pub(crate) enum Schema {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Say whether a file could become the next version of a subject, and if not, why: the exit status is 1 then
+    /// Check whether a file is compatible as a subject's next version; if not, explain why and exit with status 1
     #[command(alias = "test", after_help = examples!("thalweg schema check rides-value ride.avsc"))]
     Check {
         #[command(flatten)]
@@ -68,7 +68,7 @@ pub(crate) enum Schema {
     Diff {
         /// The subject
         subject: String,
-        /// The older version [default: the last but one]
+        /// The older version [default: the previous one]
         #[arg(value_parser = version)]
         old: Option<WhichVersion>,
         /// The newer version
@@ -77,7 +77,7 @@ pub(crate) enum Schema {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Show or set how compatible the versions of a subject have to be, or of all subjects
+    /// Show or set the compatibility level of a subject, or of all subjects
     #[command(after_help = examples!(
         "thalweg schema compatibility",
         "thalweg schema compatibility rides-value full_transitive",
@@ -90,7 +90,7 @@ pub(crate) enum Schema {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Delete a subject, or one version of it: data that has its id can still be read until it is deleted for good
+    /// Delete a subject or one version; data with its ID stays readable until it is permanently deleted
     #[command(alias = "rm", after_help = examples!("thalweg schema delete rides-value latest", "thalweg schema delete rides-value"))]
     Delete {
         /// The subject
@@ -98,24 +98,24 @@ pub(crate) enum Schema {
         /// Only this version
         #[arg(value_parser = version, value_name = "VERSION")]
         which: Option<WhichVersion>,
-        /// For good, what was deleted before
+        /// Permanently delete what was already soft-deleted
         #[arg(long)]
         permanent: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Print schemas with their ids and versions, one a line
+    /// Print schemas with their IDs and versions, one per line
     #[command(after_help = examples!("thalweg schema export > schemas.json"))]
     Export {
-        /// Only subjects that begin so
+        /// Only subjects with this prefix
         prefix: Option<String>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Register what `export` has printed, with the same ids and versions, under subjects that have none
+    /// Register the output of `export` in empty subjects, keeping IDs and versions
     #[command(after_help = examples!("thalweg schema export copies | thalweg schema import"))]
     Import {
-        /// The file; `-` is the standard input
+        /// Input file; `-` for standard input
         #[arg(default_value = "-")]
         file: PathBuf,
         #[command(flatten)]
@@ -194,7 +194,7 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
     }
 }
 
-/// Writes a change as a registry does.
+/// Writes a change to `_schemas` the same way a registry does.
 pub(crate) async fn change(client: &Client, change: Change) -> Result<Value, Failure> {
     let client = client.clone();
     LocalSet::new().run_until(async { Schemas::open(client).change(change).await }).await.map_err(said)
@@ -246,7 +246,7 @@ fn check(state: &State, source: &Source) -> Result<(), Failure> {
 }
 
 async fn compatibility(client: &Client, subject: Option<String>, level: Option<String>) -> Result<(), Failure> {
-    // A level without a subject is for all subjects.
+    // A level without a subject applies to all subjects.
     let is_level = |word: &String| schema_formats::registry::Level::parse(word).is_some();
     let (subject, level) = match (subject, level) {
         (Some(word), None) if is_level(&word) => (None, Some(word)),

@@ -1,4 +1,4 @@
-//! `thalweg security`: certificates of a cluster's own, for its nodes and its users.
+//! `thalweg security`: creates a private CA and certificates for a cluster's nodes and users.
 
 mod authority;
 mod files;
@@ -10,24 +10,24 @@ use cli_common::output::{Failure, line};
 use files::{node_properties, user_properties, write, write_secret};
 use std::path::{Path, PathBuf};
 
-/// Where the files are when the user names no folder.
+/// Default output directory.
 const FOLDER: &str = "security";
 
 #[derive(Subcommand)]
 pub(crate) enum Security {
-    /// Make a certificate authority, a certificate for each node, an admin user, and the configurations that use them
+    /// Create a certificate authority, node certificates, an admin user, and configs that use them
     #[command(after_help = examples!(
         "thalweg security init --host localhost",
         "thalweg security init --host one.example --host two.example --host three.example",
     ))]
     Init(Init),
-    /// Make a certificate for another user, and the configuration of its clients
+    /// Create a certificate and client config for another user
     #[command(after_help = examples!("thalweg security user alice"))]
     User {
-        /// The user's name, as ACLs have it: `User:NAME`
+        /// The user name, which appears in ACLs as `User:NAME`
         #[arg(value_parser = user_name)]
         name: String,
-        /// The folder that `security init` has made
+        /// The directory created by `security init`
         #[arg(long, value_name = "DIR", default_value = FOLDER)]
         dir: PathBuf,
     },
@@ -35,13 +35,13 @@ pub(crate) enum Security {
 
 #[derive(Args)]
 pub(crate) struct Init {
-    /// The name or address by which clients and other nodes reach a node; once for each node
+    /// Host name or address that clients and other nodes use to reach a node; repeat for each node
     #[arg(long, value_name = "HOST", default_value = "localhost")]
     host: Vec<String>,
-    /// The name of the first user
+    /// Name of the admin user
     #[arg(long, value_name = "NAME", default_value = "admin", value_parser = user_name)]
     admin: String,
-    /// Where the files go
+    /// Output directory
     #[arg(long, value_name = "DIR", default_value = FOLDER)]
     dir: PathBuf,
 }
@@ -52,7 +52,7 @@ pub(crate) fn run(command: &Security) -> Result<(), Failure> {
         Security::User { name, dir } => {
             let dir = absolute(dir)?;
             let authority = Authority::load(&dir)?;
-            // Any node tells the others.
+            // Any one node is enough to discover the others.
             let bootstrap = std::fs::read_to_string(dir.join(files::BOOTSTRAP)).unwrap_or_default();
             make_user(&dir, &authority, name, bootstrap.trim())
         }
@@ -94,15 +94,16 @@ fn make_user(dir: &Path, authority: &Authority, name: &str, bootstrap: &str) -> 
     line(format_args!("user {name}: {}", path.display()))
 }
 
-/// Java resolves a path from where a program runs, which is rarely where its configuration is.
+/// Returns the absolute path. Java resolves relative paths against the working directory, not the config file's
+/// directory.
 fn absolute(dir: &Path) -> Result<PathBuf, Failure> {
     std::fs::canonicalize(dir).map_err(|error| Failure::said(format!("{}: {error}", dir.display())))
 }
 
-/// A name that can stand in a certificate, a file's name and an ACL as it is.
+/// Validates that a name can be used unescaped in a certificate, a file name and an ACL.
 fn user_name(text: &str) -> Result<String, String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '@');
-    // `node-1` is a node, and `ca` the authority.
+    // Reserved: `node-1` names a node and `ca` the certificate authority.
     let is_taken = text.starts_with("node-") || text.starts_with("ca") && matches!(&text[2..], "" | "-key");
     match text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(fits) && !is_taken {
         true if text != "ANONYMOUS" => Ok(text.to_owned()),

@@ -1,4 +1,4 @@
-//! `thalweg server`: arguments become a configuration, the node does the rest.
+//! `thalweg server`: builds a node configuration from the arguments and runs the node.
 
 pub(super) mod children;
 mod record_schemas;
@@ -24,9 +24,9 @@ use telemetry::{ASKED_FOR, LogLevels};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Duration;
 
-/// How often the node is asked whether it can go on.
+/// Interval between checks for a fatal node failure.
 const HEALTH_CHECK: Duration = Duration::from_millis(500);
-/// How often a node of a cluster is asked whether it serves by now.
+/// Interval between readiness checks at startup.
 const READY_CHECK: Duration = Duration::from_millis(5);
 
 #[derive(Args)]
@@ -38,13 +38,13 @@ const READY_CHECK: Duration = Duration::from_millis(5);
     "thalweg server --data data --sql 127.0.0.1:8088",
 ))]
 pub(crate) struct Server {
-    /// The node's server.properties, as Kafka's [default: a single node that formats an empty data dir itself]
+    /// The node's server.properties, in Kafka's format [default: a single node that formats an empty data directory]
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where data is kept: `log.dirs` [default without --config: thalweg-data]
+    /// Data directory: `log.dirs` [default without --config: thalweg-data]
     #[arg(long, short, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Where clients connect to; port 0 takes a free one [default without --config: 127.0.0.1:9092]
+    /// Client listener address; port 0 picks a free port [default without --config: 127.0.0.1:9092]
     #[arg(long, short, value_name = "HOST:PORT")]
     listen: Option<String>,
     /// Set a config; may be repeated
@@ -108,13 +108,13 @@ pub(crate) fn run(command: &Server) -> Result<(), Failure> {
     serve(node, || drop(children))
 }
 
-/// The configuration of a node on its own. No other node joins it, so its controller has no listener.
+/// Returns the configuration of a standalone node. No other node joins it, so its controller has no listener.
 pub(crate) fn single_node() -> Properties {
     let mut properties = Properties::default();
     properties.set("process.roles", "broker,controller");
     properties.set("node.id", "1");
     properties.set("log.dirs", "thalweg-data");
-    // There is one node to keep a replica.
+    // A single node can host only one replica.
     for name in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
         properties.set(format!("{name}.replication.factor"), "1");
     }
@@ -129,7 +129,8 @@ fn set_addresses(properties: &mut Properties, host: &str, port: u16) {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     properties.set("listeners", format!("PLAINTEXT://{host}:{port}"));
     if is_every_address(&host) {
-        // No client can go to "every address": it is told this machine's name, as for an empty host.
+        // Clients cannot connect to a wildcard address, so advertise an empty host, which means this machine's host
+        // name.
         properties.set("advertised.listeners", format!("PLAINTEXT://:{port}"));
     }
 }
@@ -138,7 +139,7 @@ fn is_every_address(host: &str) -> bool {
     matches!(host, "0.0.0.0" | "[::]")
 }
 
-/// Replaces where clients connect to. With a configuration of its own, the node keeps its other listeners.
+/// Replaces the client listener. A node with a config file keeps its controller listeners.
 pub(crate) fn set_listen(properties: &mut Properties, listen: &str) -> Result<(), Failure> {
     let parsed = listen.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let wrong = || Failure::said(format!("`{}` is not HOST:PORT", listen.escape_debug()));
@@ -156,7 +157,7 @@ pub(crate) fn set_listen(properties: &mut Properties, listen: &str) -> Result<()
         set_addresses(properties, host, port);
         return Ok(());
     }
-    // The name of the first listener says how it is protected.
+    // The name of the first listener determines its security protocol.
     let name = clients.first().and_then(|first| first.split_once("://")).map_or("PLAINTEXT", |(name, _)| name);
     let mut all = vec![format!("{name}://{listen}")];
     all.extend(controllers.into_iter().map(str::to_owned));
@@ -167,7 +168,7 @@ pub(crate) fn set_listen(properties: &mut Properties, listen: &str) -> Result<()
     Ok(())
 }
 
-/// Replaces where data is kept.
+/// Replaces the data directory.
 pub(crate) fn set_data(properties: &mut Properties, data: &Path) {
     properties.set("log.dirs", data.display().to_string());
     properties.set("metadata.log.dir", "");
@@ -178,20 +179,20 @@ pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
     let environment = Environment { release_memory: cli_common::allocator::release, ..Environment::real() };
     let node = Node::start(config, environment);
     let node = node.map_err(|error| Failure::said(format!("the node does not start: {error}")))?;
-    // A node that cannot log in to itself has no registry either.
+    // A node that cannot authenticate to itself has no schema registry either.
     if let Ok((bootstrap, security)) = node.for_own_clients() {
         node.know_schemas_by(Arc::new(RegisteredSchemas::new(Cluster { bootstrap, security })));
     }
     Ok(node)
 }
 
-/// Says that the node is ready, and serves until it is told to stop or cannot go on. `stop` ends what runs beside it,
-/// and needs the node until then.
+/// Announces readiness and serves until a shutdown signal or a fatal failure. `stop` shuts down companion services
+/// before the node, which they depend on.
 pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound();
     let ended = wait_for_the_end(&node, || say_ready(bound));
     if let Some(why) = node.failed().filter(|_| node.has_halted()) {
-        // Dropping them would join threads that may never end.
+        // Dropping these would join threads that may never exit.
         std::mem::forget((node, stop));
         return Err(Failure::said(why));
     }
@@ -207,7 +208,8 @@ pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
     }
 }
 
-/// Tells systemd, and the one line on stdout. A node whose starter does not read it has clients all the same.
+/// Notifies systemd and prints the `ready` line. A closed stdout is not an error, because the node can still serve
+/// clients.
 fn say_ready(bound: SocketAddr) -> Result<(), Failure> {
     notify(READY);
     match line(format_args!("ready {bound}")) {
@@ -219,9 +221,10 @@ fn say_ready(bound: SocketAddr) -> Result<(), Failure> {
     }
 }
 
-/// Waits for a signal to end, or for the node to fail; returns why it did. `ready` is called once a signal
-/// would be heard, so that a program that reads its output may stop the node at once, and once the node serves: in a
-/// cluster that takes a majority of the controllers.
+/// Waits for a shutdown signal or a node failure, and returns the failure reason, if any.
+///
+/// `ready` is called after the signal handlers are installed, so a parent process may stop the node as soon as it sees
+/// the output, and after the node is serving, which in a cluster requires a majority of the controllers.
 fn wait_for_the_end(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) -> Result<Option<String>, Failure> {
     let failed = async {
         while !node.is_ready() {
@@ -241,13 +244,13 @@ fn wait_for_the_end(node: &Node, ready: impl FnOnce() -> Result<(), Failure>) ->
     on_a_signal_or(|| tell_state(node), failed)?.transpose()
 }
 
-/// Writes into the log what a node is doing.
+/// Logs the node's current state.
 pub(crate) fn tell_state(node: &Node) {
     node.state().iter().for_each(|line| tracing::info!(target: ASKED_FOR, "{line}"));
 }
 
-/// The result of `job`; `None` when a signal to end came first. At SIGQUIT `tell` says what is going on, and everything
-/// goes on. `job` begins when signals are heard.
+/// Runs `job` and returns its result, or `None` if a shutdown signal arrives first. SIGQUIT calls `tell` to log the
+/// current state and does not interrupt the job. `job` starts after the signal handlers are installed.
 pub(crate) fn on_a_signal_or<T>(tell: impl Fn(), job: impl Future<Output = T>) -> Result<Option<T>, Failure> {
     let cannot = |error: std::io::Error| Failure::said(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
@@ -265,12 +268,11 @@ pub(crate) fn on_a_signal_or<T>(tell: impl Fn(), job: impl Future<Output = T>) -
     })
 }
 
-/// From here on SIGQUIT does not end the process. A node that starts has no state to tell yet: its log says how far it
-/// is.
+/// Prevents SIGQUIT from terminating the process. A starting node has no state to dump yet; its log shows its progress.
 fn survive_quit() -> Result<(), Failure> {
     let cannot = |error: std::io::Error| Failure::said(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
-    // Tokio keeps the handler of a signal for as long as the process lives.
+    // Tokio keeps a signal handler installed for the life of the process.
     runtime.block_on(async { signal(SignalKind::quit()).map(drop) }).map_err(cannot)
 }
 
@@ -279,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_single_node_opens_the_port_that_it_is_told_and_no_other() {
+    fn single_node_listens_only_on_the_given_port() {
         let mut properties = single_node();
         set_listen(&mut properties, "0.0.0.0:7000").expect("an address");
         assert_eq!(properties.get("listeners"), Some("PLAINTEXT://0.0.0.0:7000"));
@@ -293,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_not_told_to_go_to_every_address() {
+    fn wildcard_address_is_not_advertised() {
         let of_its_own = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://a:1,CONTROLLER://b:2\n\
                           controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=b:2\n";
         for mut properties in [single_node(), Properties::parse(of_its_own)] {
@@ -303,14 +305,14 @@ mod tests {
                 let config = check_config(&properties, "test", |_| {}).expect("a configuration");
                 let listener = config.listener("PLAINTEXT").expect("a listener");
                 assert_eq!((&*listener.bind.host, listener.bind.port), (bind, 7000));
-                // An empty host stands for the name of the machine.
+                // An empty host means the machine's host name.
                 assert_eq!((&*listener.advertised.host, listener.advertised.port), ("", 7000));
             }
         }
     }
 
     #[test]
-    fn listen_keeps_the_controller_listener_of_a_configuration() {
+    fn listen_keeps_the_configured_controller_listener() {
         let text =
             "process.roles=broker,controller\nlisteners=PLAINTEXT://a:1,CTL://b:2\ncontroller.listener.names=CTL\n";
         let mut properties = Properties::parse(text);

@@ -1,5 +1,5 @@
-//! The HTTP services: `thalweg schema-registry`, `rest-proxy` and `console` beside any Kafka cluster, and all three
-//! together as the child of a node.
+//! The HTTP services: `thalweg schema-registry`, `rest-proxy` and `console`. Each runs standalone against any Kafka
+//! cluster, or all three run in one child process of a node.
 
 mod console_settings;
 mod console_sql;

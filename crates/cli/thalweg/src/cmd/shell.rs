@@ -1,4 +1,4 @@
-//! `thalweg completion` and `thalweg man`: what shells and `man` are to know of the commands.
+//! `thalweg completion` and `thalweg man`: generate shell completions and man pages.
 
 use crate::cmd::args::Args as Root;
 use clap::{Args, CommandFactory, ValueEnum};
@@ -26,7 +26,7 @@ enum Shell {
     Fish,
 }
 
-/// Prints the script that the shell is to read at its start.
+/// Prints the completion script for a shell.
 pub(crate) fn complete(command: &Completion) -> Result<(), Failure> {
     let shell = match command.shell {
         Shell::Bash => clap_complete::Shell::Bash,
@@ -41,7 +41,7 @@ pub(crate) fn complete(command: &Completion) -> Result<(), Failure> {
 #[derive(Args)]
 #[command(after_help = examples!("thalweg man > thalweg.1", "thalweg man man1"))]
 pub(crate) struct Man {
-    /// The folder that gets a page for each command [default: print the first page]
+    /// Directory to write one page per command to [default: print the main page]
     folder: Option<PathBuf>,
 }
 

@@ -1,4 +1,4 @@
-//! `thalweg storage`: log dirs on the disk of this machine, without a node.
+//! `thalweg storage`: offline tools for log directories on this machine.
 
 mod dump;
 mod files;
@@ -19,21 +19,21 @@ use std::path::{Path, PathBuf};
 
 #[derive(Subcommand)]
 pub(crate) enum Storage {
-    /// Format the log dirs of a node
+    /// Format a node's log directories
     #[command(after_help = examples!(
         "thalweg storage format -t 4L6g3nShT-eMCtK--X86sw -c server.properties --standalone",
     ))]
     Format(format::FormatArgs),
-    /// Show the log dirs of a node, or what is in a log dir
+    /// Show a node's log directories, or the contents of one
     #[command(after_help = examples!("thalweg storage info thalweg-data", "thalweg storage info -c server.properties"))]
     Info {
         /// The node's server.properties
         #[arg(long, short, required_unless_present = "dir")]
         config: Option<PathBuf>,
-        /// A log dir
+        /// A log directory
         #[arg(conflicts_with = "config")]
         dir: Option<PathBuf>,
-        /// How to print results
+        /// Output format
         #[arg(long, short, value_enum, default_value_t = Format::Text)]
         output: Format,
     },
@@ -46,26 +46,26 @@ pub(crate) enum Storage {
         /// The files
         #[arg(required = true)]
         file: Vec<PathBuf>,
-        /// Also print the records of a segment (those of the metadata log are printed anyway)
+        /// Also print a segment's records (always printed for the metadata log)
         #[arg(long, short)]
         records: bool,
-        /// Read the records as this [default: as the folder of the file says]
+        /// Decode records as this type [default: inferred from the file's directory]
         #[arg(long, value_enum, value_name = "CONTENT")]
         decode_as: Option<files::Content>,
-        /// How to print results
+        /// Output format
         #[arg(long, short, value_enum, default_value_t = Format::Text)]
         output: Format,
     },
-    /// Read every byte of a log dir, a partition or a segment and check it
+    /// Verify every byte of a log directory, partition or segment
     #[command(after_help = examples!("thalweg storage verify thalweg-data"))]
     Verify {
-        /// A log dir, a partition's folder, or a segment
+        /// A log directory, partition directory or segment
         path: PathBuf,
-        /// How to print results
+        /// Output format
         #[arg(long, short, value_enum, default_value_t = Format::Text)]
         output: Format,
     },
-    /// Print a new random id, as for --cluster-id
+    /// Print a new random ID, such as for --cluster-id
     #[command(after_help = examples!("thalweg storage random-uuid"))]
     RandomUuid,
 }
@@ -73,7 +73,7 @@ pub(crate) enum Storage {
 pub(crate) fn run(command: Storage) -> Result<(), Failure> {
     match command {
         Storage::Format(args) => {
-            // The first users' credentials are in them.
+            // The files contain the initial users' credentials.
             cli_common::private::make_private_files();
             format::run(&args)
         }
@@ -84,14 +84,14 @@ pub(crate) fn run(command: Storage) -> Result<(), Failure> {
     }
 }
 
-/// Reads a node's configuration, with what is `set` over it; warnings go to stderr.
+/// Loads a node's configuration and applies the `set` overrides. Warnings go to stderr.
 pub(crate) fn load_config(path: &Path, set: &[(String, String)]) -> Result<NodeConfig, Failure> {
     let mut properties = load_properties(path)?;
     set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
     check_config(&properties, &path.display().to_string(), |warning| eprintln!("thalweg: {warning}"))
 }
 
-/// A node's configuration from properties that come from `source`.
+/// Validates `properties` and builds a node configuration. `source` names their origin in error messages.
 pub(crate) fn check_config(properties: &Properties, source: &str, warn: impl Fn(&str)) -> Result<NodeConfig, Failure> {
     let startup = NodeConfig::from_properties(&resolve_placeholders(properties, source)?);
     let startup = startup.map_err(|errors| Failure::said(format!("{source}: {}", errors.join("; "))))?;
@@ -99,7 +99,7 @@ pub(crate) fn check_config(properties: &Properties, source: &str, warn: impl Fn(
     Ok(startup.config)
 }
 
-/// An error about a path as a sentence.
+/// Returns a function that adds `path` to an I/O error.
 fn on(path: &Path) -> impl Fn(std::io::Error) -> Failure {
     move |error| Failure::said(format!("{}: {error}", path.display()))
 }

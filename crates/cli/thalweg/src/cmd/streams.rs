@@ -9,16 +9,15 @@ use serde_json::json;
 
 #[derive(Subcommand)]
 pub(crate) enum Streams {
-    /// Make an application begin anew: deletes its offsets and the topics that it made, once all of its instances have
-    /// stopped
+    /// Reset a stopped application: delete its offsets and internal topics
     #[command(after_help = examples!(
         "thalweg streams reset word-count",
         "thalweg streams reset word-count --execute",
     ))]
     Reset {
-        /// The application's id
+        /// The application ID
         application: String,
-        /// Do it instead of only showing what would be deleted
+        /// Apply the reset instead of only showing what would be deleted
         #[arg(long)]
         execute: bool,
         #[command(flatten)]

@@ -1,8 +1,8 @@
-//! `thalweg takeover`: replaces the nodes of a running cluster one after the other, Apache Kafka's by ours or ours by
-//! Kafka's, while its clients go on.
+//! `thalweg takeover`: migrates a running cluster node by node, from Apache Kafka to Thalweg or back, while clients
+//! keep running.
 //!
-//! A node keeps its id, its configuration and its log dirs, so it copies only what it has missed. The operator stops
-//! and starts the programs. This command says which node is next, and goes on once all replicas are in sync again.
+//! Each node keeps its ID, configuration and log directories, so it replicates only what it missed. The operator stops
+//! and starts the processes. This command names the next node, and continues once all replicas are in sync again.
 
 mod obstacles;
 mod survey;
@@ -17,19 +17,19 @@ use serde_json::json;
 use std::time::Duration;
 use survey::{Member, Program, Survey};
 
-/// Between two looks whether a node is back.
+/// Interval between checks of whether a node has rejoined.
 const LOOK: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
 #[command(after_help = examples!("thalweg takeover --check", "thalweg takeover"))]
 pub(crate) struct Takeover {
-    /// Only say what stands in the way
+    /// Only run the preflight checks
     #[arg(long)]
     check: bool,
-    /// Give the nodes back to Apache Kafka
+    /// Migrate back to Apache Kafka
     #[arg(long)]
     back: bool,
-    /// Go on although topics with too few replicas, or the controllers, stand still while a node is replaced
+    /// Proceed even if topics with too few replicas, or the controllers, will be unavailable while a node is replaced
     #[arg(long)]
     with_pauses: bool,
     #[command(flatten)]
@@ -76,7 +76,7 @@ fn done(survey: &Survey, wanted: Program, format: Format) -> Result<(), Failure>
     }
 }
 
-/// Prints all obstacles, each with its cure.
+/// Prints all failed preflight checks with their fixes.
 fn refuse(obstacles: &[Obstacle], format: Format) -> Result<Failure, Failure> {
     for Obstacle { about, why, cure } in obstacles {
         match format {
@@ -103,8 +103,8 @@ fn instruct(next: &Member, wanted: Program, format: Format) -> Result<(), Failur
     })
 }
 
-/// Waits until the node runs the other program and nothing is wrong with the cluster. While a node is away, questions
-/// to the cluster may fail.
+/// Waits until the node runs the `wanted` implementation and the cluster is healthy. Requests may fail while the node
+/// is down, and are retried.
 async fn until_replaced(admin: &Admin, node: i32, wanted: Program) -> Survey {
     loop {
         tokio::time::sleep(LOOK).await;

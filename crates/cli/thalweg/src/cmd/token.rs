@@ -1,5 +1,5 @@
-//! `thalweg token`: delegation tokens. They are named by their ids: a secret on a command line would be seen by every
-//! user of the machine.
+//! `thalweg token`: manages delegation tokens. Tokens are referenced by ID, because a secret on the command line would
+//! be visible to every user of the machine.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,48 +13,48 @@ use serde_json::{Value, json};
 
 #[derive(Subcommand)]
 pub(crate) enum Token {
-    /// Make a token, and print the lines by which a client logs in with it
+    /// Create a token and print the client config that uses it
     #[command(alias = "new", after_help = examples!(
         "thalweg token create",
         "thalweg token create --renewer bob --lifetime 7d > job.properties",
     ))]
     Create {
-        /// For this user, and not for yourself: that takes the right to create tokens of his
+        /// Create the token for another user; requires the CreateTokens permission on that user
         #[arg(long, value_name = "USER")]
         owner: Option<String>,
-        /// A user who may renew and end it, beside its owner; may be repeated
+        /// A user besides the owner who may renew and expire the token; may be repeated
         #[arg(long, value_name = "USER")]
         renewer: Vec<String>,
-        /// Until when it can be renewed [default: the broker's]
+        /// Maximum lifetime, including renewals [default: the broker's]
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         lifetime: Option<i64>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// List the tokens that you own, made or may renew, and those of others that you may see
+    /// List tokens that you own, created, may renew or may describe
     #[command(aliases = ["ls", "describe"], after_help = examples!("thalweg token list", "thalweg token list --owner alice"))]
     List {
-        /// Only tokens of this user; may be repeated
+        /// Only tokens owned by this user; may be repeated
         #[arg(long, value_name = "USER")]
         owner: Vec<String>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Let a token be good for longer
+    /// Extend a token's validity
     #[command(after_help = examples!("thalweg token renew 6rhYFzCBSuSLQh4KGWsYhQ --for 12h"))]
     Renew {
-        /// Its id
+        /// The token ID
         id: String,
-        /// From now on [default: the broker's time]
+        /// Validity period from now [default: the broker's]
         #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
         period: Option<i64>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// End a token at once: connections that logged in by it end with it
+    /// Expire a token immediately, closing connections authenticated with it
     #[command(aliases = ["expire", "delete", "revoke"], after_help = examples!("thalweg token end 6rhYFzCBSuSLQh4KGWsYhQ"))]
     End {
-        /// Its id
+        /// The token ID
         id: String,
         #[command(flatten)]
         connection: Connection,
@@ -102,7 +102,7 @@ pub(crate) async fn run(command: Token) -> Result<(), Failure> {
     }
 }
 
-/// Prints what a client's configuration needs, so that the output can be added to one.
+/// Prints a new token as properties that can be appended to a client config.
 fn print_new(token: &DelegationToken, format: Format) -> Result<(), Failure> {
     let DelegationToken { id, owner, expires_ms, ends_ms, .. } = token;
     let secret = STANDARD.encode(&token.hmac);

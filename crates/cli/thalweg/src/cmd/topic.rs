@@ -30,25 +30,25 @@ pub(crate) enum Topic {
         "thalweg topic create users -c cleanup.policy=compact -c retention.ms=86400000",
     ))]
     Create {
-        /// Their names
+        /// Topic names
         #[arg(required = true)]
         topic: Vec<String>,
-        /// How many partitions each [default: the broker's]
+        /// Number of partitions [default: the broker's]
         #[arg(long, short)]
         partitions: Option<i32>,
-        /// How many replicas each partition [default: the broker's]
+        /// Replication factor [default: the broker's]
         #[arg(long, short, alias = "replicas")]
         replication_factor: Option<i16>,
-        /// The brokers of each partition, the preferred leader first, instead of the two numbers
+        /// Brokers for each partition, preferred leader first; replaces --partitions and --replication-factor
         #[arg(long, value_name = "BROKER:BROKER,..", value_parser = assignment, conflicts_with_all = ["partitions", "replication_factor"])]
         replica_assignment: Option<Assignment>,
-        /// A config of the topics; may be repeated
+        /// Set a topic config; may be repeated
         #[arg(long, short, alias = "topic-config", value_name = "NAME=VALUE", value_parser = name_and_value)]
         config: Vec<(String, String)>,
-        /// Succeed when one is there already
+        /// Succeed even if a topic already exists
         #[arg(long)]
         if_not_exists: bool,
-        /// Only check whether they could be created
+        /// Validate the request without creating topics
         #[arg(long, alias = "dry")]
         validate_only: bool,
         #[command(flatten)]
@@ -62,12 +62,12 @@ pub(crate) enum Topic {
         "thalweg topic list --deleted",
     ))]
     List {
-        /// Their names, or patterns such as 'rides.*' [default: all]
+        /// Topic names or patterns, such as 'rides.*' [default: all]
         topic: Vec<String>,
-        /// Also those that belong to Kafka itself
+        /// Include internal topics
         #[arg(long, short)]
         internal: bool,
-        /// Deleted topics that `thalweg topic undelete` can bring back, and until when
+        /// List deleted topics that `thalweg topic undelete` can restore, and until when
         #[arg(long, conflicts_with = "internal")]
         deleted: bool,
         #[command(flatten)]
@@ -80,14 +80,14 @@ pub(crate) enum Topic {
         "thalweg topic describe rides --store-price 0.023 --disk-price 0.08",
     ))]
     Describe {
-        /// Their names, or patterns such as 'rides.*' [default: all]
+        /// Topic names or patterns, such as 'rides.*' [default: all]
         topic: Vec<String>,
         #[command(flatten)]
         prices: describe::Prices,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Show where the records of a time begin, or where partitions begin and end
+    /// Show start and end offsets, or look up offsets by time
     #[command(after_help = examples!(
         "thalweg topic offsets rides",
         "thalweg topic offsets rides --at 1h",
@@ -95,34 +95,34 @@ pub(crate) enum Topic {
         "thalweg topic offsets rides --at newest-time",
     ))]
     Offsets {
-        /// Their names, or patterns such as 'rides.*' [default: all]
+        /// Topic names or patterns, such as 'rides.*' [default: all]
         topic: Vec<String>,
         /// Only this partition; may be repeated
         #[arg(long, short, alias = "partitions", value_delimiter = ',')]
         partition: Vec<i32>,
-        /// The first record of the last 1h, of a time such as 2026-11-24T10:00Z or @1795514400000 or after it, or the
-        /// record with the newest time: newest-time
+        /// Find the first record at or after a time, such as 1h (ago), 2026-11-24T10:00Z or @1795514400000; newest-time
+        /// finds the largest timestamp
         #[arg(long, alias = "time", value_name = "TIME", value_parser = offsets::at, allow_hyphen_values = true)]
         at: Option<offsets::At>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Change topics: more partitions, other configs
+    /// Add partitions to topics or change their configs
     #[command(aliases = ["add-partitions", "alter-config"], after_help = examples!(
         "thalweg topic alter rides -p 16",
         "thalweg topic alter rides -c retention.ms=3600000 --unset retention.bytes",
     ))]
     Alter {
-        /// Their names, or patterns such as 'rides.*'
+        /// Topic names or patterns, such as 'rides.*'
         #[arg(required = true)]
         topic: Vec<String>,
-        /// How many partitions each shall have; they can only grow
+        /// New partition count; can only increase
         #[arg(long, short)]
         partitions: Option<i32>,
         /// Set a config; may be repeated
         #[arg(long, short, alias = "set", value_name = "NAME=VALUE", value_parser = name_and_value)]
         config: Vec<(String, String)>,
-        /// Take a config back to its default; may be repeated
+        /// Reset a config to its default; may be repeated
         #[arg(long, alias = "delete", value_name = "NAME")]
         unset: Vec<String>,
         #[command(flatten)]
@@ -135,14 +135,14 @@ pub(crate) enum Topic {
         "thalweg topic trim rides --before latest",
     ))]
     Trim {
-        /// Their names, or patterns such as 'rides.*'
+        /// Topic names or patterns, such as 'rides.*'
         #[arg(required = true)]
         topic: Vec<String>,
-        /// Only in this partition; may be repeated
+        /// Only this partition; may be repeated
         #[arg(long, short, alias = "partitions", value_delimiter = ',')]
         partition: Vec<i32>,
-        /// The first record that stays: an offset, -N to keep the last N of each partition, a duration back such as 7d,
-        /// a time such as 2026-11-24T10:00Z, or latest to keep none
+        /// The first record to keep: an offset, -N for the last N of each partition, a duration ago such as 7d, a time
+        /// such as 2026-11-24T10:00Z, or latest to keep none
         #[arg(long, alias = "offset", value_name = "WHERE", value_parser = position, allow_hyphen_values = true)]
         before: Position,
         #[command(flatten)]
@@ -151,7 +151,7 @@ pub(crate) enum Topic {
     /// Compare the replicas of topics, batch by batch
     #[command(after_help = examples!("thalweg topic verify rides"))]
     Verify {
-        /// Their names, or patterns such as 'rides.*' [default: all]
+        /// Topic names or patterns, such as 'rides.*' [default: all]
         topic: Vec<String>,
         #[command(flatten)]
         connection: Connection,
@@ -162,21 +162,21 @@ pub(crate) enum Topic {
         "thalweg topic delete 'test-.*' --if-exists",
     ))]
     Delete {
-        /// Their names, or patterns such as 'test-.*'
+        /// Topic names or patterns, such as 'test-.*'
         #[arg(required = true)]
         topic: Vec<String>,
-        /// Succeed when one is not there
+        /// Succeed even if a topic does not exist
         #[arg(long)]
         if_exists: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Bring a deleted topic back, with its configs and what is in tiered storage of it
+    /// Restore a deleted topic with its configs and its data in tiered storage
     #[command(alias = "restore", after_help = examples!("thalweg topic undelete rides"))]
     Undelete {
-        /// Its name
+        /// The topic name
         topic: String,
-        /// Its id, of several that had this name [default: the one that was deleted last]
+        /// The topic ID, if several topics had this name [default: the most recently deleted]
         #[arg(long)]
         id: Option<types::Uuid>,
         #[command(flatten)]
@@ -184,7 +184,7 @@ pub(crate) enum Topic {
     },
 }
 
-/// The brokers of each partition.
+/// The replica assignment: broker IDs by partition.
 #[derive(Clone)]
 pub(crate) struct Assignment(BTreeMap<i32, Vec<i32>>);
 
@@ -254,7 +254,7 @@ pub(crate) async fn run(command: Topic) -> Result<(), Failure> {
     }
 }
 
-/// The topics that a command without names is about: all but Kafka's own.
+/// Resolves topic arguments. With no names, returns all non-internal topics.
 async fn wanted(admin: &Admin, names: &[String]) -> Result<Vec<client::TopicMetadata>, Failure> {
     match names.is_empty() {
         true => Ok(admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).collect()),
@@ -262,7 +262,7 @@ async fn wanted(admin: &Admin, names: &[String]) -> Result<Vec<client::TopicMeta
     }
 }
 
-/// The partitions of a topic that a command is about: all, where none are named.
+/// Returns the selected partitions of a topic, or all of them if `partitions` is empty. Fails if one does not exist.
 pub(crate) fn chosen(topic: &client::TopicMetadata, partitions: &[i32]) -> Result<Vec<i32>, Failure> {
     let all: Vec<i32> = topic.partitions.iter().map(|partition| partition.partition).collect();
     match partitions.iter().find(|partition| !all.contains(partition)) {

@@ -13,60 +13,60 @@ use serde_json::{Value, json};
 use tokio::time::Duration;
 use types::ErrorCode;
 
-/// The producer that takes an id over opens no transaction: any time will do.
+/// Transaction timeout of the fencing producer. It opens no transaction, so any value works.
 const TERMINATOR_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
 pub(crate) enum Transaction {
-    /// List transactional ids and the state of their last transaction
+    /// List transactional IDs and the state of their last transaction
     #[command(alias = "ls", after_help = examples!("thalweg transaction list", "thalweg transaction list --state ongoing"))]
     List {
-        /// Only those in one of these states, such as ongoing; may be repeated
+        /// Only IDs in these states, such as ongoing; may be repeated
         #[arg(long, value_name = "STATE", value_delimiter = ',', value_parser = state)]
         state: Vec<String>,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Describe a transactional id: its producer, and the partitions of the transaction that it has open
+    /// Describe a transactional ID: its producer and the partitions of its open transaction
     #[command(visible_alias = "info", after_help = examples!("thalweg transaction describe payments"))]
     Describe {
-        /// The id
+        /// The transactional ID
         id: String,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Abort the open transaction of a transactional id, and fence its producer
+    /// Abort the open transaction of a transactional ID and fence its producer
     #[command(aliases = ["force-terminate", "abort"], after_help = examples!("thalweg transaction terminate payments"))]
     Terminate {
-        /// The id
+        /// The transactional ID
         id: String,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Show the producers that a partition remembers
+    /// Show a partition's producer state
     #[command(alias = "describe-producers", after_help = examples!("thalweg transaction producers rides 0"))]
     Producers {
         /// The topic
         topic: String,
-        /// The partition's number
+        /// The partition
         partition: i32,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Find transactions that are open in a partition though no coordinator knows of them: readers of committed records
-    /// wait for them for ever
+    /// Find transactions that are open in a partition but unknown to any coordinator; they block read_committed
+    /// consumers forever
     #[command(alias = "find-hanging", after_help = examples!(
         "thalweg transaction hanging",
         "thalweg transaction hanging --topic rides --older 1h --abort",
     ))]
     Hanging {
-        /// In this topic only
+        /// Only this topic
         #[arg(long, short)]
         topic: Option<String>,
-        /// Only those that have written nothing for so long
+        /// Only transactions with no writes for this long
         #[arg(long, default_value = "20m", value_name = "DURATION", value_parser = duration)]
         older: i64,
-        /// Abort them
+        /// Abort the transactions found
         #[arg(long)]
         abort: bool,
         #[command(flatten)]
@@ -74,7 +74,8 @@ pub(crate) enum Transaction {
     },
 }
 
-/// The states of a transactional id. A broker shows no id of a state that there is none of, which is how a slip looks.
+/// The states of a transactional ID. Validated here because a broker returns an empty list for an unknown state, which
+/// would hide a typo.
 const STATES: [&str; 8] = [
     "Empty",
     "Ongoing",
@@ -175,9 +176,9 @@ async fn describe(admin: &Admin, id: &str, format: Format) -> Result<(), Failure
     if rows.is_empty() { Ok(()) } else { output::table(&["TOPIC", "PARTITION"], &rows) }
 }
 
-/// Takes the id over, as a new producer of it would: that aborts what the old one has open, and fences it.
+/// Initializes a new producer with the transactional ID, which aborts the open transaction and fences the old producer.
 async fn terminate(admin: &Admin, id: &str, format: Format) -> Result<(), Failure> {
-    // An id that nobody has would begin to exist.
+    // Check first, because initializing an unknown ID would create it.
     known(admin, id).await?;
     let transactional = Transactional { id: id.to_owned(), timeout: TERMINATOR_TIMEOUT };
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };

@@ -9,7 +9,7 @@ fn words(line: &str) -> Vec<OsString> {
     line.split(' ').map(OsString::from).collect()
 }
 
-/// The words that clap gets for this line.
+/// Returns the arguments that clap receives for this command line.
 fn translated(line: &str) -> String {
     let words = understood(&built(), words(line));
     words.iter().map(|word| word.to_str().expect("text")).collect::<Vec<_>>().join(" ")
@@ -22,7 +22,7 @@ fn built() -> clap::Command {
 }
 
 #[test]
-fn habits_that_mean_the_same_are_understood() {
+fn equivalent_arguments_are_translated() {
     for (theirs, ours) in [
         ("thalweg topic create --topic rides --partitions 3", "thalweg topic create rides --partitions 3"),
         ("thalweg topic delete -t a --topic=b", "thalweg topic delete a b"),
@@ -32,7 +32,7 @@ fn habits_that_mean_the_same_are_understood() {
         ("thalweg consume --topic rides --from-beginning", "thalweg consume rides --from earliest"),
         ("thalweg produce out.txt --topic rides", "thalweg produce rides out.txt"),
         ("thalweg group describe --group billing", "thalweg group describe billing"),
-        // Options of the command itself stay what they are.
+        // The command's own options are unchanged.
         ("thalweg config get --topic rides", "thalweg config get --topic rides"),
         ("thalweg consume rides --group billing", "thalweg consume rides --group billing"),
         ("thalweg group reset-offsets g --topic t", "thalweg group reset-offsets g --topic t"),
@@ -46,7 +46,7 @@ fn habits_that_mean_the_same_are_understood() {
 }
 
 #[test]
-fn aliases_of_others_are_commands_and_options() {
+fn aliases_from_other_tools_are_accepted() {
     for line in [
         "thalweg topic ls -o json",
         "thalweg topic rm rides",
@@ -72,7 +72,7 @@ fn said(line: &str) -> Option<String> {
 }
 
 #[test]
-fn a_wrong_turn_ends_in_a_sentence_that_says_the_right_one() {
+fn known_mistakes_produce_a_hint() {
     for (line, right) in [
         ("thalweg kafka-topics.sh --list", "`thalweg topic`"),
         ("thalweg topic --list", "`thalweg topic list`"),
@@ -90,9 +90,9 @@ fn a_wrong_turn_ends_in_a_sentence_that_says_the_right_one() {
     assert_eq!(said("thalweg topic list --nonsense"), None, "clap says what is wrong");
 }
 
-/// Every turn of the table is wrong, and what it names is there.
+/// Every mistake in the table is rejected, and every suggested command exists.
 #[test]
-fn the_table_of_wrong_turns_is_true() {
+fn hint_table_matches_the_cli() {
     for (command, wrong, right) in TURNS {
         let line = format!("thalweg {command} {wrong}").replace("  ", " ");
         let is_wrong = |line: &str| Args::try_parse_from(words(line)).is_err();
@@ -112,7 +112,7 @@ fn the_table_of_wrong_turns_is_true() {
     }
 }
 
-/// Splits a line as a shell does, as far as examples need it.
+/// Splits a line like a shell, as far as the examples require.
 fn shell_words(line: &str) -> Vec<OsString> {
     let (mut words, mut is_quoted, mut word) = (Vec::new(), false, String::new());
     for c in line.chars() {
@@ -126,7 +126,7 @@ fn shell_words(line: &str) -> Vec<OsString> {
     words.into_iter().filter(|word| !word.is_empty()).map(OsString::from).collect()
 }
 
-/// Fails when a command of ours in this line is none.
+/// Asserts that every `thalweg` command in this line parses.
 fn check_command(line: &str) {
     for part in line.split('|').map(str::trim).filter(|part| part.starts_with("thalweg")) {
         let part = part.split(" > ").next().unwrap_or(part);
@@ -135,14 +135,14 @@ fn check_command(line: &str) {
     }
 }
 
-/// The page of the guide about Kafka's tools.
+/// Returns the guide's page about Kafka's tools.
 fn page() -> String {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/book/from-kafka-tools.md");
     std::fs::read_to_string(path).expect("the page is there")
 }
 
 #[test]
-fn each_command_of_the_page_about_kafkas_tools_is_there() {
+fn commands_in_kafka_tools_page_parse() {
     let page = page();
     let quoted: Vec<&str> = page.lines().flat_map(|line| line.split('`').skip(1).step_by(2)).collect();
     let ours = quoted.iter().filter(|command| command.starts_with("thalweg ") && !command.contains("--help"));
@@ -154,9 +154,9 @@ fn each_command_of_the_page_about_kafkas_tools_is_there() {
     }
 }
 
-/// People who come from Kafka's tools type no more than before.
+/// Users coming from Kafka's tools never have to type more than before.
 #[test]
-fn no_command_is_longer_than_kafkas() {
+fn no_command_is_longer_than_its_kafka_equivalent() {
     for line in page().lines().filter(|line| line.starts_with("| `kafka-")) {
         let mut cells = line.split(" | ").map(|cell| cell.split('`').nth(1).unwrap_or_default());
         let (theirs, ours) = (cells.next().unwrap_or_default(), cells.next().unwrap_or_default());
@@ -166,7 +166,7 @@ fn no_command_is_longer_than_kafkas() {
 }
 
 #[test]
-fn each_command_has_examples_that_are_commands() {
+fn every_command_has_valid_examples() {
     fn look(command: &clap::Command, path: &str) {
         if command.has_subcommands() {
             return command

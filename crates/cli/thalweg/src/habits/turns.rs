@@ -1,6 +1,6 @@
-//! Wrong turns, each with the right one.
+//! Common command-line mistakes and their hints.
 
-/// Tools of others, with what does their work here. The guide's page docs/book/from-kafka-tools.md has the same ones.
+/// Other tools and their Thalweg equivalents. `docs/book/from-kafka-tools.md` lists the same tools.
 pub(super) const TOOLS: &[(&str, &str)] = &[
     ("kafka-acls", "`thalweg acl`"),
     ("kafka-broker-api-versions", "`thalweg cluster api-versions`"),
@@ -42,7 +42,7 @@ pub(super) const TOOLS: &[(&str, &str)] = &[
     ("kcat", "`thalweg consume`, `thalweg produce` and `thalweg cluster describe`"),
 ];
 
-/// The name here of another tool.
+/// Returns the Thalweg equivalent of another tool.
 pub(super) fn tool(word: &str) -> Option<&'static str> {
     let name = word.trim_end_matches(".sh").trim_end_matches(".bat");
     TOOLS.iter().find(|(tool, _)| *tool == name).map(|(_, ours)| *ours)
@@ -59,7 +59,7 @@ const HEALTH: &str = "`thalweg cluster health` lists every unhealthy partition a
 const SPLIT: &str = "`thalweg produce TOPIC --key-separator :` splits a line into key and value";
 const RIGHTS: &str = "`thalweg acl` manages permissions, and `thalweg quota` manages quotas";
 
-/// First word of the command, the wrong word, and what to do instead.
+/// Entries of top-level subcommand, mistaken argument and hint.
 pub(super) const TURNS: &[(&str, &str, &str)] = &[
     ("", "-C", "`thalweg consume TOPIC` reads records"),
     ("", "-P", "`thalweg produce TOPIC` sends each input line as a record"),
@@ -134,7 +134,7 @@ pub(super) const TURNS: &[(&str, &str, &str)] = &[
     ("server", "--override", "`thalweg server --set NAME=VALUE`"),
 ];
 
-/// The sentence about a word.
+/// Returns the hint for a mistaken argument.
 pub(super) fn sentence(command: &str, word: &str) -> Option<&'static str> {
     TURNS.iter().find(|(at, wrong, _)| *at == command && *wrong == word).map(|(_, _, right)| *right)
 }

@@ -1,4 +1,4 @@
-//! The cluster as a whole: brokers, features, log dirs, producers, the metadata quorum.
+//! Cluster-level admin requests: brokers, features, log directories, producers and the metadata quorum.
 
 use super::Admin;
 use crate::client::Lane;
@@ -21,91 +21,91 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::Uuid;
 
-/// A cluster.
+/// A cluster's ID, controller and brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterDescription {
-    /// Its id.
+    /// The cluster ID.
     pub cluster_id: String,
-    /// The node that admin requests go to, -1 when unknown.
+    /// The node that receives admin requests, or -1 if unknown.
     pub controller_id: i32,
-    /// Its brokers, by id; fenced ones where the broker tells (Kafka 4.0).
+    /// The brokers sorted by ID, each with whether it is fenced. Fenced brokers are reported since Kafka 4.0.
     pub brokers: Vec<(BrokerNode, bool)>,
 }
 
 /// A feature's levels (KIP-584).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureLevel {
-    /// Such as `metadata.version`.
+    /// The feature name, such as `metadata.version`.
     pub name: String,
     /// The lowest and highest level that the node supports.
     pub supported: Option<(i16, i16)>,
-    /// The level that the cluster has agreed on.
+    /// The cluster's finalized level.
     pub finalized: Option<i16>,
 }
 
-/// An API that a broker serves.
+/// An API that a broker supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServedApi {
-    /// Its key.
+    /// The API key.
     pub key: i16,
-    /// Such as `Produce`.
+    /// The API name, such as `Produce`.
     pub name: &'static str,
-    /// The oldest version.
+    /// The oldest supported version.
     pub oldest: i16,
-    /// The newest version.
+    /// The newest supported version.
     pub newest: i16,
 }
 
-/// A replica in a log dir.
+/// A replica in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirReplica {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// Bytes of its segments.
+    /// Total size of the replica's segments in bytes.
     pub size_bytes: i64,
-    /// Offsets it lags behind.
+    /// The replica's lag in offsets.
     pub offset_lag: i64,
-    /// Is being moved here from another log dir.
+    /// Whether this is a future replica being moved here from another log directory.
     pub is_future: bool,
-    /// It is damaged, and compacted no more (only nodes of ours tell).
+    /// Whether compaction has stopped because the log is corrupt. Only Thalweg brokers report this.
     pub is_uncleanable: bool,
 }
 
-/// A log dir of a broker.
+/// A broker's log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirDescription {
-    /// Its path.
+    /// The directory's path.
     pub path: String,
-    /// Why it is offline, if it is.
+    /// The error, if the directory is offline.
     pub error: Option<String>,
-    /// Bytes of its volume, -1 when the broker does not say.
+    /// Size of the volume in bytes, or -1 if not reported.
     pub total_bytes: i64,
-    /// Bytes that are free, -1 when the broker does not say.
+    /// Free space in bytes, or -1 if not reported.
     pub usable_bytes: i64,
-    /// The replicas in it.
+    /// The replicas in the directory.
     pub replicas: Vec<LogDirReplica>,
 }
 
-/// An idempotent producer that a partition remembers.
+/// The state that a partition keeps for an idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerDescription {
-    /// Its id.
+    /// The producer ID.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i32,
     /// The last sequence number appended.
     pub last_sequence: i32,
-    /// When, in milliseconds since 1970.
+    /// Timestamp of the last append, in milliseconds since the Unix epoch.
     pub last_timestamp_ms: i64,
-    /// Epoch of the coordinator of its last transaction, -1 for none.
+    /// Coordinator epoch of the producer's last transaction, or -1 if none.
     pub coordinator_epoch: i32,
-    /// Where its open transaction began, -1 for none.
+    /// First offset of the producer's open transaction, or -1 if none.
     pub transaction_start_offset: i64,
 }
 
-/// Where a controller can be reached.
+/// A controller's listener endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerEndpoint {
     /// The listener's name.
@@ -119,15 +119,15 @@ pub struct ControllerEndpoint {
 /// A voter or observer of the metadata quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
-    /// Its node.
+    /// The node ID.
     pub node_id: i32,
-    /// The id of its metadata directory; [`Uuid::ZERO`] before Kafka 3.9.
+    /// ID of the replica's metadata directory; [`Uuid::ZERO`] before Kafka 3.9.
     pub directory_id: Uuid,
-    /// Its log end.
+    /// The replica's log end offset.
     pub log_end_offset: i64,
-    /// When it last fetched, in milliseconds since 1970; -1 when unknown.
+    /// Time of the last fetch in milliseconds since the Unix epoch, or -1 if unknown.
     pub last_fetch_ms: i64,
-    /// When it was last caught up, in milliseconds since 1970; -1 when unknown.
+    /// Time the replica was last caught up in milliseconds since the Unix epoch, or -1 if unknown.
     pub last_caught_up_ms: i64,
 }
 
@@ -136,28 +136,28 @@ pub struct QuorumReplica {
 pub struct QuorumDescription {
     /// The active controller.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// The committed end of the metadata log.
+    /// The high watermark of the metadata log.
     pub high_watermark: i64,
-    /// Those that vote.
+    /// The voting replicas.
     pub voters: Vec<QuorumReplica>,
-    /// Those that follow.
+    /// The non-voting replicas.
     pub observers: Vec<QuorumReplica>,
-    /// Where each controller can be reached, since Kafka 3.9.
+    /// Each controller's endpoints. Reported since Kafka 3.9.
     pub controllers: BTreeMap<i32, Vec<ControllerEndpoint>>,
 }
 
 impl Admin {
-    /// The brokers and the cluster's id.
+    /// Returns the cluster ID and the brokers.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, Error> {
         let attempt = async || {
             let channel = self.client.any_channel().await?;
             if channel.broker_versions(ApiKey::DescribeCluster).is_none() {
-                // Before Kafka 2.8 metadata says as much.
+                // Before Kafka 2.8, fall back to Metadata, which has the same information.
                 let metadata = self.client.refresh_all().await?;
                 return Ok(ClusterDescription {
                     cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
@@ -191,10 +191,10 @@ impl Admin {
         self.client.with_retries("cannot describe the cluster", attempt).await
     }
 
-    /// The features that a node supports and the cluster has finalized, by name.
+    /// Returns the supported and finalized feature levels, sorted by name.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn features(&self) -> Result<Vec<FeatureLevel>, Error> {
         let attempt = async || {
             let channel = self.client.any_channel().await?;
@@ -222,10 +222,10 @@ impl Admin {
         self.client.with_retries("cannot describe the features", attempt).await
     }
 
-    /// Moves features of the cluster to these levels, all or none. A lower one needs `downgrade`.
+    /// Atomically sets the cluster's feature levels. Lowering a level requires `downgrade`.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn update_features(
         &self,
         levels: &BTreeMap<String, i16>,
@@ -259,10 +259,10 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// Takes a broker that is gone for good out of the cluster.
+    /// Unregisters a permanently removed broker.
     ///
     /// # Errors
-    /// When the controller refuses.
+    /// Fails if the controller rejects the request.
     pub async fn unregister_broker(&self, broker_id: i32) -> Result<(), Error> {
         let what = format!("cannot unregister broker {broker_id}");
         let request = UnregisterBrokerRequest { broker_id, ..UnregisterBrokerRequest::default() };
@@ -275,10 +275,10 @@ impl Admin {
         self.client.with_retries(&what, attempt).await
     }
 
-    /// Makes a controller that copies the metadata a voter of its quorum (KIP-853).
+    /// Promotes an observer controller to a voter of the metadata quorum (KIP-853).
     ///
     /// # Errors
-    /// When the others cannot reach it, or the quorum refuses.
+    /// Fails if the other controllers cannot reach it, or if the quorum rejects the request.
     pub async fn add_controller(
         &self,
         controller: &QuorumReplica,
@@ -306,10 +306,10 @@ impl Admin {
         Error::check(&*what, response.error_code, response.error_message.as_deref())
     }
 
-    /// Takes a controller out of the voters of the metadata quorum (KIP-853).
+    /// Removes a voter from the metadata quorum (KIP-853).
     ///
     /// # Errors
-    /// When the others could not go on, or the quorum refuses.
+    /// Fails if the remaining voters could not form a quorum, or if the quorum rejects the request.
     pub async fn remove_controller(&self, controller: &QuorumReplica) -> Result<(), Error> {
         let what = format!("cannot remove controller {}", controller.node_id);
         let request = RemoveRaftVoterRequest {
@@ -324,10 +324,10 @@ impl Admin {
         Error::check(&*what, response.error_code, response.error_message.as_deref())
     }
 
-    /// The APIs that a broker serves, and that Kafka 4.4 has, in which versions.
+    /// Returns the API versions that a broker supports, limited to APIs known to Kafka 4.4.
     ///
     /// # Errors
-    /// When it cannot be reached.
+    /// Fails if the broker cannot be reached.
     pub async fn api_versions(&self, node: i32) -> Result<Vec<ServedApi>, Error> {
         let channel = self.client.named_broker(node).await?;
         let served = |key: &ApiKey| {
@@ -337,18 +337,18 @@ impl Admin {
         Ok(ApiKey::ALL.iter().filter_map(served).collect())
     }
 
-    /// The log dirs of one broker, with all replicas in them.
+    /// Returns a broker's log directories with all their replicas.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// Fails if the broker does not respond.
     pub async fn describe_log_dirs(&self, node: i32) -> Result<Vec<LogDirDescription>, Error> {
         self.log_dirs(node, None).await
     }
 
-    /// The log dirs of one broker, with the replicas of these topics.
+    /// Returns a broker's log directories with the replicas of `topics`.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// Fails if the broker does not respond.
     pub async fn log_dirs_of(&self, node: i32, topics: &[TopicMetadata]) -> Result<Vec<LogDirDescription>, Error> {
         let topic = |topic: &TopicMetadata| DescribableLogDirTopic {
             topic: Cow::Owned(topic.name.clone()),
@@ -374,17 +374,17 @@ impl Admin {
         self.client.with_retries(&format!("cannot describe the log dirs of broker {node}"), attempt).await
     }
 
-    /// The idempotent producers that a partition remembers.
+    /// Returns the active idempotent producers of a partition.
     ///
     /// # Errors
-    /// When its leader refuses.
+    /// Fails if the leader rejects the request.
     pub async fn describe_producers(&self, topic: &str, partition: i32) -> Result<Vec<ProducerDescription>, Error> {
         let what = format!("cannot describe the producers of {topic}-{partition}");
         let ask = async |channel| self.ask_for_producers(&channel, topic, partition).await;
         self.client.ask_leader(&what, topic, partition, ask).await
     }
 
-    /// One attempt of [`Admin::describe_producers`], on a connection to the leader.
+    /// Makes one attempt of [`Admin::describe_producers`] on a connection to the leader.
     pub(crate) async fn ask_for_producers(
         &self,
         channel: &Channel,
@@ -411,10 +411,10 @@ impl Admin {
         Ok(producers.collect())
     }
 
-    /// The metadata quorum.
+    /// Describes the metadata quorum.
     ///
     /// # Errors
-    /// When the broker refuses, or knows no such request (before Kafka 3.3).
+    /// Fails if the broker rejects the request or does not support it (before Kafka 3.3).
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
         let what = "cannot describe the metadata quorum";
         let asked = describe_quorum_request::TopicData {

@@ -1,4 +1,5 @@
-//! Configs of topics, brokers, groups; changed one by one (KIP-339), also where a broker is too old for that.
+//! Describes and alters configs of topics, brokers and groups. Changes are incremental (KIP-339), which is emulated on
+//! brokers that are too old for it.
 
 use super::{Admin, ControllerEndpoint};
 use crate::error::Error;
@@ -14,12 +15,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A thing that has configs.
+/// A resource that has configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigResource {
     /// A topic.
     Topic(String),
-    /// A broker, by id; `None` is the default of all brokers.
+    /// A broker, by ID. `None` means the cluster-wide default for brokers.
     Broker(Option<i32>),
     /// A group (KIP-848).
     Group(String),
@@ -54,12 +55,12 @@ impl fmt::Display for ConfigResource {
     }
 }
 
-/// Where a config's value comes from.
+/// The source of a config's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfigSource(pub i8);
 
 impl ConfigSource {
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the source.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self.0 {
@@ -75,13 +76,13 @@ impl ConfigSource {
         }
     }
 
-    /// Whether nobody has set it.
+    /// Returns whether the value is the built-in default.
     #[must_use]
     pub fn is_default(self) -> bool {
         self.0 == 5
     }
 
-    /// Whether it was set on a resource of this kind itself, rather than inherited.
+    /// Returns whether the value was set directly on a resource of this type, rather than inherited.
     fn is_own(self, resource: &ConfigResource) -> bool {
         match resource {
             ConfigResource::Topic(_) => self.0 == 1,
@@ -94,39 +95,39 @@ impl ConfigSource {
     }
 }
 
-/// A value that a config would have if a nearer one were not set.
+/// A value that would apply to a config if those with higher precedence were not set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// Under which name it is set.
+    /// The name under which the value is set.
     pub name: String,
-    /// To what.
+    /// The value.
     pub value: Option<String>,
-    /// Where.
+    /// The source of the value.
     pub source: ConfigSource,
 }
 
-/// A config.
+/// A config with its value and source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// Its name.
+    /// The config name.
     pub name: String,
-    /// Its value; `None` when it is not set, or sensitive.
+    /// The value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// The source of the value.
     pub source: ConfigSource,
-    /// Cannot be changed while the node runs.
+    /// Whether the config cannot be changed while the node is running.
     pub read_only: bool,
-    /// The broker does not tell its value.
+    /// Whether the broker hides the value.
     pub sensitive: bool,
-    /// Where else it is set, the nearest first.
+    /// The config's synonyms, highest precedence first.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
 impl Admin {
-    /// The configs of a resource, by name.
+    /// Returns the configs of a resource, sorted by name.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn describe_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, Error> {
         let what = format!("cannot describe the configs of {resource}");
         let attempt = async || self.ask_for_configs(&self.config_channel(resource).await?, resource).await;
@@ -134,10 +135,11 @@ impl Admin {
         self.client.with_retries_unless(&what, attempt, unknown).await
     }
 
-    /// The configs of a controller that is no broker, by name. It is asked at its own listener (KIP-919).
+    /// Returns the configs of a controller-only node, sorted by name. Connects directly to its controller listener
+    /// (KIP-919).
     ///
     /// # Errors
-    /// When it cannot be reached from here, or refuses.
+    /// Fails if the controller cannot be reached or rejects the request.
     pub async fn describe_controller_configs(
         &self,
         node: i32,
@@ -172,10 +174,10 @@ impl Admin {
         Ok(entries)
     }
 
-    /// Sets configs of a resource; `None` takes one back to its default.
+    /// Sets configs of a resource. A value of `None` resets a config to its default.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn alter_configs(
         &self,
         resource: &ConfigResource,
@@ -227,7 +229,8 @@ impl Admin {
         Error::check(what, result.error_code, result.error_message.as_deref())
     }
 
-    /// Before Kafka 2.3 a change replaces everything that is set, so what is set is sent along.
+    /// Alters configs on brokers before Kafka 2.3, where AlterConfigs replaces all configs, by sending the existing
+    /// ones too.
     async fn alter_wholly(
         &self,
         channel: &Channel,
@@ -274,7 +277,7 @@ impl Admin {
         Error::check(what, result.error_code, result.error_message.as_deref())
     }
 
-    /// A broker's own configs are known to itself alone.
+    /// Returns a connection for a config request. A broker's own configs must be requested from that broker.
     async fn config_channel(&self, resource: &ConfigResource) -> Result<Channel, Error> {
         match resource {
             ConfigResource::Broker(Some(id)) | ConfigResource::BrokerLoggers(id) => self.client.named_broker(*id).await,
@@ -304,9 +307,9 @@ mod tests {
     use super::{Admin, ConfigResource};
     use crate::testing::with_broker;
 
-    /// It was waited for until the time was up.
+    /// Regression test: the request was retried until the timeout.
     #[tokio::test(start_paused = true)]
-    async fn a_broker_that_is_not_there_is_told_at_once() {
+    async fn unknown_broker_fails_immediately() {
         with_broker(
             1,
             |_| {},

@@ -1,6 +1,8 @@
-//! Groups: list, describe, their offsets, and the end of them; of the classic protocol and of KIP-848's.
+//! Group admin requests: list, describe and delete groups, and manage their offsets. Supports the classic and KIP-848
+//! protocols.
 //!
-//! Each request goes to the group's coordinator, which is looked up each time: a command asks once.
+//! Requests go to the group's coordinator. It is looked up for each request and not cached, because a CLI command
+//! typically sends only one.
 
 mod describe;
 mod lag;
@@ -32,30 +34,30 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-/// From these versions on ListGroups filters by state (KIP-518) and by type (KIP-848).
+/// First ListGroups versions that can filter by state (KIP-518) and by type (KIP-848).
 const STATES_FROM: i16 = 4;
 const TYPES_FROM: i16 = 5;
-/// From this version on ListGroups has tagged fields.
+/// First ListGroups version with tagged fields.
 const TAGS_FROM: i16 = 3;
-/// From this version on OffsetFetch asks for several groups (KIP-709).
+/// First OffsetFetch version that batches several groups (KIP-709).
 const FETCH_GROUPS_FROM: i16 = 8;
-/// From this version on OffsetFetch waits for transactions (KIP-447).
+/// First OffsetFetch version that can wait for pending transactional commits (KIP-447).
 const STABLE_FROM: i16 = 7;
-/// The last versions of OffsetFetch and OffsetCommit that name topics; later ones have only ids (KIP-848).
+/// Last OffsetFetch and OffsetCommit version with topic names. Later versions use only topic IDs (KIP-848).
 const NAMED_TOPICS_UNTIL: i16 = 9;
 
-/// A group in a list.
+/// An entry in a group listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListedGroup {
-    /// Its id.
+    /// The group ID.
     pub id: String,
-    /// `classic`, `consumer`, `share` or `streams`; empty when the broker is too old to say.
+    /// The group type: `classic`, `consumer`, `share` or `streams`. Empty if the broker is too old to report it.
     pub group_type: String,
-    /// Such as `consumer`; empty for a group that only holds offsets.
+    /// The protocol type, such as `consumer`. Empty for a group that only stores offsets.
     pub protocol_type: String,
-    /// Such as `Stable`; empty when the broker is too old to say.
+    /// The group state, such as `Stable`. Empty if the broker is too old to report it.
     pub state: String,
-    /// How far it was behind in the last minute as JSON, when that was asked for and its coordinator has counted it.
+    /// The group's lag in the last minute as JSON, if it was requested and the coordinator has measured it.
     pub lag: Option<String>,
 }
 
@@ -65,15 +67,15 @@ pub type Place = (String, i32);
 /// An offset that a group has committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
-    /// The offset of the record that comes next.
+    /// The offset of the next record to consume.
     pub offset: i64,
-    /// The leader epoch of the record before it, -1 when it is not known.
+    /// The leader epoch of the last consumed record, or -1 if unknown.
     pub leader_epoch: i32,
-    /// Text that the committer added.
+    /// Metadata supplied with the commit.
     pub metadata: String,
 }
 
-/// The first error among partitions, each with its topic, its index and its code.
+/// Returns the first error among `(topic, partition, error code)` entries.
 fn check_each<'a>(what: &str, partitions: impl Iterator<Item = (&'a str, i32, i16)>) -> Result<(), Error> {
     for (topic, partition, code) in partitions {
         Error::check(format!("{what}, {topic}-{partition}"), code, None)?;
@@ -82,18 +84,18 @@ fn check_each<'a>(what: &str, partitions: impl Iterator<Item = (&'a str, i32, i1
 }
 
 impl Admin {
-    /// All groups of the cluster, by id; only those in one of `states` and of one of `types`, where such are given.
+    /// Lists all groups, sorted by ID. Non-empty `states` and `types` filter the result.
     ///
     /// # Errors
-    /// When a broker does not answer, or is too old for a filter.
+    /// Fails if a broker does not respond or is too old for a filter.
     pub async fn list_groups(&self, states: &[String], types: &[String]) -> Result<Vec<ListedGroup>, Error> {
         self.list_groups_with(states, types, false).await
     }
 
-    /// The same, and how far each group is behind, which only Thalweg tells.
+    /// Lists groups like `list_groups`, and with `lag` also requests each group's lag, which only Thalweg reports.
     ///
     /// # Errors
-    /// As there.
+    /// Fails if a broker does not respond or is too old for a filter.
     pub async fn list_groups_with(
         &self,
         states: &[String],
@@ -138,17 +140,19 @@ impl Admin {
         Ok(groups.into_values().collect())
     }
 
-    /// A connection to a group's coordinator, and its node.
+    /// Returns a connection to a group's coordinator, and the coordinator's node ID.
     async fn coordinator(&self, group: &str) -> Result<(Channel, i32), Error> {
         let node = self.client.coordinator(Coordinated::Group, group).await?;
         Ok((self.client.channel(Lane::COMMON, node).await?, node))
     }
 
-    /// The offsets that a group has committed; none for a group that does not exist. `ReadCommitted` waits for those of
-    /// transactions that are ending: who reads on from an older one would read records again.
+    /// Returns a group's committed offsets, or an empty map if the group does not exist.
+    ///
+    /// `ReadCommitted` waits for pending transactional commits, because resuming from an older offset would consume
+    /// records twice.
     ///
     /// # Errors
-    /// When the coordinator refuses.
+    /// Fails if the coordinator rejects the request.
     pub async fn group_offsets(
         &self,
         group: &str,
@@ -158,7 +162,7 @@ impl Admin {
         let attempt = async || {
             let (channel, _) = self.coordinator(group).await?;
             let version = channel.negotiate::<OffsetFetchRequest<'_>>(2..=NAMED_TOPICS_UNTIL)?;
-            // Versions before 7 cannot be asked to wait.
+            // Versions before 7 do not support `require_stable`.
             let require_stable = isolation == Isolation::ReadCommitted && version >= STABLE_FROM;
             let mut request = OffsetFetchRequest { require_stable, ..OffsetFetchRequest::default() };
             if version >= FETCH_GROUPS_FROM {
@@ -174,10 +178,10 @@ impl Admin {
         self.client.with_retries(&what, attempt).await
     }
 
-    /// Commits offsets for a group that has no members; a group that does not exist begins with them.
+    /// Commits offsets for a group that has no members, creating the group if it does not exist.
     ///
     /// # Errors
-    /// When the coordinator refuses one: UNKNOWN_MEMBER_ID when the group has members.
+    /// Fails if the coordinator rejects an offset, with UNKNOWN_MEMBER_ID if the group has members.
     pub async fn commit_group_offsets(
         &self,
         group: &str,
@@ -186,10 +190,10 @@ impl Admin {
         self.commit_offsets_as(&GroupMetadata::without_members(group), offsets).await
     }
 
-    /// Commits offsets as a member.
+    /// Commits offsets as a group member.
     ///
     /// # Errors
-    /// ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID or REBALANCE_IN_PROGRESS when others have the partitions by now.
+    /// Returns ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID or REBALANCE_IN_PROGRESS if the partitions have been reassigned.
     pub async fn commit_offsets_as(
         &self,
         member: &GroupMetadata,
@@ -233,10 +237,10 @@ impl Admin {
         self.client.with_retries(&what, attempt).await
     }
 
-    /// Deletes the offsets of these partitions, which no member may be reading.
+    /// Deletes a group's offsets for these partitions.
     ///
     /// # Errors
-    /// GROUP_SUBSCRIBED_TO_TOPIC, GROUP_ID_NOT_FOUND.
+    /// Returns GROUP_SUBSCRIBED_TO_TOPIC if a member subscribes to one of the topics, or GROUP_ID_NOT_FOUND.
     pub async fn delete_group_offsets(&self, group: &str, places: &[Place]) -> Result<(), Error> {
         let what = format!("cannot delete offsets of group {group}");
         let mut topics: BTreeMap<&str, Vec<OffsetDeleteRequestPartition>> = BTreeMap::new();
@@ -263,10 +267,10 @@ impl Admin {
         self.client.with_retries(&what, attempt).await
     }
 
-    /// Deletes a group without members, and its offsets.
+    /// Deletes an empty group and its offsets.
     ///
     /// # Errors
-    /// GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP.
+    /// Returns GROUP_ID_NOT_FOUND, or NON_EMPTY_GROUP if the group has members.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
         let what = format!("cannot delete group {group}");
         let request =
@@ -282,7 +286,7 @@ impl Admin {
     }
 }
 
-/// Offsets by topic, each with its partitions.
+/// Groups offsets by topic.
 pub(crate) fn by_topic(offsets: &BTreeMap<Place, CommittedOffset>) -> Vec<(&str, Vec<(i32, &CommittedOffset)>)> {
     let mut topics: Vec<(&str, Vec<(i32, &CommittedOffset)>)> = Vec::new();
     for ((topic, partition), committed) in offsets {
@@ -294,7 +298,7 @@ pub(crate) fn by_topic(offsets: &BTreeMap<Place, CommittedOffset>) -> Vec<(&str,
     topics
 }
 
-/// The offsets of the one group of a response of any version.
+/// Extracts the offsets of the single group in an OffsetFetch response of any version.
 fn committed(what: &str, response: OffsetFetchResponse<'_>) -> Result<BTreeMap<Place, CommittedOffset>, Error> {
     Error::check(what, response.error_code, None)?;
     let mut offsets = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Faults of a cluster, each with the reason and what helps.
+//! Cluster health checks. Each problem is reported with its cause and a suggested fix.
 
 use super::{Admin, QuorumDescription};
 use crate::error::Error;
@@ -6,24 +6,24 @@ use crate::metadata::PartitionMetadata;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A broker keeps DescribeQuorum waiting while it has no controller. An election takes less than this.
+/// Timeout for DescribeQuorum, which a broker holds while there is no active controller. Longer than an election takes.
 const QUORUM_WAIT: Duration = Duration::from_secs(5);
-/// A controller that has not caught up for so long is told of. A healthy one fetches twice a second.
+/// A controller that has not caught up for this long (ms) is reported. A healthy one fetches twice a second.
 const LAG_MAX_MS: i64 = 3_000;
 
-/// A fault of the cluster: the broker, controller or partition that has it, the reason, and what helps.
+/// A problem with a broker, controller or partition, with its cause and a suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Such as `broker 3` or `rides-0`.
+    /// The affected entity, such as `broker 3` or `rides-0`.
     pub about: String,
-    /// The reason, to be read after the name.
+    /// The cause, phrased to follow the entity's name.
     pub why: String,
-    /// The next step of an operator.
+    /// The suggested fix.
     pub cure: String,
 }
 
 impl Fault {
-    /// The fault of a cluster whose metadata cannot change.
+    /// Returns the problem reported when there is no active controller, so metadata cannot change.
     #[must_use]
     pub fn no_active_controller() -> Fault {
         Fault {
@@ -34,26 +34,26 @@ impl Fault {
     }
 }
 
-/// All faults of a cluster, and its size.
+/// A cluster's problems and size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// Brokers first, then controllers, then partitions.
+    /// The problems: brokers first, then controllers, then partitions.
     pub faults: Vec<Fault>,
-    /// How many brokers serve.
+    /// Number of unfenced brokers.
     pub brokers: usize,
-    /// How many topics there are.
+    /// Number of topics.
     pub topics: usize,
-    /// How many partitions they have.
+    /// Total number of partitions.
     pub partitions: usize,
     /// The metadata quorum; `None` without an active controller, and before Kafka 3.3.
     pub quorum: Option<QuorumDescription>,
 }
 
 impl Admin {
-    /// Asks for brokers, controllers and partitions, and says what is wrong with them.
+    /// Checks the health of brokers, controllers and partitions.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn health(&self) -> Result<Health, Error> {
         let cluster = self.describe_cluster().await?;
         let topics = self.list_topics().await?;
@@ -69,7 +69,7 @@ impl Admin {
         });
         let mut faults: Vec<Fault> = fenced.collect();
         let quorum = match tokio::time::timeout(QUORUM_WAIT, self.describe_quorum()).await {
-            // Before Kafka 3.3 there was none to be asked.
+            // DescribeQuorum is not available before Kafka 3.3.
             Ok(Err(error)) if error.is_unsupported() => None,
             Ok(Err(Error::Deadline { .. })) | Err(_) => {
                 self.client.renew_common_channels().await;
@@ -113,7 +113,7 @@ fn lagging(quorum: &QuorumDescription) -> Vec<Fault> {
     told.collect()
 }
 
-/// Why a partition is not as it should be, and what helps; `None` when it is.
+/// Returns the cause and fix for an offline or under-replicated partition, or `None` if it is healthy.
 fn why(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> Option<(String, String)> {
     let missing: Vec<i32> =
         partition.replicas.iter().copied().filter(|replica| !partition.isr.contains(replica)).collect();
@@ -137,7 +137,7 @@ fn why(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> O
 }
 
 fn why_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> (String, String) {
-    // With eligible leader replicas (KIP-966) the ISR is empty by now, and Metadata does not name those.
+    // With eligible leader replicas (KIP-966) the ISR is empty at this point, and Metadata does not list the ELR.
     let (why, awaited) = if partition.isr.is_empty() {
         let gone = partition.replicas.iter().copied().filter(|replica| !serving.contains(replica));
         ("no replica that serves is known to have all records".to_owned(), gone.collect())
@@ -165,7 +165,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn the_reason_names_the_broker_that_is_missed() {
+    fn partition_problem_names_the_missing_broker() {
         let partition = |leader, isr: &[i32]| PartitionMetadata {
             partition: 0,
             leader,
@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(told, "lacks a replica in sync: broker 3 does not serve, broker 2 still copies");
         assert_eq!(cure, "start broker 3, wait for broker 2");
         assert!(why(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only 3"));
-        // With eligible leader replicas the last one leaves the ISR too.
+        // With eligible leader replicas, the last replica leaves the ISR too.
         let (told, cure) = why(partition(-1, &[])).unwrap();
         assert_eq!(told, "has no leader: no replica that serves is known to have all records");
         assert!(cure.starts_with("start broker 3; when"), "{cure}");

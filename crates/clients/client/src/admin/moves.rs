@@ -1,4 +1,4 @@
-//! Elections of leaders (KIP-183, KIP-460), and moves of replicas (KIP-455).
+//! Leader election (KIP-183, KIP-460) and partition reassignment (KIP-455).
 
 use super::Admin;
 use crate::error::Error;
@@ -10,33 +10,33 @@ use protocol::messages::list_partition_reassignments_request::ListPartitionReass
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// A partition that gets other replicas.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// All replicas that it has now.
+    /// All current replicas.
     pub replicas: Vec<i32>,
-    /// New replicas, which still copy.
+    /// Replicas being added, which are still catching up.
     pub adding: Vec<i32>,
-    /// Old replicas, which leave when the new ones have everything.
+    /// Replicas that will be removed once the new ones have caught up.
     pub removing: Vec<i32>,
 }
 
-/// A partition that something could not be done with, and why.
+/// A per-partition failure of an admin request.
 #[derive(Debug)]
 pub struct Refused {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// The broker's reason.
+    /// The error returned by the broker.
     pub error: Error,
 }
 
-/// Partitions by their topics.
+/// Groups partitions by topic.
 fn by_topic<T>(all: impl IntoIterator<Item = (String, T)>) -> BTreeMap<String, Vec<T>> {
     let mut topics: BTreeMap<String, Vec<T>> = BTreeMap::new();
     all.into_iter().for_each(|(topic, one)| topics.entry(topic).or_default().push(one));
@@ -44,12 +44,12 @@ fn by_topic<T>(all: impl IntoIterator<Item = (String, T)>) -> BTreeMap<String, V
 }
 
 impl Admin {
-    /// Elects leaders: the preferred ones, or with `unclean` any replica where none that is in sync can lead, which may
-    /// lose records. `None` stands for all partitions. Returns those that kept their leader although it was not the
-    /// wanted one.
+    /// Elects preferred leaders for `partitions`, or for all partitions if `None`. With `unclean`, elects any replica
+    /// where no in-sync replica is available, which may lose records. Returns the partitions for which a needed
+    /// election failed.
     ///
     /// # Errors
-    /// When the controller refuses the request as a whole.
+    /// Fails if the controller rejects the whole request.
     pub async fn elect_leaders(
         &self,
         partitions: Option<&[(String, i32)]>,
@@ -94,11 +94,11 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// Gives partitions other replicas, the preferred leader first; `None` cancels the move that is under way. Returns
-    /// those that were refused; the others are being moved.
+    /// Reassigns partitions to new replicas, preferred leader first. `None` cancels a reassignment in progress. Returns
+    /// the partitions that were rejected; the others are being reassigned.
     ///
     /// # Errors
-    /// When the controller refuses the request as a whole.
+    /// Fails if the controller rejects the whole request.
     pub async fn reassign(&self, moves: &[(String, i32, Option<Vec<i32>>)]) -> Result<Vec<Refused>, Error> {
         let partition = |(topic, partition_index, replicas): &(String, i32, Option<Vec<i32>>)| {
             let (partition_index, replicas) = (*partition_index, replicas.clone());
@@ -135,10 +135,10 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// The partitions that are being moved.
+    /// Lists the reassignments in progress.
     ///
     /// # Errors
-    /// When the controller refuses.
+    /// Fails if the controller rejects the request.
     pub async fn reassignments(&self) -> Result<Vec<Reassignment>, Error> {
         let request = ListPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),

@@ -1,4 +1,4 @@
-//! Plans of where replicas are to be, made of numbers alone.
+//! Replica reassignment planning, based only on replica and leader counts and on racks.
 
 use super::Admin;
 use crate::error::Error;
@@ -7,31 +7,31 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A partition's replicas, the preferred leader first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spot {
-    /// Its topic.
+    /// The topic name.
     pub topic: String,
-    /// Its number.
+    /// The partition index.
     pub partition: i32,
-    /// The brokers that have it.
+    /// The broker IDs of the replicas.
     pub replicas: Vec<i32>,
 }
 
-/// The brokers that may have replicas, each with its rack.
+/// The brokers that can host replicas, with their racks.
 pub type Brokers = BTreeMap<i32, Option<String>>;
 
-/// A partition that gets other replicas.
+/// A planned reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The partition as it is.
+    /// The current assignment.
     pub from: Spot,
-    /// The replicas that it gets.
+    /// The target replicas.
     pub to: Vec<i32>,
 }
 
-/// The moves after which `node` has no replica. Each of its replicas goes to the broker with the fewest, in a rack that
-/// the partition is not in yet where there is one.
+/// Plans the moves that take all replicas off `node`. Each replica goes to the broker with the fewest replicas,
+/// preferring a rack that the partition is not in yet.
 ///
 /// # Errors
-/// The partition that has a replica on every other broker already.
+/// Fails if a partition already has a replica on every other broker.
 pub fn drained(spots: &[Spot], brokers: &Brokers, node: i32) -> Result<Vec<Move>, String> {
     let mut load = load(spots, brokers);
     load.remove(&node);
@@ -54,8 +54,8 @@ pub fn drained(spots: &[Spot], brokers: &Brokers, node: i32) -> Result<Vec<Move>
     Ok(moves)
 }
 
-/// The moves after which all brokers have as many replicas as each other, and lead as many partitions, but for one.
-/// Racks keep their share of each partition.
+/// Plans the moves that equalize replica and leader counts across brokers, to within one. No partition's rack diversity
+/// is reduced.
 #[must_use]
 pub fn balanced(spots: &[Spot], brokers: &Brokers) -> Vec<Move> {
     let mut next = spots.to_vec();
@@ -73,14 +73,15 @@ pub fn balanced(spots: &[Spot], brokers: &Brokers) -> Vec<Move> {
 }
 
 impl Admin {
-    /// All partitions, and the brokers that serve. A partition that is being moved has the replicas that it will have.
+    /// Returns all partition assignments and the unfenced brokers. A partition being reassigned is reported with its
+    /// target replicas.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn places(&self) -> Result<(Vec<Spot>, Brokers), Error> {
         let serving = self.describe_cluster().await?.brokers.into_iter().filter(|(_, is_fenced)| !is_fenced);
         let brokers = serving.map(|(node, _)| (node.id, node.rack)).collect();
-        // Asked first: the metadata has the new replicas of a move that ends in between.
+        // List reassignments first: if one completes in between, the metadata already has its new replicas.
         let moves = self.reassignments().await?;
         let moves: BTreeMap<_, _> = moves.iter().map(|one| ((&one.topic, one.partition), one)).collect();
         let topics = self.list_topics().await?;
@@ -116,8 +117,8 @@ fn is_in(racks: &BTreeSet<&str>, brokers: &Brokers, broker: i32) -> bool {
     brokers.get(&broker).and_then(Option::as_deref).is_some_and(|rack| racks.contains(rack))
 }
 
-/// The next replica to be moved, as the place of its partition, and where from and to. Each makes the difference
-/// between two brokers smaller, so there is an end.
+/// Returns the next replica to move as (index in `spots`, source broker, target broker). Each move reduces the
+/// imbalance between two brokers, so planning terminates.
 fn next_replica(spots: &[Spot], brokers: &Brokers) -> Option<(usize, i32, i32)> {
     let mut by_load: Vec<(usize, i32)> =
         load(spots, brokers).into_iter().map(|(broker, count)| (count, broker)).collect();
@@ -139,7 +140,7 @@ fn next_replica(spots: &[Spot], brokers: &Brokers) -> Option<(usize, i32, i32)> 
     None
 }
 
-/// The next partition that another of its replicas is to lead, and which.
+/// Returns the next leadership change as (index in `spots`, new leader).
 fn next_leader(spots: &[Spot], brokers: &Brokers) -> Option<(usize, i32)> {
     let mut leads: BTreeMap<i32, usize> = brokers.keys().map(|broker| (*broker, 0)).collect();
     for leader in spots.iter().filter_map(|spot| spot.replicas.first()) {
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_node_keeps_nothing_and_its_place_is_taken() {
+    fn drain_moves_all_replicas_off_the_broker() {
         let (spots, four) = (spots(&[&[1, 2], &[2, 1], &[3, 1]]), brokers(&[(1, ""), (2, ""), (3, ""), (4, "")]));
         let moves = drained(&spots, &four, 1).unwrap();
         assert_eq!(moves.iter().map(|one| one.to.clone()).collect::<Vec<_>>(), [[4, 2], [2, 3], [3, 4]]);
@@ -189,14 +190,14 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_node_is_replaced_in_another_rack() {
+    fn drain_preserves_rack_diversity() {
         let racks = brokers(&[(1, "a"), (2, "b"), (3, "b"), (4, "a")]);
         let busy = spots(&[&[1, 2], &[4, 3], &[4, 3]]);
         assert_eq!(drained(&busy, &racks, 1).unwrap()[0].to, [4, 2], "3 has fewer replicas, and is in the rack of 2");
     }
 
     #[test]
-    fn a_new_broker_gets_its_share_of_replicas_and_leaders() {
+    fn balance_gives_new_broker_its_share_of_replicas_and_leaders() {
         let spots = spots(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
         let three = brokers(&[(1, ""), (2, ""), (3, "")]);
         let moves = balanced(&spots, &three);
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn racks_keep_their_share() {
+    fn balance_preserves_rack_diversity() {
         let racks = brokers(&[(1, "a"), (2, "b"), (3, "b")]);
         let spots = spots(&[&[1, 2], &[1, 2], &[1, 2], &[1, 2]]);
         let next = after(&spots, &balanced(&spots, &racks));

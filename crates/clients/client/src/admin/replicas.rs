@@ -1,4 +1,4 @@
-//! Comparing the replicas of a partition: followers keep the leader's batches byte for byte.
+//! Replica verification. Followers store the leader's batches byte for byte, so replicas can be compared by batch CRC.
 
 use super::Admin;
 use crate::client::Lane;
@@ -10,16 +10,16 @@ use record::BatchView;
 use std::borrow::Cow;
 use types::{ErrorCode, Uuid};
 
-/// From this version on followers serve consumers (KIP-392), and up to the other topics go by name.
+/// First Fetch version in which followers serve consumers (KIP-392), and last version with topic names.
 const FOLLOWERS_FROM: i16 = 11;
 const NAMED_TOPICS_UNTIL: i16 = 12;
-/// How long a replica may take to learn that it may show what it has: a follower is told the high watermark with the
-/// answer to its next fetch.
+/// Fetch wait time (ms). A follower exposes records only after it learns the high watermark from its next fetch
+/// response.
 const WAIT_MS: i32 = 1_000;
-/// Bytes that are read at a time from each replica.
+/// Bytes fetched at a time from each replica.
 const READ_BYTES: i32 = 4 << 20;
 
-/// Tells a batch from another one at its place.
+/// The fingerprint of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Mark {
     base_offset: i64,
@@ -27,23 +27,23 @@ struct Mark {
     crc: u32,
 }
 
-/// A replica beside its leader's.
+/// The result of comparing a replica with the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// It has all that the leader had when the comparison began.
+    /// The replica has everything that the leader had when the comparison started.
     Same,
-    /// It has the same up to this offset, where it ends for now.
+    /// The replica matches up to this offset, where it currently ends.
     Behind(i64),
-    /// The batch at this offset is another one.
+    /// The batch at this offset differs from the leader's.
     Differs(i64),
 }
 
 impl Admin {
-    /// Compares each replica of a partition with its leader's, from the log start up to the high watermark of now. The
-    /// replicas of a compacted topic differ, as each broker cleans its own.
+    /// Compares each follower of a partition with the leader, from the log start offset to the current high watermark.
+    /// Replicas of a compacted topic may differ, because each broker compacts independently.
     ///
     /// # Errors
-    /// When a replica cannot be read.
+    /// Fails if a replica cannot be read.
     pub async fn compare_replicas(
         &self,
         topic: &TopicMetadata,
@@ -82,7 +82,7 @@ impl Admin {
         Ok(Comparison::Same)
     }
 
-    /// The batches that a replica has from an offset on, as many as one answer holds.
+    /// Fetches from a replica at an offset and returns the fingerprints of the batches in the response.
     async fn marks(&self, node: i32, topic: &TopicMetadata, partition: i32, from: i64) -> Result<Vec<Mark>, Error> {
         let what = format!("cannot read {}-{partition} on broker {node}", topic.name);
         let asked = FetchPartition {
@@ -115,7 +115,7 @@ impl Admin {
             let data = response.responses.first().and_then(|topic| topic.partitions.first());
             let data = data.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             match ErrorCode::from_code(data.error_code) {
-                // A follower that has less has no such offset yet.
+                // A lagging follower does not have this offset yet.
                 Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => return Ok(Vec::new()),
                 _ => Error::check(&*what, data.error_code, None)?,
             }

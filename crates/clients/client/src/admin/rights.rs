@@ -1,4 +1,4 @@
-//! ACLs, quotas of clients, and what a client may do itself.
+//! ACLs, client quotas, and the client's own authorized operations.
 
 use super::{Admin, ConfigResource};
 use crate::error::Error;
@@ -16,31 +16,31 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A kind of entity of Kafka's protocol, such as `user`, and a name; `None` for all that have no quota of their own.
+/// A quota entity: pairs of entity type, such as `user`, and name. A name of `None` means the default entity.
 pub type QuotaEntity = Vec<(String, Option<String>)>;
 
 fn text(text: &str) -> Cow<'_, str> {
     Cow::Borrowed(text)
 }
 
-/// The operations that a client may do to something (KIP-430).
+/// The operations that a client is authorized to perform on a resource (KIP-430).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rights(i32);
 
 impl Rights {
-    /// Whether this is one of them.
+    /// Returns whether `operation` is authorized.
     #[must_use]
     pub fn allow(self, operation: Operation) -> bool {
-        // Without any right a broker says i32::MIN, which is no set.
+        // With no permissions a broker returns i32::MIN, which is not a bit set.
         self.0 > 0 && self.0 & (1 << operation.code()) != 0
     }
 }
 
 impl Admin {
-    /// The rights of this client on topics, whether they exist or not, in their order.
+    /// Returns this client's authorized operations on each topic, in the order given. The topics need not exist.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn rights_on_topics(&self, names: &[&str]) -> Result<Vec<Rights>, Error> {
         let topics = names
             .iter()
@@ -53,7 +53,7 @@ impl Admin {
         };
         let attempt = async || {
             let channel = self.client.any_channel().await?;
-            // Version 8 is the first that can ask.
+            // Version 8 is the first that reports authorized operations.
             let version = channel.negotiate::<MetadataRequest<'_>>(8..=i16::MAX)?;
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
@@ -66,10 +66,10 @@ impl Admin {
         self.client.with_retries("cannot describe authorized operations", attempt).await
     }
 
-    /// The rights of this client on the cluster.
+    /// Returns this client's authorized operations on the cluster.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn rights_on_cluster(&self) -> Result<Rights, Error> {
         let request =
             DescribeClusterRequest { include_cluster_authorized_operations: true, ..DescribeClusterRequest::default() };
@@ -86,10 +86,10 @@ impl Admin {
         self.client.with_retries("cannot describe authorized operations", attempt).await
     }
 
-    /// The users whose passwords the cluster keeps, each with the mechanisms by which he can log in (KIP-554).
+    /// Lists the SCRAM users and the mechanisms that each can authenticate with (KIP-554).
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn scram_users(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
         let request =
             DescribeUserScramCredentialsRequest { users: None, ..DescribeUserScramCredentialsRequest::default() };
@@ -111,10 +111,10 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// The ACLs that a filter selects.
+    /// Returns the ACLs that match a filter.
     ///
     /// # Errors
-    /// When the broker refuses, or has no authorizer.
+    /// Fails if the broker rejects the request or has no authorizer.
     pub async fn acls(&self, filter: &Filter) -> Result<Vec<Acl>, Error> {
         let asked = deletion(filter);
         let request = DescribeAclsRequest {
@@ -143,11 +143,11 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// Decides as the cluster does: by its ACLs, and by what the configs of a node say. The flag is off where the node
-    /// does not tell its `super.users`: then those are not known here.
+    /// Builds a local authorizer from the cluster's ACLs and a broker's configs. The returned flag is false if the
+    /// broker does not reveal `super.users`, in which case the authorizer knows no super users.
     ///
     /// # Errors
-    /// When the broker refuses, or has no authorizer.
+    /// Fails if the broker rejects the request or has no authorizer.
     pub async fn authorizer(&self) -> Result<(Authorizer, bool), Error> {
         let acls: Vec<Arc<Acl>> = self.acls(&Filter::EVERYTHING).await?.into_iter().map(Arc::new).collect();
         let node = self.client.metadata().brokers.keys().next().copied();
@@ -161,10 +161,10 @@ impl Admin {
         Ok((Authorizer::new(Arc::new(parsed), everybody_if_no_acl, &acls), super_users.is_some()))
     }
 
-    /// Adds ACLs; those that are there already stay.
+    /// Creates ACLs. Those that already exist are unchanged.
     ///
     /// # Errors
-    /// When the broker refuses one: others may have been added.
+    /// Fails if the broker rejects any ACL. The others may still have been created.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), Error> {
         let creation = |acl: &Acl| AclCreation {
             resource_type: acl.kind.code(),
@@ -188,10 +188,10 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// Removes the ACLs that a filter selects, and says which these were.
+    /// Deletes the ACLs that match a filter and returns them.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn delete_acls(&self, filter: &Filter) -> Result<Vec<Acl>, Error> {
         let request = DeleteAclsRequest { filters: vec![deletion(filter)], ..DeleteAclsRequest::default() };
         let what = "cannot delete ACLs";
@@ -211,10 +211,10 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// All quotas: whose, and their names and values.
+    /// Returns all client quotas: each entity with its quota names and values.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn quotas(&self) -> Result<Vec<(QuotaEntity, BTreeMap<String, f64>)>, Error> {
         let what = "cannot describe quotas";
         let attempt = async || {
@@ -233,10 +233,10 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// Sets quotas of clients; `None` removes one.
+    /// Sets client quotas. A value of `None` removes a quota.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn alter_quotas(
         &self,
         entity: &QuotaEntity,
@@ -270,7 +270,7 @@ impl Admin {
     }
 }
 
-/// A filter in Kafka's protocol.
+/// Converts a filter to its protocol representation.
 fn deletion(filter: &Filter) -> DeleteAclsFilter<'_> {
     const ANY: i8 = 1;
     DeleteAclsFilter {

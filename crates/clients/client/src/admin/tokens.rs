@@ -1,4 +1,4 @@
-//! Delegation tokens (KIP-48): a login that a user makes for somebody else, for a time.
+//! Delegation tokens (KIP-48): time-limited credentials that a user can hand to other clients.
 
 use super::Admin;
 use crate::error::Error;
@@ -11,27 +11,27 @@ use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequ
 use std::borrow::Cow;
 use std::fmt;
 
-/// Tokens are for users; no other kind of principal can have one.
+/// The only principal type that can own a token.
 const USER: &str = "User";
 
-/// A delegation token. Times are in milliseconds since 1970.
+/// A delegation token. Times are in milliseconds since the Unix epoch.
 #[derive(Clone)]
 pub struct DelegationToken {
-    /// Its public half, the name by which it logs in.
+    /// The public token ID, used as the SASL user name.
     pub id: String,
-    /// Its secret half: who has it may log in, renew the token and end it.
+    /// The token's secret, which is needed to authenticate with, renew or expire the token.
     pub hmac: Vec<u8>,
-    /// The user that it logs in as.
+    /// The user that the token authenticates as.
     pub owner: String,
-    /// The user that has asked for it; empty where the broker does not tell.
+    /// The user that requested the token. Empty if the broker does not report it.
     pub requester: String,
-    /// The users that may renew it, beside its owner.
+    /// The users besides the owner that may renew the token.
     pub renewers: Vec<String>,
-    /// When it was made.
+    /// The time the token was issued.
     pub issued_ms: i64,
-    /// Until when it is good, unless it is renewed.
+    /// The time the token expires unless renewed.
     pub expires_ms: i64,
-    /// Until when it can be renewed.
+    /// The end of the token's maximum lifetime.
     pub ends_ms: i64,
 }
 
@@ -42,10 +42,11 @@ impl fmt::Debug for DelegationToken {
 }
 
 impl Admin {
-    /// Makes a token, for this client's own user or for another one. `lifetime_ms` of `None` is the broker's default.
+    /// Creates a token for `owner`, or for this client's user if `None`. If `lifetime_ms` is `None`, the broker's
+    /// default applies.
     ///
     /// # Errors
-    /// When the broker refuses: this client has logged in by a token itself or not at all, or may not do it.
+    /// Fails if this client is unauthenticated, authenticated with a token, or not authorized.
     pub async fn create_token(
         &self,
         owner: Option<&str>,
@@ -64,7 +65,7 @@ impl Admin {
             max_lifetime_ms: lifetime_ms.unwrap_or(-1),
             ..CreateDelegationTokenRequest::default()
         };
-        // Not tried again: a lost answer may belong to a token that was made.
+        // Not retried: if the response was lost, the token may have been created.
         let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
         let made = frame.decode()?;
         Error::check("cannot create a delegation token", made.error_code, None)?;
@@ -80,10 +81,10 @@ impl Admin {
         })
     }
 
-    /// The tokens that this client may see: all, or those of some owners.
+    /// Lists the tokens that this client may describe, optionally only those of `owners`.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn tokens(&self, owners: Option<&[String]>) -> Result<Vec<DelegationToken>, Error> {
         let owner = |name: &String| DescribeDelegationTokenOwner {
             principal_type: USER.into(),
@@ -114,10 +115,10 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// Lets a token be good for so long from now on, or for the broker's default time, and says until when it is.
+    /// Renews a token for `period_ms` from now, or for the broker's default period. Returns the new expiry time.
     ///
     /// # Errors
-    /// When the broker refuses: only its owner and its renewers may.
+    /// Fails if the broker rejects the request. Only the owner and the renewers may renew a token.
     pub async fn renew_token(&self, hmac: &[u8], period_ms: Option<i64>) -> Result<i64, Error> {
         let request = RenewDelegationTokenRequest {
             hmac: hmac.into(),
@@ -133,10 +134,10 @@ impl Admin {
         self.client.with_retries(what, attempt).await
     }
 
-    /// Ends a token at once.
+    /// Expires a token immediately.
     ///
     /// # Errors
-    /// As [`Admin::renew_token`].
+    /// Fails in the same cases as [`Admin::renew_token`].
     pub async fn end_token(&self, hmac: &[u8]) -> Result<(), Error> {
         let request = ExpireDelegationTokenRequest {
             hmac: hmac.into(),

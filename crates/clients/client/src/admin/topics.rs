@@ -1,4 +1,4 @@
-//! Topics: create, delete, grow, and delete their records.
+//! Topic admin requests: create and delete topics, add partitions and delete records.
 
 use super::Admin;
 use crate::error::Error;
@@ -16,34 +16,34 @@ use types::Uuid;
 /// A topic to be created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// How many partitions; `None` for the broker's default (Kafka 2.4).
+    /// The number of partitions, or `None` for the broker's default (since Kafka 2.4).
     pub partitions: Option<i32>,
-    /// How many replicas; `None` for the broker's default.
+    /// The replication factor, or `None` for the broker's default.
     pub replication_factor: Option<i16>,
-    /// Replicas of each partition, instead of the two numbers.
+    /// Replicas of each partition. An alternative to `partitions` and `replication_factor`.
     pub assignments: BTreeMap<i32, Vec<i32>>,
     /// Configs that differ from the default.
     pub configs: BTreeMap<String, String>,
 }
 
-/// A topic as it was created.
+/// The properties of a newly created topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its id; zero when the broker does not say.
+    /// The topic ID, or zero if the broker does not report it.
     pub id: Uuid,
-    /// How many partitions it has, -1 when the broker does not say.
+    /// The number of partitions, or -1 if the broker does not report it.
     pub partitions: i32,
-    /// How many replicas each has, -1 when the broker does not say.
+    /// The replication factor, or -1 if the broker does not report it.
     pub replication_factor: i16,
 }
 
 impl Admin {
-    /// Creates a topic, or only checks whether it could be.
+    /// Creates a topic, or only validates the request if `validate_only` is set.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<CreatedTopic, Error> {
         let assignment = |(partition, brokers): (&i32, &Vec<i32>)| CreatableReplicaAssignment {
             partition_index: *partition,
@@ -88,7 +88,7 @@ impl Admin {
     /// Deletes a topic.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
         let what = format!("cannot delete topic {name}");
         let attempt = async || {
@@ -113,26 +113,26 @@ impl Admin {
         Ok(())
     }
 
-    /// All topics, by name.
+    /// Lists all topics, sorted by name.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn list_topics(&self) -> Result<Vec<TopicMetadata>, Error> {
         Ok(self.client.refresh_all().await?.topics.values().cloned().collect())
     }
 
-    /// One topic.
+    /// Returns the metadata of one topic.
     ///
     /// # Errors
-    /// When there is none of this name.
+    /// Fails if the topic does not exist.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicMetadata, Error> {
         self.client.refresh_topic(name, false).await
     }
 
-    /// Raises the number of partitions to `count`.
+    /// Increases the number of partitions to `count`.
     ///
     /// # Errors
-    /// When the broker refuses, as it does for fewer.
+    /// Fails if the broker rejects the request, such as when `count` would reduce the number.
     pub async fn create_partitions(&self, name: &str, count: i32, validate_only: bool) -> Result<(), Error> {
         let topic = CreatePartitionsTopic { name: Cow::Borrowed(name), count, ..CreatePartitionsTopic::default() };
         let request = CreatePartitionsRequest {
@@ -153,11 +153,11 @@ impl Admin {
         self.client.with_retries_unless(&what, attempt, unknown).await
     }
 
-    /// Deletes the records of a partition before `offset` (-1: before the high watermark); returns where it begins
-    /// then.
+    /// Deletes a partition's records before `offset`, or before the high watermark if `offset` is -1. Returns the new
+    /// log start offset.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// Fails if the broker rejects the request.
     pub async fn delete_records(&self, topic: &str, partition: i32, offset: i64) -> Result<i64, Error> {
         let partitions =
             vec![DeleteRecordsPartition { partition_index: partition, offset, ..DeleteRecordsPartition::default() }];

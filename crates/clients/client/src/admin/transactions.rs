@@ -1,5 +1,5 @@
-//! Transactions as an operator sees them (KIP-664): all of the cluster, one by its transactional id, and those that
-//! hang: open in a partition though no coordinator knows of them, so that readers of committed records wait for ever.
+//! Transaction admin requests (KIP-664): list and describe transactions, and find and abort hanging ones. A hanging
+//! transaction is open in a partition but unknown to any coordinator, and blocks `read_committed` consumers forever.
 
 use super::{Admin, ProducerDescription};
 use crate::client::Lane;
@@ -14,54 +14,54 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-/// A transactional id in a list.
+/// An entry in a transaction listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedTransaction {
-    /// The id.
+    /// The transactional ID.
     pub id: String,
-    /// The node that coordinates it.
+    /// The node ID of the transaction coordinator.
     pub coordinator: i32,
-    /// Its producer's id.
+    /// The producer ID.
     pub producer_id: i64,
-    /// Such as `Ongoing` or `CompleteCommit`.
+    /// The transaction state, such as `Ongoing` or `CompleteCommit`.
     pub state: String,
 }
 
-/// A transactional id and its last transaction.
+/// The state of a transactional ID and its last transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionDescription {
-    /// The node that coordinates it.
+    /// The node ID of the transaction coordinator.
     pub coordinator: i32,
-    /// Such as `Ongoing` or `CompleteCommit`.
+    /// The transaction state, such as `Ongoing` or `CompleteCommit`.
     pub state: String,
-    /// Its producer's id.
+    /// The producer ID.
     pub producer_id: i64,
-    /// Its producer's epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
-    /// How long a transaction may be open, ms.
+    /// The transaction timeout in milliseconds.
     pub timeout_ms: i32,
-    /// When the transaction began, in milliseconds since 1970; -1 when none is open.
+    /// Start time of the transaction in milliseconds since the Unix epoch, or -1 if none is open.
     pub started_ms: i64,
     /// The partitions of the open transaction.
     pub partitions: Vec<(String, i32)>,
 }
 
-/// A transaction that is open in a partition and in no coordinator.
+/// A transaction that is open in a partition but unknown to any coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HangingTransaction {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// The producer that left it open.
+    /// The producer that left the transaction open.
     pub producer: ProducerDescription,
 }
 
 impl Admin {
-    /// All transactional ids of the cluster, by name; only those of one of `states`, where such are given.
+    /// Lists all transactional IDs in sorted order. A non-empty `states` filters the result.
     ///
     /// # Errors
-    /// When a broker does not answer, or is older than Kafka 3.0.
+    /// Fails if a broker does not respond or is older than Kafka 3.0.
     pub async fn list_transactions(&self, states: &[String]) -> Result<Vec<ListedTransaction>, Error> {
         let request = ListTransactionsRequest {
             state_filters: states.iter().map(|state| Cow::Owned(state.clone())).collect(),
@@ -95,10 +95,10 @@ impl Admin {
         Ok(found.into_values().collect())
     }
 
-    /// A transactional id as its coordinator knows it.
+    /// Returns the coordinator's state for a transactional ID.
     ///
     /// # Errors
-    /// TRANSACTIONAL_ID_NOT_FOUND.
+    /// Returns TRANSACTIONAL_ID_NOT_FOUND if the ID is unknown.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, Error> {
         let what = format!("cannot describe transactional id {id}");
         let attempt = async || {
@@ -129,11 +129,11 @@ impl Admin {
         self.client.with_retries(&what, attempt).await
     }
 
-    /// The transactions of these partitions that have written nothing since `before_ms` (milliseconds since 1970), are
-    /// open, and belong to no transaction that a coordinator has open.
+    /// Finds transactions that are open in these partitions, have written nothing since `before_ms` (milliseconds since
+    /// the Unix epoch), and are not open in any coordinator.
     ///
     /// # Errors
-    /// When a leader or a coordinator does not answer.
+    /// Fails if a leader or coordinator does not respond.
     pub async fn hanging_transactions(
         &self,
         partitions: &[(String, i32)],
@@ -168,7 +168,7 @@ impl Admin {
         Ok(hanging)
     }
 
-    /// Whether the open transaction of this id is the one that was found.
+    /// Returns whether `found` is part of the open transaction of this transactional ID.
     async fn is_open_in(&self, id: &str, found: &HangingTransaction) -> Result<bool, Error> {
         match self.describe_transaction(id).await {
             Ok(known) => {
@@ -180,10 +180,11 @@ impl Admin {
         }
     }
 
-    /// Aborts a transaction in one partition, past its coordinator.
+    /// Aborts a transaction in one partition by writing the marker directly, bypassing the coordinator.
     ///
     /// # Errors
-    /// When the leader refuses the marker: INVALID_PRODUCER_EPOCH when the producer has written with a newer epoch.
+    /// Fails if the leader rejects the marker, with INVALID_PRODUCER_EPOCH if the producer has written with a newer
+    /// epoch.
     pub async fn abort_in_partition(&self, hanging: &HangingTransaction) -> Result<(), Error> {
         let HangingTransaction { topic, partition, producer } = hanging;
         let what = format!("cannot abort the transaction of producer {} in {topic}-{partition}", producer.producer_id);
@@ -196,7 +197,7 @@ impl Admin {
                 partition_indexes: vec![*partition],
                 ..WritableTxnMarkerTopic::default()
             }],
-            // A partition that has never had a marker of this producer knows no coordinator.
+            // A partition with no marker from this producer has no coordinator epoch for it.
             coordinator_epoch: producer.coordinator_epoch.max(0),
             ..WritableTxnMarker::default()
         };

@@ -1,5 +1,6 @@
-//! The places in groups that are held over one client. A program with very many sends no more heartbeats for that, and
-//! all of them hear at once when one hears that the members of its group have changed.
+//! Heartbeat scheduling for the group members that share a client. The total heartbeat rate does not grow with the
+//! number of members until the interval reaches a third of the session timeout. When one member sees a rebalance, all
+//! of them heartbeat promptly.
 
 use crate::client::Client;
 use parking_lot::Mutex;
@@ -8,32 +9,32 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 
-/// The least time between the heartbeats of different members, on average.
+/// Minimum average time between heartbeats across all members.
 const SPACING: Duration = Duration::from_millis(150);
-/// The heartbeats of very many members leave in about so many bunches an interval.
+/// Approximate number of batches per interval in which the heartbeats of many members are sent.
 const BUNCHES: u32 = 8;
-/// Bounds of the time between two looks at the partitions of a topic (`metadata.max.age.ms` is five minutes in Java).
+/// Bounds on the interval between checks of a topic's partition count (`metadata.max.age.ms` is five minutes in Java).
 const METADATA_AGE: Duration = Duration::from_secs(60);
 const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(crate) struct Members {
     count: AtomicUsize,
-    /// The time from which bunches are counted.
+    /// The reference time for aligning heartbeat batches.
     first_planned_at: OnceLock<Instant>,
     rebalanced_at: Mutex<Option<Instant>>,
     rebalanced: Notify,
 }
 
 impl Members {
-    /// The time from one heartbeat of a member to the next: at least a 15th of its session, and at most a third.
+    /// Returns a member's heartbeat interval: between a 15th and a third of its session timeout.
     fn interval(&self, session: Duration) -> Duration {
         let count = u32::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
         least_interval(session).max(SPACING.saturating_mul(count)).min(session / 3)
     }
 
-    /// The time of the heartbeat after the one at `last`. Those of many members are moved forward to the same moments,
-    /// because waking the thread costs more than a heartbeat does.
+    /// Returns the time of the next heartbeat after `last`. With many members, heartbeats are moved earlier to
+    /// coincide, because waking the thread costs more than a heartbeat.
     pub(crate) fn plan(&self, last: Instant, session: Duration) -> Instant {
         let interval = self.interval(session);
         let between_bunches = interval.saturating_sub(least_interval(session)) / BUNCHES;
@@ -42,20 +43,21 @@ impl Members {
         last + interval - Duration::from_nanos_u128(after_bunch)
     }
 
-    /// The time after which the leader of a group looks whether a topic has grown: longer where there are very many
-    /// groups.
+    /// Returns how often a group leader checks for new partitions. The interval grows with the number of members.
     pub(crate) fn metadata_age(&self) -> Duration {
         let count = u32::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
         METADATA_AGE.max((SPACING * 2).saturating_mul(count)).min(METADATA_AGE_MAX)
     }
 
-    /// Tells all that a group shares its work out anew. Where a process has come or gone, theirs may do so, too.
+    /// Notifies all members that one group is rebalancing. If a process has joined or left, their groups may be
+    /// rebalancing too.
     pub(crate) fn tell_of_rebalance(&self) {
         *self.rebalanced_at.lock() = Some(Instant::now());
         self.rebalanced.notify_waiters();
     }
 
-    /// When a member is to send its next heartbeat that was planned for `planned`, and sent its last one at `last`.
+    /// Returns when a member should send the heartbeat planned for `planned`: earlier if a rebalance was seen since its
+    /// last one at `last`.
     pub(crate) fn due(&self, planned: Instant, last: Instant, session: Duration) -> Instant {
         match *self.rebalanced_at.lock() {
             Some(at) if at > last => planned.min(at.max(last + least_interval(session))),
@@ -72,7 +74,7 @@ fn least_interval(session: Duration) -> Duration {
     session / 15
 }
 
-/// Counts a member for as long as it is there.
+/// A guard that counts a member until it is dropped.
 pub(crate) struct Counted(Client);
 
 impl Counted {
@@ -96,7 +98,7 @@ mod tests {
     const SESSION: Duration = Duration::from_secs(45);
 
     #[test]
-    fn many_members_send_no_more_heartbeats_than_some() {
+    fn heartbeat_interval_grows_with_member_count() {
         let members = Members::default();
         for (count, seconds) in [(1, 3), (20, 3), (50, 7), (100, 15), (100_000, 15)] {
             members.count.store(count, Ordering::Relaxed);
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_of_many_members_leave_together_and_none_is_later_for_it() {
+    fn heartbeats_are_batched_without_being_delayed() {
         let (members, begun) = (Members::default(), Instant::now());
         let lasts = || (0..1_000).map(|member| begun + Duration::from_millis(15) * member);
         assert!(lasts().all(|last| members.plan(last, SESSION) == last + Duration::from_secs(3)));
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_rebalance_is_asked_for_by_all_and_by_none_more_often_than_before() {
+    async fn rebalance_expedites_heartbeats_within_minimum_interval() {
         let (members, last) = (Members::default(), Instant::now());
         let planned = last + Duration::from_secs(15);
         assert_eq!(members.due(planned, last, SESSION), planned);

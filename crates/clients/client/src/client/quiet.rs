@@ -1,9 +1,9 @@
-//! Waiting at partitions that are quiet: one request to a broker for all consumers of a client, where each would have
-//! one of its own.
+//! Shared long polling for idle partitions: one request per broker for all consumers of a client, instead of one per
+//! consumer.
 //!
-//! A broker gets one question after another, each with all partitions that are waited at, and answers when one of them
-//! has something new. It only says so much: the consumer then fetches as always. A consumer that comes while a question
-//! is on its way is in the next one, and goes on to ask by itself until then.
+//! Each broker has one shared fetch in flight at a time. It covers all watched partitions and returns when any of them
+//! has new data. The result is only a notification; the consumer then fetches normally. A consumer that starts waiting
+//! while a shared fetch is in flight joins the next one, and keeps fetching by itself until then.
 
 use crate::fetch_types::{Isolation, Key};
 use parking_lot::Mutex;
@@ -13,16 +13,16 @@ use tokio::sync::watch;
 /// The stages of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// The next question has its partitions.
+    /// The waiter's partitions will be in the next shared fetch.
     New,
-    /// The question that is on its way has them.
+    /// The waiter's partitions are in the shared fetch in flight.
     Asked,
-    /// There is something to fetch.
+    /// New data is available.
     News,
 }
 
 pub(crate) struct Waiter {
-    /// Where the consumer is in each partition.
+    /// The consumer's position in each partition.
     pub(crate) positions: BTreeMap<Key, i64>,
     pub(crate) stage: watch::Sender<Stage>,
 }
@@ -33,16 +33,16 @@ pub(crate) struct Waiters {
     pub(crate) next_id: u64,
 }
 
-/// Brokers, each apart for those who read committed records only.
+/// The key of a shared fetch: broker ID and isolation level.
 pub(crate) type Group = (i32, Isolation);
 
-/// The waits of a client's consumers.
+/// The idle waits of a client's consumers.
 #[derive(Default)]
 pub(crate) struct QuietNodes(pub(crate) Mutex<BTreeMap<Group, Waiters>>);
 
 impl QuietNodes {
-    /// All partitions that are waited at, each from the first offset that somebody waits for; `None` when nobody waits
-    /// any more.
+    /// Returns the positions for the next shared fetch: each watched partition at the lowest offset any consumer waits
+    /// for. Returns `None` if no consumer is waiting.
     pub(crate) fn next_question(&self, group: Group) -> Option<BTreeMap<Key, i64>> {
         let mut groups = self.0.lock();
         let waiters = groups.get(&group).map(|waiters| &waiters.by_id).filter(|by_id| !by_id.is_empty());
@@ -61,7 +61,7 @@ impl QuietNodes {
         Some(positions)
     }
 
-    /// Tells those who are not at the ends of their partitions.
+    /// Notifies the waiters whose positions are behind `ends`.
     pub(crate) fn tell(&self, group: Group, ends: &BTreeMap<Key, i64>) {
         let has_news = |waiter: &Waiter| {
             let mut positions = waiter.positions.iter();

@@ -5,10 +5,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 
-/// It was tried for half a minute, without a word.
+/// Regression test: the client retried silently for half a minute.
 #[tokio::test(start_paused = true)]
-async fn an_advertised_address_that_nobody_reaches_is_told_at_once() {
-    // Bound and not listening: no other program gets the port, and connections are refused.
+async fn unreachable_advertised_address_fails_immediately() {
+    // Bound but not listening: no other process can take the port, and connections are refused.
     let nowhere = TcpSocket::new_v4().expect("a socket");
     nowhere.bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
     let address = nowhere.local_addr().expect("bound");
@@ -43,9 +43,9 @@ async fn an_advertised_address_that_nobody_reaches_is_told_at_once() {
     .await;
 }
 
-/// It was tried for half a minute as well: a connection could be made.
+/// Regression test: the client retried for half a minute because the TCP connection succeeded.
 #[tokio::test(start_paused = true)]
-async fn an_advertised_address_where_another_program_answers_is_told_at_once() {
+async fn advertised_address_of_non_kafka_service_fails_immediately() {
     let other = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = other.local_addr().expect("bound");
     let web_server = async {

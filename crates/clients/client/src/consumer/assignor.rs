@@ -1,34 +1,35 @@
-//! How a group's leader shares the work out among its members.
+//! Client-side partition assignors, run by the group leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The words of a member for the leader.
+/// The subscription that a member sends to the group leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
-    /// The topics that it reads.
+    /// The subscribed topics.
     pub topics: BTreeSet<String>,
-    /// Words that only members with the same assignor understand. They come from outside: any bytes may stand here.
+    /// Assignor-specific data. This is untrusted input and may contain any bytes.
     pub user_data: Vec<u8>,
 }
 
-/// The leader's words for a member.
+/// The assignment that the group leader sends to a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
-    /// The partitions that it is to read, by topic.
+    /// The assigned partitions, by topic.
     pub partitions: BTreeMap<String, Vec<i32>>,
-    /// Words that only members with the same assignor understand.
+    /// Assignor-specific data.
     pub user_data: Vec<u8>,
 }
 
-/// Shares the work of a group out. All members need one with the same name.
+/// Assigns partitions to the members of a group. All members must use an assignor with the same name.
 pub trait Assignor: Send {
-    /// Its name, which the coordinator compares.
+    /// Returns the protocol name, which the coordinator compares across members.
     fn name(&self) -> &'static str;
 
-    /// This member's words for the leader, beside its topics.
+    /// Returns the user data for this member's subscription.
     fn user_data(&self) -> Vec<u8>;
 
-    /// As the leader: what each member is to do. `counts` has the partitions of all subscribed topics.
+    /// Computes each member's assignment on the group leader. `counts` has the partition counts of all subscribed
+    /// topics.
     fn assign(
         &self,
         members: &BTreeMap<String, Subscription>,
@@ -36,7 +37,8 @@ pub trait Assignor: Send {
     ) -> BTreeMap<String, Assignment>;
 }
 
-/// Java's `RangeAssignor`, the one that every client has: topic by topic in ranges, the longer ones first.
+/// Java's `RangeAssignor`, which every client supports. Assigns contiguous ranges per topic, with the larger ranges
+/// first.
 pub(crate) struct Range;
 
 impl Assignor for Range {
@@ -78,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_are_shared_out_in_ranges_as_java_does() {
+    fn range_assignor_matches_java() {
         let reads = |names: &[&str]| Subscription {
             topics: names.iter().map(|name| (*name).to_owned()).collect(),
             user_data: Vec::new(),

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Duration;
 use types::Uuid;
 
-/// A consumer's wait at partitions of one broker. It ends with it.
+/// A consumer's registration in the shared wait on one broker. Dropping it unregisters the consumer.
 pub(crate) struct Wait {
     pub(crate) client: Client,
     pub(crate) group: Group,
@@ -38,7 +38,7 @@ impl Wait {
         Wait { client: client.clone(), group, id, stage: stages }
     }
 
-    /// Whether the consumer need not ask by itself.
+    /// Returns whether the shared fetch has picked up this wait, so the consumer need not send its own fetch.
     pub(crate) fn is_asked(&self) -> bool {
         *self.stage.borrow() != Stage::New
     }
@@ -47,7 +47,7 @@ impl Wait {
     pub(crate) fn news(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stage = self.stage.clone();
         async move {
-            // It fails when the wait has ended, and then the consumer asks again, too.
+            // An error means that the wait has ended. The consumer fetches again in that case too.
             let _ = stage.wait_for(|stage| *stage == Stage::News).await;
         }
     }
@@ -61,7 +61,7 @@ impl Drop for Wait {
     }
 }
 
-/// Asks a broker as long as somebody waits.
+/// Sends shared fetches to a broker for as long as any consumer is waiting.
 pub(crate) async fn ask(client: Client, group: Group) {
     let (node, isolation) = group;
     let lane = client.new_lane();
@@ -82,7 +82,7 @@ pub(crate) async fn ask(client: Client, group: Group) {
     }
 }
 
-/// The end of each partition as a reader sees it; the largest number for one that cannot be read.
+/// Returns each partition's end offset under `isolation`, or `i64::MAX` for a partition with an error.
 pub(crate) fn news(
     frame: &ResponseFrame<FetchRequest<'static>>,
     ids: &BTreeMap<Uuid, Arc<str>>,
@@ -105,8 +105,8 @@ pub(crate) fn news(
     Ok(ends)
 }
 
-/// How long a broker may wait with its answer. A consumer that comes meanwhile asks by itself for so long.
+/// Maximum wait of the shared fetch. A consumer that registers meanwhile sends its own fetches for up to this long.
 pub(crate) const ROUND: Duration = Duration::from_secs(5);
 
-/// The pause after an answer, for each partition that the next question has: a large one is not asked all the time.
+/// Pause after a response, per partition in the request, so that large requests are not sent continuously.
 pub(crate) const PAUSE_EACH: Duration = Duration::from_micros(10);

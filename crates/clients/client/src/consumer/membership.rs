@@ -1,7 +1,7 @@
-//! A place in a group of the classic protocol: joining, heartbeats, leaving. Which work its members do is the matter of
-//! an [`Assignor`], and how they do it is their own.
+//! Group membership with the classic protocol: join, heartbeat and leave. An [`Assignor`] distributes the partitions;
+//! processing them is up to the caller.
 //!
-//! Every Kafka has this protocol, and it can share a group with members of KIP-848.
+//! Every Kafka version supports this protocol, and its members can share a group with KIP-848 members.
 
 use super::assignor::{Assignment, Assignor, Subscription};
 use crate::client::members::Counted;
@@ -23,70 +23,70 @@ use tokio::time::{Duration, Instant};
 use types::ErrorCode;
 
 const PROTOCOL_TYPE: &str = "consumer";
-/// The version of subscriptions and assignments that every client reads.
+/// The version of the embedded subscription and assignment formats that every client can read.
 const EMBEDDED_VERSION: i16 = 0;
-/// From this version on LeaveGroup names several members (KIP-345).
+/// First LeaveGroup version that takes a list of members (KIP-345).
 const LEAVE_MEMBERS_FROM: i16 = 3;
 
-/// How a member takes part.
+/// Configuration of a group member.
 #[derive(Clone, Debug)]
 pub struct MembershipOptions {
     /// `group.id`.
     pub group: String,
-    /// The topics that it reads.
+    /// The subscribed topics.
     pub topics: Vec<String>,
-    /// `group.instance.id`: a process that begins again with the same one takes its own place again at once, without
-    /// a rebalance (KIP-345).
+    /// `group.instance.id`: a process that restarts with the same ID gets its assignment back immediately, without a
+    /// rebalance (KIP-345).
     pub instance: Option<String>,
     /// `session.timeout.ms`.
     pub session_timeout: Duration,
-    /// How long other members may take to give up their partitions (`max.poll.interval.ms`).
+    /// How long members may take to revoke their partitions in a rebalance (`max.poll.interval.ms`).
     pub rebalance_timeout: Duration,
 }
 
-/// A member as its commits name it, so that a group refuses those of one that it has given up.
+/// Identifies a member in offset commits, so that the coordinator can reject commits from a member it has removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMetadata {
     /// `group.id`.
     pub group: String,
-    /// Its id; empty for one that is no member.
+    /// The member ID, or empty for a non-member.
     pub member: String,
-    /// The generation that it belongs to, -1 for one that is no member.
+    /// The group generation, or -1 for a non-member.
     pub generation: i32,
     /// `group.instance.id`.
     pub instance: Option<String>,
 }
 
 impl GroupMetadata {
-    /// For commits to a group that has no members of its own.
+    /// Creates metadata for committing offsets to a group that has no active members.
     #[must_use]
     pub fn without_members(group: impl Into<String>) -> GroupMetadata {
         GroupMetadata { group: group.into(), member: String::new(), generation: -1, instance: None }
     }
 }
 
-/// A place in a group.
+/// A member of a group that uses the classic protocol.
 pub struct Membership {
     client: Client,
     lane: OwnLane,
     options: MembershipOptions,
     assignor: Box<dyn Assignor>,
-    /// The coordinator's node, as long as it answers.
+    /// The cached node ID of the coordinator. Cleared when a request to it fails.
     coordinator: Option<i32>,
     member: String,
-    /// Whether the group may know of it.
+    /// Whether a JoinGroup was sent, so the coordinator may know this member.
     has_asked: bool,
     generation: i32,
-    /// When the next heartbeat is planned, and when the last one was sent.
+    /// When the next heartbeat is scheduled, and when the last one was sent.
     heartbeat_at: Instant,
     last_heartbeat: Instant,
     _counted: Counted,
-    /// As the leader: the partitions of all topics of the group, and when they were last looked up.
+    /// Set on the group leader: the partition count of each subscribed topic, and when the counts were last refreshed.
     led: Option<(BTreeMap<String, i32>, Instant)>,
 }
 
 impl Membership {
-    /// Over this client, with connections of its own. It begins with [`Membership::join`].
+    /// Creates a member with dedicated connections on `client`. Call [`Membership::join`] first.
     #[must_use]
     pub fn new(client: Client, options: MembershipOptions, assignor: Box<dyn Assignor>) -> Membership {
         let now = Instant::now();
@@ -106,7 +106,7 @@ impl Membership {
         }
     }
 
-    /// The member as its commits name it.
+    /// Returns the identity to use in this member's offset commits.
     #[must_use]
     pub fn metadata(&self) -> GroupMetadata {
         GroupMetadata {
@@ -117,13 +117,13 @@ impl Membership {
         }
     }
 
-    /// When [`Membership::heartbeat`] is to be called next.
+    /// Returns when [`Membership::heartbeat`] must be called next.
     #[must_use]
     pub fn heartbeat_at(&self) -> Instant {
         self.client.members().due(self.heartbeat_at, self.last_heartbeat, self.options.session_timeout)
     }
 
-    /// Returns at `wake`, or when a heartbeat may be due before it.
+    /// Sleeps until `wake`, or until a heartbeat may be due if that is earlier.
     pub async fn rest_until(&self, wake: Instant) {
         let rebalance = self.client.members().rebalance();
         tokio::select! {
@@ -133,20 +133,22 @@ impl Membership {
         }
     }
 
-    /// Makes the next join that of a new member. A static one then replaces the member that has its instance id.
+    /// Clears the member ID, so that the next join is as a new member. A static member then replaces the member with
+    /// the same instance ID.
     pub fn forget_id(&mut self) {
         self.member.clear();
     }
 
-    /// Another assignor for the next time that it joins, where the words for the leader have changed.
+    /// Sets the assignor for the next join, for use when the subscription's user data has changed.
     pub fn set_assignor(&mut self, assignor: Box<dyn Assignor>) {
         self.assignor = assignor;
     }
 
-    /// Joins, however many rebalances that takes, and gives what the member is to do.
+    /// Joins the group, retrying across rebalances, and returns this member's assignment.
     ///
     /// # Errors
-    /// When the group refuses it.
+    ///
+    /// Fails if the coordinator rejects the member.
     pub async fn join(&mut self) -> Result<Assignment, Error> {
         let begun = Instant::now();
         let assigned = loop {
@@ -164,10 +166,11 @@ impl Membership {
         self.heartbeat_at = self.client.members().plan(self.last_heartbeat, self.options.session_timeout);
     }
 
-    /// Tells the coordinator that it lives; false when it has to join again. A commit still counts before it does.
+    /// Sends a heartbeat. Returns `false` if the member must rejoin; it can still commit offsets before it does.
     ///
     /// # Errors
-    /// When the group refuses it.
+    ///
+    /// Fails if the coordinator rejects the member.
     pub async fn heartbeat(&mut self) -> Result<bool, Error> {
         self.plan_heartbeat();
         if self.has_grown().await? {
@@ -195,12 +198,13 @@ impl Membership {
         }
     }
 
-    /// Leaves the group, so that others need not wait for the end of its session.
+    /// Leaves the group, so that other members need not wait for the session timeout.
     ///
     /// # Errors
-    /// When the coordinator cannot be reached.
+    ///
+    /// Fails if the coordinator cannot be reached.
     pub async fn leave(mut self) -> Result<(), Error> {
-        // An instance whose JoinGroup was given up is known by its name.
+        // A static member whose JoinGroup was canceled has no member ID yet, but is known by its instance ID.
         if self.member.is_empty() && !(self.has_asked && self.options.instance.is_some()) {
             return Ok(());
         }
@@ -221,7 +225,7 @@ impl Membership {
         let response = frame.decode()?;
         let code = response.members.first().map_or(response.error_code, |member| member.error_code);
         match ErrorCode::from_code(code) {
-            // Its session has ended before.
+            // The session has already expired.
             Some(ErrorCode::UnknownMemberId) => Ok(()),
             _ => Error::check(self.what("leave"), code, None),
         }
@@ -235,9 +239,9 @@ impl Membership {
         format!("cannot {what} group {}", self.options.group)
     }
 
-    /// A connection to the coordinator.
+    /// Returns a connection to the coordinator.
     async fn coordinator(&mut self, lane: Lane) -> Result<Channel, Error> {
-        // Kept only if it can be reached.
+        // The coordinator stays cached only if it is reachable.
         let node = match self.coordinator.take() {
             Some(node) => node,
             None => self.client.coordinator(Coordinated::Group, &self.options.group).await?,
@@ -247,14 +251,15 @@ impl Membership {
         Ok(channel)
     }
 
-    /// Makes ready for the next attempt to join.
+    /// Prepares for the next join attempt after a failure.
     ///
     /// # Errors
-    /// `error` itself when there is no use in one.
+    ///
+    /// Returns `error` if retrying cannot help.
     async fn after_refusal(&mut self, begun: Instant, error: Error) -> Result<(), Error> {
         self.coordinator = None;
         match error.code() {
-            // Its id comes with the refusal (KIP-394), and another rebalance begins at once.
+            // Retry immediately: the error response carried the member ID (KIP-394), or another rebalance has started.
             Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress) => return Ok(()),
             Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
                 self.member.clear();
@@ -295,12 +300,12 @@ impl Membership {
     }
 
     async fn try_join(&mut self) -> Result<Assignment, Error> {
-        // A JoinGroup that waits must not stand before anything else.
+        // JoinGroup blocks, so it uses a dedicated connection where it cannot delay other requests.
         let channel = self.coordinator(*self.lane).await?;
         let request = self.join_request()?;
         self.has_asked = true;
         let version = channel.negotiate::<JoinGroupRequest<'_>>(1..=i16::MAX)?;
-        // The answer waits for all other members.
+        // The coordinator responds only after all other members have joined.
         let patience = self.client.options().channel.request_timeout + self.options.rebalance_timeout;
         let frame = channel.send_within(&request, version, patience).await?;
         let response = frame.decode()?;
@@ -350,7 +355,7 @@ impl Membership {
         Ok(Assignment { partitions: partitions.collect(), user_data })
     }
 
-    /// As the group's leader: has the assignor share the partitions of all topics out.
+    /// Runs the assignor over the partitions of all subscribed topics. Called on the group leader.
     async fn lead(
         &mut self,
         response: &JoinGroupResponse<'_>,
@@ -358,7 +363,7 @@ impl Membership {
         let members = self.subscriptions(response)?;
         let topics: BTreeSet<String> = members.values().flat_map(|member| &member.topics).cloned().collect();
         let counts = self.count_partitions(topics).await?;
-        // A leader that was restarted leaves things as they are, and looks out for new partitions again (KIP-814).
+        // A restarted leader keeps the current assignment, but resumes watching for new partitions (KIP-814).
         let shares = match response.skip_assignment {
             true => BTreeMap::new(),
             false => self.assignor.assign(&members, &counts),
@@ -367,7 +372,7 @@ impl Membership {
         shares.into_iter().map(assignment).collect()
     }
 
-    /// The words of all members for the leader.
+    /// Decodes the subscriptions of all members.
     fn subscriptions(&self, response: &JoinGroupResponse<'_>) -> Result<BTreeMap<String, Subscription>, Error> {
         let mut members = BTreeMap::new();
         for member in &response.members {
@@ -382,7 +387,7 @@ impl Membership {
         Ok(members)
     }
 
-    /// How many partitions these topics have; one that does not exist has none.
+    /// Returns the partition count of each topic, with 0 for a topic that does not exist.
     async fn count_partitions(&self, topics: impl IntoIterator<Item = String>) -> Result<BTreeMap<String, i32>, Error> {
         let mut counts = BTreeMap::new();
         for topic in topics {
@@ -409,7 +414,7 @@ impl Membership {
         Error::check(self.what("stay in"), frame.decode()?.error_code, None)
     }
 
-    /// Whether a topic of a group that it leads has other partitions than were shared out.
+    /// Returns whether a topic's partition count has changed since the assignment. Only the group leader checks.
     async fn has_grown(&mut self) -> Result<bool, Error> {
         let Some((counts, at)) = &self.led else { return Ok(false) };
         if at.elapsed() < self.client.members().metadata_age() {
@@ -422,7 +427,7 @@ impl Membership {
     }
 }
 
-/// A member's share as the coordinator passes it on.
+/// Encodes a member's assignment for SyncGroup.
 fn assignment((member, share): (String, Assignment)) -> Result<SyncGroupRequestAssignment<'static>, Error> {
     let of = |(topic, partitions)| TopicPartition { topic: Cow::Owned(topic), partitions };
     let assigned_partitions = share.partitions.into_iter().map(of).collect();

@@ -1,4 +1,4 @@
-//! Offsets by timestamp and by special name.
+//! Offset lookup by timestamp or by one of Kafka's special timestamp values.
 
 use crate::client::{Client, Lane};
 use crate::error::Error;
@@ -7,18 +7,19 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The log start.
+/// Special timestamp for the log start offset.
 pub(crate) const EARLIEST: i64 = -2;
-/// The high watermark, or the last stable offset.
+/// Special timestamp for the high watermark, or the last stable offset under `read_committed`.
 pub(crate) const LATEST: i64 = -1;
 
 impl Client {
-    /// The offset that `timestamp` stands for in a partition, and the timestamp of its record. `timestamp` is
-    /// milliseconds since 1970 or one of Kafka's special values: -1 latest, -2 earliest, -3 the record with the largest
-    /// timestamp (KIP-734). The offset is -1 when there is none.
+    /// Returns the offset for `timestamp` in a partition, and the timestamp of that record. `timestamp` is in
+    /// milliseconds since the Unix epoch, or one of Kafka's special values: -1 latest, -2 earliest, -3 the record with
+    /// the largest timestamp (KIP-734). The offset is -1 if no record matches.
     ///
     /// # Errors
-    /// When the partition does not exist or its leader refuses.
+    ///
+    /// Fails if the partition does not exist or its leader rejects the request.
     pub async fn list_offset(
         &self,
         topic: &str,
@@ -42,11 +43,12 @@ impl Client {
         self.ask_leader(&what, topic, partition, ask).await
     }
 
-    /// As [`Client::list_offset`] for many partitions: one request to each leader. A partition that is missing in the
-    /// answer, or refused, is asked for again by itself.
+    /// Looks up offsets like [`Client::list_offset`] for many partitions, with one request per leader. A partition that
+    /// fails or is missing from the response is retried individually.
     ///
     /// # Errors
-    /// When a partition does not exist or its leader refuses.
+    ///
+    /// Fails if a partition does not exist or its leader rejects the request.
     pub async fn list_offsets<'p>(
         &self,
         partitions: &[(&'p str, i32)],
@@ -76,7 +78,7 @@ impl Client {
         Ok(found)
     }
 
-    /// The offsets of these partitions, which are sorted, from one leader; those that it refuses are left out.
+    /// Requests the offsets of `places`, which must be sorted, from one leader. Partitions with errors are omitted.
     async fn ask_offsets<'p>(
         &self,
         node: i32,
@@ -125,10 +127,11 @@ impl Client {
         }
     }
 
-    /// Where a partition begins and ends for a reader of this isolation.
+    /// Returns the start and end offsets of a partition under the given isolation level.
     ///
     /// # Errors
-    /// As [`Client::list_offset`].
+    ///
+    /// See [`Client::list_offset`].
     pub async fn offset_range(&self, topic: &str, partition: i32, isolation: Isolation) -> Result<(i64, i64), Error> {
         let begin = self.list_offset(topic, partition, EARLIEST, isolation).await?.0;
         Ok((begin, self.list_offset(topic, partition, LATEST, isolation).await?.0))

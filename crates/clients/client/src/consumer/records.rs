@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-/// Where records come from.
+/// One partition's part of a fetch response, and the position it was fetched from.
 pub(super) struct Fetched<'a, 'r> {
     pub(super) frame: &'a Arc<ResponseFrame<FetchRequest<'static>>>,
     pub(super) key: &'a Key,
@@ -21,7 +21,7 @@ pub(super) struct Fetched<'a, 'r> {
     pub(super) position: i64,
 }
 
-/// Records of one partition, in offset order, still as the broker sent them.
+/// Fetched records of one partition, in offset order and still in wire format.
 pub struct PartitionRecords {
     /// The topic.
     pub topic: Arc<str>,
@@ -30,7 +30,7 @@ pub struct PartitionRecords {
     /// The high watermark.
     pub high_watermark: i64,
     frame: Arc<ResponseFrame<FetchRequest<'static>>>,
-    /// Of the frame's body.
+    /// Byte range of the batches within the frame's body.
     range: Range<usize>,
     position: i64,
     next_offset: i64,
@@ -40,7 +40,7 @@ pub struct PartitionRecords {
 }
 
 impl PartitionRecords {
-    /// Finds the whole batches; the last one of a response may be cut off.
+    /// Finds the complete batches. The last batch in a response may be truncated.
     pub(super) fn new(fetched: &Fetched<'_, '_>, options: &ConsumerOptions) -> Result<PartitionRecords, Error> {
         let mut rest = fetched.bytes;
         let mut next_offset = fetched.position;
@@ -50,7 +50,7 @@ impl PartitionRecords {
         }
         let whole = fetched.bytes.len() - rest.len();
         if whole == 0 && !rest.is_empty() {
-            // Since KIP-74 the first batch is always whole, so these bytes are something else.
+            // Since KIP-74 the first batch is always complete, so these bytes are corrupt.
             let reason =
                 BatchHeader::parse(rest).err().map_or("the batch is cut off".to_owned(), |error| error.to_string());
             return Err(corrupt(fetched.key, fetched.position, reason));
@@ -80,23 +80,24 @@ impl PartitionRecords {
         })
     }
 
-    /// The offset after the last batch: where reading goes on.
+    /// Returns the offset after the last batch, which is the next fetch position.
     #[must_use]
     pub fn next_offset(&self) -> i64 {
         self.next_offset
     }
 
-    /// The raw batches, the first of which may begin before the position.
+    /// Returns the raw batches. The first one may start before the fetch position.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.frame.body()[self.range.clone()]
     }
 
-    /// Visits the records from the position on, until `visit` breaks. Control records and, under read_committed, those
-    /// of aborted transactions are left out.
+    /// Calls `visit` for each record from the fetch position on, until it breaks. Skips control records and, under
+    /// `read_committed`, records of aborted transactions.
     ///
     /// # Errors
-    /// When a batch is damaged.
+    ///
+    /// Fails if a batch is corrupt.
     pub fn for_each(&self, visit: &mut impl FnMut(&RecordView<'_>) -> ControlFlow<()>) -> Result<(), Error> {
         let key = (Arc::clone(&self.topic), self.partition);
         let mut scratch = Vec::new();

@@ -1,7 +1,8 @@
-//! A place in a streams group (KIP-1071): the coordinator knows the topology, and gives tasks instead of partitions.
+//! Membership in a streams group (KIP-1071): the coordinator knows the topology and assigns tasks instead of
+//! partitions.
 //!
-//! The member works on its tasks between [`StreamsMembership::join`] and the heartbeat that answers false. It tells the
-//! coordinator that it has given tasks up only in the next `join`, so the caller closes them before that.
+//! The member runs its tasks from [`StreamsMembership::join`] until a heartbeat returns `false`. It reports revoked
+//! tasks to the coordinator only in the next `join`, so the caller must close them before that.
 
 use super::GroupMetadata;
 use crate::client::{BACKOFF, Client, Lane};
@@ -17,71 +18,71 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Duration, Instant};
 use types::ErrorCode;
 
-/// The epochs of a member that joins, and of one that leaves.
+/// The member epochs that signal a join and a leave.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
-/// Codes of a status. The first four say why the topology cannot run.
+/// Status codes. Codes 0 to 3 are reasons why the topology cannot run.
 const STALE_TOPOLOGY: i8 = 0;
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 const SHUTDOWN_APPLICATION: i8 = 4;
 const ASSIGNMENT_DELAYED: i8 = 5;
-/// The coordinator only answers, and never calls. So a member that expects tasks asks this often.
+/// Heartbeat interval of a member that expects tasks. It has to poll because the coordinator never pushes assignments.
 const EAGER_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A task: the id of its sub-topology, and its partition number.
+/// A task ID: the subtopology ID and the partition number.
 pub type StreamsTask = (String, i32);
 
-/// How a member takes part.
+/// Configuration of a streams group member.
 #[derive(Clone, Debug)]
 pub struct StreamsMembershipOptions {
     /// `application.id`.
     pub group: String,
-    /// The member's id. A process that begins again with the same one has its tasks again at once.
+    /// The member ID. A process that restarts with the same ID gets its tasks back immediately.
     pub member: String,
-    /// The same for all members of one process.
+    /// The process ID, shared by all members in one process.
     pub process: String,
-    /// The same for all members of the group.
+    /// The topology, which must be the same for all members of the group.
     pub topology: Topology<'static>,
-    /// How long the member may take to give up tasks (`max.poll.interval.ms`).
+    /// How long the member may take to revoke tasks (`max.poll.interval.ms`).
     pub rebalance_timeout: Duration,
 }
 
 /// The tasks of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamsAssignment {
-    /// It works on these.
+    /// Tasks that the member processes.
     pub active: BTreeSet<StreamsTask>,
-    /// It keeps copies of the state of these.
+    /// Tasks whose state the member replicates.
     pub standby: BTreeSet<StreamsTask>,
-    /// It keeps copies of the state of these, too, and is to work on them soon.
+    /// Tasks whose state the member replicates in preparation for running them.
     pub warmup: BTreeSet<StreamsTask>,
 }
 
-/// A place in a streams group.
+/// A member of a streams group.
 pub struct StreamsMembership {
     client: Client,
     options: StreamsMembershipOptions,
-    /// The coordinator's node, as long as it answers.
+    /// The cached node ID of the coordinator. Cleared when a request to it fails.
     coordinator: Option<i32>,
-    /// Whether the group may know of it.
+    /// Whether a heartbeat was sent, so the coordinator may know this member.
     has_asked: bool,
     epoch: i32,
-    /// The tasks that the coordinator has given last, and those that the caller has.
+    /// The latest assignment from the coordinator, and the tasks that the caller currently owns.
     assigned: StreamsAssignment,
     owned: StreamsAssignment,
-    /// Set when an answer was lost. It may have had tasks, and the coordinator tells them again only to one that joins.
+    /// Set when a response was lost. It may have carried an assignment, which the coordinator resends only on a rejoin.
     has_missed_answer: bool,
     is_delayed: bool,
-    /// Since when the coordinator says that the topology cannot run.
+    /// When the coordinator first reported that the topology cannot run.
     unready_since: Option<Instant>,
     interval: Duration,
     heartbeat_at: Instant,
-    /// Until then other members may still hand tasks over.
+    /// End of the period of fast heartbeats, during which other members may still hand over tasks.
     eager_until: Instant,
 }
 
 impl StreamsMembership {
-    /// Over this client. It begins with [`StreamsMembership::join`].
+    /// Creates a member on `client`. Call [`StreamsMembership::join`] first.
     #[must_use]
     pub fn new(client: Client, options: StreamsMembershipOptions) -> StreamsMembership {
         let now = Instant::now();
@@ -102,31 +103,33 @@ impl StreamsMembership {
         }
     }
 
-    /// The member as its commits name it.
+    /// Returns the identity to use in this member's offset commits.
     #[must_use]
     pub fn metadata(&self) -> GroupMetadata {
         let StreamsMembershipOptions { group, member, .. } = &self.options;
         GroupMetadata { group: group.clone(), member: member.clone(), generation: self.epoch, instance: None }
     }
 
-    /// When [`StreamsMembership::heartbeat`] is to be called next.
+    /// Returns when [`StreamsMembership::heartbeat`] must be called next.
     #[must_use]
     pub fn heartbeat_at(&self) -> Instant {
         self.heartbeat_at
     }
 
-    /// Whether the coordinator waits before it shares tasks out, as it does in a new group.
+    /// Returns whether the coordinator is delaying the assignment, as it does for a new group.
     #[must_use]
     pub fn is_delayed(&self) -> bool {
         self.is_delayed
     }
 
-    /// Joins, or confirms a change, and gives the tasks that the member has now; there may be none yet. The caller has
-    /// no task open. `stored` says how far its state of tasks is: the sum of the offsets of their changelogs.
+    /// Joins the group or acknowledges a new assignment, and returns the member's tasks, which may still be empty. The
+    /// caller must have no task open. `stored` gives the progress of each task's local state as the sum of its
+    /// changelog offsets.
     ///
     /// # Errors
-    /// GROUP_ID_NOT_FOUND when the group has members of another kind, INVALID_REQUEST when it has another topology, and
-    /// UNSUPPORTED_VERSION or [`Error::is_unsupported`] where there are no streams groups.
+    ///
+    /// Returns GROUP_ID_NOT_FOUND if the group has members of another type, INVALID_REQUEST if it has a different
+    /// topology, and UNSUPPORTED_VERSION or [`Error::is_unsupported`] if the cluster does not support streams groups.
     pub async fn join(&mut self, stored: &BTreeMap<StreamsTask, i64>) -> Result<StreamsAssignment, Error> {
         let mut retry = self.client.retry();
         loop {
@@ -145,17 +148,18 @@ impl StreamsMembership {
         Ok(self.assigned.clone())
     }
 
-    /// Tells the coordinator that it lives; false when the caller has to close its tasks and join again. A commit still
-    /// counts before it does, unless the group has given the member up.
+    /// Sends a heartbeat. Returns `false` if the caller must close its tasks and rejoin. It can still commit before it
+    /// does, unless the coordinator has removed the member.
     ///
     /// # Errors
-    /// When the group refuses it, or its topology cannot run.
+    ///
+    /// Fails if the coordinator rejects the member or the topology cannot run.
     pub async fn heartbeat(&mut self) -> Result<bool, Error> {
         let epoch = self.epoch;
         match self.exchange(None).await {
             Ok(()) => {
                 self.plan_heartbeat();
-                // A new epoch with the same tasks may mean that one of their topics has grown.
+                // A new epoch with the same tasks may mean that one of their topics has more partitions.
                 Ok(self.epoch == epoch && self.assigned == self.owned && !self.has_missed_answer)
             }
             Err(error) if error.is_retriable() => {
@@ -167,10 +171,11 @@ impl StreamsMembership {
         }
     }
 
-    /// Leaves the group, so that others need not wait for the end of its session. It may join again afterwards.
+    /// Leaves the group, so that other members need not wait for the session timeout. The member may rejoin afterwards.
     ///
     /// # Errors
-    /// When the coordinator cannot be reached.
+    ///
+    /// Fails if the coordinator cannot be reached.
     pub async fn leave(&mut self) -> Result<(), Error> {
         if !self.has_asked {
             return Ok(());
@@ -180,7 +185,7 @@ impl StreamsMembership {
         let frame = self.client.send(&channel, &self.request(LEAVE)).await?;
         let response = frame.decode()?;
         match ErrorCode::from_code(response.error_code) {
-            // Its session has ended before, or has never begun.
+            // The session has already expired or never started.
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => Ok(()),
             _ => Error::check(self.what("leave"), response.error_code, response.error_message.as_deref()),
         }
@@ -197,7 +202,7 @@ impl StreamsMembership {
     }
 
     async fn channel(&mut self) -> Result<Channel, Error> {
-        // Kept only if it can be reached.
+        // The coordinator stays cached only if it is reachable.
         let node = match self.coordinator.take() {
             Some(node) => node,
             None => self.client.coordinator(Coordinated::Group, &self.options.group).await?,
@@ -207,12 +212,13 @@ impl StreamsMembership {
         Ok(channel)
     }
 
-    /// Sends a heartbeat and takes its answer in. A member that the group has given up is at [`JOIN`] afterwards.
+    /// Sends a heartbeat and applies the response. Resets the epoch to [`JOIN`] if the coordinator has removed the
+    /// member.
     async fn exchange(&mut self, stored: Option<&BTreeMap<StreamsTask, i64>>) -> Result<(), Error> {
         let channel = self.channel().await?;
         let request = self.heartbeat_request(stored);
         self.has_asked = true;
-        // Both are put back when a good answer has come.
+        // Both fields are restored after a successful response.
         let before = (std::mem::replace(&mut self.has_missed_answer, true), self.coordinator.take());
         let frame = self.client.send(&channel, &request).await?;
         let response = frame.decode()?;
@@ -267,7 +273,7 @@ impl StreamsMembership {
     fn take(&mut self, response: &StreamsGroupHeartbeatResponse<'_>) -> Result<(), Error> {
         self.epoch = response.member_epoch;
         self.interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
-        // Without lists, the tasks are those from before.
+        // Null task lists mean that the assignment is unchanged.
         if response.active_tasks.is_some() {
             self.assigned = StreamsAssignment {
                 active: tasks(response.active_tasks.as_deref()),
@@ -278,7 +284,8 @@ impl StreamsMembership {
         self.take_status(response.status.as_deref().unwrap_or_default())
     }
 
-    /// A coordinator may not have heard yet of a topic that was just made, so its complaints are borne for a while.
+    /// Applies the status list. The coordinator may not yet know a newly created topic, so topology errors are
+    /// tolerated until the API timeout.
     fn take_status(&mut self, all: &[response::Status<'_>]) -> Result<(), Error> {
         self.is_delayed = all.iter().any(|status| status.status_code == ASSIGNMENT_DELAYED);
         let shutdown = all.iter().find(|status| status.status_code == SHUTDOWN_APPLICATION);

@@ -43,7 +43,7 @@ fn fill(state: &mut State) {
 }
 
 #[tokio::test]
-async fn every_codec_is_read_in_order_also_in_small_answers_and_over_lost_connections() {
+async fn reads_all_codecs_in_order_despite_small_fetches_and_disconnects() {
     let prepare = |state: &mut State| {
         fill(state);
         state.drop_fetches = 2;
@@ -61,7 +61,7 @@ async fn every_codec_is_read_in_order_also_in_small_answers_and_over_lost_connec
 }
 
 #[tokio::test]
-async fn a_position_inside_a_batch_begins_there() {
+async fn reads_from_position_inside_batch() {
     with_broker(1, fill, async |client, _| {
         let mut consumer = Consumer::new(client, ConsumerOptions::default());
         consumer.assign(TOPIC, 0, Start::Offset(12)).await.expect("is assigned");
@@ -72,7 +72,7 @@ async fn a_position_inside_a_batch_begins_there() {
 }
 
 #[tokio::test]
-async fn a_position_that_is_gone_is_an_error_or_moves_as_asked() {
+async fn out_of_range_position_fails_or_resets_as_configured() {
     let prepare = |state: &mut State| {
         fill(state);
         state.partitions[0].start = 3;
@@ -91,7 +91,7 @@ async fn a_position_that_is_gone_is_an_error_or_moves_as_asked() {
 }
 
 #[tokio::test]
-async fn read_committed_leaves_out_what_was_aborted() {
+async fn read_committed_skips_aborted_records() {
     let transactional = |id: i64, sequence: i32| BatchOptions {
         producer_id: ProducerId(id),
         producer_epoch: ProducerEpoch(0),
@@ -133,7 +133,7 @@ async fn read_committed_leaves_out_what_was_aborted() {
 }
 
 #[tokio::test]
-async fn a_turned_bit_is_an_error_and_not_a_record() {
+async fn flipped_bit_is_reported_as_corruption() {
     let prepare = |state: &mut State| {
         fill(state);
         let last = state.partitions[0].log.len() - 1;
@@ -148,10 +148,10 @@ async fn a_turned_bit_is_an_error_and_not_a_record() {
     .await;
 }
 
-/// A member of a group gives polls up for its heartbeats, also in the middle of an answer: while the place of one
-/// partition is looked up, the records of another one have come.
+/// A group member cancels polls to send heartbeats, even in the middle of a response: one partition's offset is being
+/// reset while another partition's records have already arrived.
 #[tokio::test]
-async fn a_poll_that_is_given_up_loses_no_records() {
+async fn canceled_poll_loses_no_records() {
     let prepare = |state: &mut State| state.partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
     with_broker(2, prepare, async |client, _| {
         let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..ConsumerOptions::default() };
@@ -160,7 +160,8 @@ async fn a_poll_that_is_given_up_loses_no_records() {
         consumer.assign(TOPIC, 1, Start::Offset(9)).await.expect("is assigned, and has no such offset");
         let mut polled = Vec::new();
         while consumer.position(TOPIC, 0) == Some(0) {
-            // It is given up at once, unless all answers are there by then, as on a busy machine.
+            // The poll is canceled immediately, unless all responses have already arrived, as can happen on a busy
+            // machine.
             if let Ok(records) = tokio::time::timeout(Duration::ZERO, consumer.poll()).await {
                 polled.extend(records.expect("reads"));
             }
@@ -247,9 +248,9 @@ async fn read_nothing(consumer: &mut Consumer) -> Infallible {
     }
 }
 
-/// Many consumers that rest have one request on its way, and not one each; each of them gets what comes.
+/// Idle consumers share one in-flight fetch instead of sending one each, and all of them still receive new records.
 #[tokio::test(start_paused = true)]
-async fn quiet_consumers_wait_together() {
+async fn idle_consumers_share_one_fetch() {
     with_broker(
         2,
         |_| {},
@@ -261,7 +262,7 @@ async fn quiet_consumers_wait_together() {
                 consumer.assign(TOPIC, number % 2, Start::Earliest).await.expect("is assigned");
                 consumers.push(consumer);
             }
-            // Each has asked by itself at first, and is in the next question then.
+            // Each consumer sends its own fetch at first and is then included in the next shared fetch.
             let rest = async |consumers: &mut Vec<Consumer>, time| {
                 let mut polls: Vec<_> = consumers.iter_mut().map(|consumer| Box::pin(read_nothing(consumer))).collect();
                 let all = std::future::poll_fn(|cx| {
@@ -290,7 +291,7 @@ async fn quiet_consumers_wait_together() {
 }
 
 #[test]
-fn each_partition_comes_first_in_some_fetch() {
+fn fetch_rotation_puts_every_partition_first() {
     let topic = |(name, count): (&'static str, i32)| FetchTopic {
         topic: name.into(),
         partitions: (0..count).map(|partition| FetchPartition { partition, ..FetchPartition::default() }).collect(),

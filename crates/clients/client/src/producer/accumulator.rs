@@ -1,4 +1,5 @@
-//! Records on their way into batches, and batches on their way out: a plain structure behind one short lock.
+//! Record accumulator: collects records into batches and queues them for the sender. A plain structure behind one
+//! briefly held lock.
 
 use super::{Delivery, ProducerOptions};
 use crate::admin::ProducerDescription;
@@ -13,10 +14,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use types::{ProducerEpoch, ProducerId};
 
-/// The fate of a batch.
+/// The outcome of a batch.
 #[derive(Default)]
 pub(super) struct Outcome {
-    /// The base offset, and when it was known.
+    /// The base offset or error, and the completion time.
     result: Mutex<Option<(Result<i64, Error>, Instant)>>,
     known: Notify,
 }
@@ -27,7 +28,7 @@ impl Outcome {
         self.known.notify_waiters();
     }
 
-    /// The fate, if it is known.
+    /// Returns the outcome if the batch has completed.
     pub(super) fn get(&self) -> Option<(Result<i64, Error>, Instant)> {
         self.result.lock().clone()
     }
@@ -45,16 +46,16 @@ impl Outcome {
     }
 }
 
-/// A batch from its first record to its acknowledgement.
+/// A batch, tracked from its first record until it is acknowledged.
 pub(super) struct Batch {
     builder: BatchBuilder,
-    /// The batch's bytes once it was first sent; a retry sends the same.
+    /// The encoded batch, set on the first send. Retries send the same bytes.
     pub(super) bytes: Option<Arc<Vec<u8>>>,
     outcome: Arc<Outcome>,
     pub(super) opened: Instant,
-    /// Of the first record.
+    /// Sequence number of the first record.
     pub(super) sequence: i32,
-    /// Bytes of the buffer that it holds.
+    /// Bytes of `buffer.memory` that this batch uses.
     buffered: usize,
 }
 
@@ -63,17 +64,17 @@ impl Batch {
         self.builder.record_count()
     }
 
-    /// The bytes, built at first use: compression happens outside of any lock.
+    /// Returns the encoded batch. It is built on first use, so that compression runs outside any lock.
     pub(super) fn build(&mut self) -> Arc<Vec<u8>> {
         Arc::clone(self.bytes.get_or_insert_with(|| Arc::new(self.builder.build())))
     }
 
-    /// Whether its records were taken after those of another batch of the partition.
+    /// Returns whether this batch comes after `other` in the partition's order.
     fn is_after(&self, other: &Batch) -> bool {
         self.opened > other.opened || (self.opened == other.opened && self.sequence > other.sequence)
     }
 
-    /// Bytes before compression.
+    /// Returns the size in bytes: uncompressed until the batch is built, encoded afterwards.
     pub(super) fn size(&self) -> usize {
         self.bytes.as_ref().map_or(self.builder.uncompressed_size(), |bytes| bytes.len())
     }
@@ -88,47 +89,47 @@ pub(super) struct Queue {
     /// The partition's own producer epoch, once [`Accumulator::renumber`] has raised it.
     epoch: Option<ProducerEpoch>,
     pub(super) in_flight: usize,
-    /// A batch must be sent again: until everything in flight has come back, nothing new goes out.
+    /// Set when a batch must be retried. Nothing is sent until all in-flight batches have completed.
     pub(super) recovering: bool,
     pub(super) retry_at: Option<Instant>,
 }
 
 struct Topic {
     partitions: Vec<Queue>,
-    /// Where records without a key go until a batch is full (KIP-794).
+    /// The partition that receives records without a key until a batch is full (KIP-794).
     sticky: usize,
     sticky_bytes: usize,
 }
 
 /// The result of an append.
 pub(super) enum Appended {
-    /// It is in a batch; `wake` when the sender has something to look at.
+    /// The record was added to a batch.
     Taken {
-        /// Its fate.
+        /// Handle to the record's outcome.
         delivery: Delivery,
-        /// As above.
+        /// Whether the sender must be woken.
         wake: bool,
     },
     /// The buffer is full.
     Full,
-    /// The topic is not known, or has no such partition as far as is known.
+    /// The topic or partition is not known to the accumulator.
     Unknown,
 }
 
-/// All of it.
+/// The pending batches of all partitions, and the producer's identity and error state.
 pub(super) struct Accumulator {
     options: ProducerOptions,
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
     topics: BTreeMap<Arc<str>, Topic>,
     buffered: usize,
-    /// Batches not acknowledged yet, open ones included.
+    /// Number of unacknowledged batches, including open ones.
     outstanding: usize,
     acknowledged: u64,
     flushing: bool,
     closing: bool,
     error: Option<Error>,
-    /// No batch can follow the one that failed.
+    /// The fatal error, set when no batch can follow the one that failed.
     broken: Option<Error>,
 }
 
@@ -197,7 +198,7 @@ impl Accumulator {
         if needed > self.options.request_bytes_max {
             let limit = self.options.request_bytes_max;
             let what = format!("a record of {needed} bytes is over the limit of {limit} (max.request.size)");
-            // The code that a broker would give, as in Java's producer.
+            // Use the code that a broker would return, as the Java producer does.
             return Err(Error::broker(what, types::ErrorCode::MessageTooLarge.code(), None));
         }
         if self.buffered > 0 && self.buffered + needed > self.options.buffer_bytes {
@@ -226,7 +227,7 @@ impl Accumulator {
         Ok(Appended::Taken { delivery, wake })
     }
 
-    /// Closes every open batch, and those to come until nothing is outstanding.
+    /// Makes all open and new batches ready without lingering, until nothing is outstanding.
     pub(super) fn flush(&mut self) {
         self.flushing = self.outstanding > 0;
     }
@@ -252,7 +253,7 @@ impl Accumulator {
         self.error.take()
     }
 
-    /// Partitions that have something to send now, and when the next one will.
+    /// Returns the partitions that have a batch to send now, and when the next batch becomes ready.
     pub(super) fn ready(&mut self, now: Instant) -> (Vec<(Arc<str>, i32)>, Option<Instant>) {
         let per_partition_max =
             if self.options.idempotent || self.options.acks.code() == 0 { self.options.in_flight_max } else { 1 };
@@ -280,7 +281,7 @@ impl Accumulator {
         (ready, next)
     }
 
-    /// Takes the partition's first batch out to be sent.
+    /// Removes the partition's first ready batch for sending, unless it exceeds `size_max`.
     pub(super) fn take_batch(&mut self, topic: &str, partition: i32, size_max: usize) -> Option<Batch> {
         let queue = self.queue(topic, partition)?;
         if queue.ready.front()?.size() > size_max {
@@ -295,7 +296,7 @@ impl Accumulator {
         self.topics.get_mut(topic)?.partitions.get_mut(usize::try_from(partition).ok()?)
     }
 
-    /// Puts a batch back, to be sent again after `retry_at`, before every later one.
+    /// Requeues a batch for a retry at `retry_at`, ahead of all later batches.
     pub(super) fn put_back(&mut self, topic: &str, partition: i32, batch: Batch, retry_at: Instant) {
         let Some(queue) = self.queue(topic, partition) else { return };
         queue.in_flight -= 1;
@@ -305,7 +306,7 @@ impl Accumulator {
         queue.ready.insert(at, batch);
     }
 
-    /// A batch was appended at `base_offset`.
+    /// Completes a batch that was appended at `base_offset`.
     pub(super) fn succeed(&mut self, topic: &str, partition: i32, batch: &Batch, base_offset: i64) {
         if let Some(queue) = self.queue(topic, partition) {
             queue.in_flight -= 1;
@@ -315,7 +316,7 @@ impl Accumulator {
         self.settle(batch, Ok(base_offset));
     }
 
-    /// A batch cannot be appended. With sequence numbers no later batch could be either.
+    /// Fails a batch. With idempotence this is fatal, because later batches would have a sequence gap.
     pub(super) fn fail(&mut self, topic: &str, partition: i32, batch: &Batch, error: Error) {
         if let Some(queue) = self.queue(topic, partition) {
             queue.in_flight -= 1;
@@ -327,7 +328,7 @@ impl Accumulator {
         }
     }
 
-    /// Fails everything that is not in flight.
+    /// Fails all batches that are not in flight.
     fn fail_waiting(&mut self, error: &Error) {
         let mut waiting = Vec::new();
         for topic in self.topics.values_mut() {
@@ -339,17 +340,17 @@ impl Accumulator {
         waiting.iter().for_each(|batch| self.settle(batch, Err(error.clone())));
     }
 
-    /// Whether this batch, which is in flight, may have overtaken an earlier one of its partition: one that waits to be
-    /// sent again, or is in flight to the broker that led before. A batch that was sent alone, and before all others,
-    /// has overtaken none.
+    /// Returns whether this in-flight batch may have overtaken an earlier batch of its partition: one that awaits a
+    /// retry or is in flight to the previous leader. That is impossible if it is the oldest batch and the only one in
+    /// flight.
     pub(super) fn may_have_overtaken(&mut self, topic: &str, partition: i32, batch: &Batch) -> bool {
         let waits = |queue: &Queue| queue.ready.front().is_some_and(|first| batch.is_after(first));
         self.queue(topic, partition).is_some_and(|queue| queue.in_flight > 1 || waits(queue))
     }
 
-    /// Begins a new epoch in a partition whose leader lacks records before `first`, its only batch in flight (KIP-360).
-    /// `known` are the producers that this leader remembers. Returns false and changes nothing if `first` may be in
-    /// the log, since it would be appended twice.
+    /// Bumps the producer epoch for a partition whose leader lacks records before `first`, the only batch in flight
+    /// (KIP-360). `known` is the leader's producer state. Returns `false` and changes nothing if `first` may be in the
+    /// log, since it would be appended twice.
     pub(super) fn renumber(
         &mut self,
         (topic, partition): (&str, i32),
@@ -377,13 +378,13 @@ impl Accumulator {
         true
     }
 
-    /// The error after which no record can follow.
+    /// Returns the fatal error, if there is one.
     pub(super) fn broken(&self) -> Option<&Error> {
         self.broken.as_ref()
     }
 
-    /// Fails what has not been sent, and what would have to be sent again. Says whether every record that was taken
-    /// has been appended, or is on its way.
+    /// Fails all unsent batches and prevents retries. Returns whether every accepted record has been appended or is in
+    /// flight.
     pub(super) fn discard(&mut self, why: &Error) -> bool {
         let was_whole = self.broken.is_none();
         self.broken.get_or_insert_with(|| why.clone());
@@ -392,7 +393,8 @@ impl Accumulator {
         was_whole && before == self.outstanding
     }
 
-    /// Goes on after a transaction, once nothing is outstanding. With another id or epoch sequences begin again.
+    /// Resets the error state after a transaction, once nothing is outstanding. Sequence numbers restart if the
+    /// producer ID or epoch changed.
     pub(super) fn go_on_as(&mut self, producer: (ProducerId, ProducerEpoch)) {
         if producer != (self.producer_id, self.producer_epoch) {
             (self.producer_id, self.producer_epoch) = producer;
@@ -435,7 +437,7 @@ fn batch_options(options: &ProducerOptions, id: ProducerId, epoch: ProducerEpoch
     }
 }
 
-/// Sequence numbers run from 0 to 2^31-1 and begin again.
+/// Advances a sequence number, wrapping from 2^31-1 to 0.
 fn sequence_after(sequence: i32, records: i32) -> i32 {
     sequence.wrapping_add(records) & i32::MAX
 }

@@ -1,14 +1,14 @@
-//! Which partition a record goes to, as Kafka's own clients decide it.
+//! Key partitioner, compatible with Kafka's Java clients.
 
-/// The partition of a key: murmur2 with Kafka's seed, the sign bit dropped, modulo the count. Every client that wants
-/// to find or join what another wrote must agree on it.
+/// Returns the partition for a key: murmur2 with Kafka's seed, without the sign bit, modulo the partition count.
+/// Clients must agree on this to look up or join each other's records.
 #[must_use]
 pub fn partition_for_key(key: &[u8], partitions: usize) -> i32 {
     let partitions = u32::try_from(partitions.max(1)).unwrap_or(u32::MAX);
     i32::try_from((murmur2(key) & 0x7fff_ffff) % partitions).unwrap_or(0)
 }
 
-/// `MurmurHash2` (Austin Appleby, 2008) with the seed of Kafka.
+/// Computes `MurmurHash2` (Austin Appleby, 2008) with Kafka's seed.
 fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
@@ -33,9 +33,9 @@ fn murmur2(data: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    /// The numbers are those of Kafka's `UtilsTest.testMurmur2`.
+    /// The expected values come from Kafka's `UtilsTest.testMurmur2`.
     #[test]
-    fn murmur2_is_kafkas() {
+    fn murmur2_matches_kafka() {
         let cases: [(&[u8], i32); 7] = [
             (b"21", -973_932_308),
             (b"foobar", -790_332_482),

@@ -1,4 +1,5 @@
-//! The task that empties the accumulator: one queue a broker, so that a broker that does not answer holds up no other.
+//! Sender task: drains the accumulator. Each broker has its own queue, so an unresponsive broker does not block the
+//! others.
 
 use super::accumulator::Batch;
 use super::transaction::Transactions;
@@ -18,14 +19,14 @@ use tokio::sync::mpsc;
 use tokio::time::{Duration, Instant};
 use types::{ErrorCode, Uuid};
 
-/// The first version whose topics go by id (KIP-516).
+/// First Produce version that identifies topics by ID (KIP-516).
 const PRODUCE_BY_ID: i16 = 13;
-/// How long the sender waits to hear what a leader remembers. No other partition is served meanwhile.
+/// Timeout for DescribeProducers. The sender serves no other partition while it waits.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type ProduceFrame = ResponseFrame<ProduceRequest<'static>>;
 
-/// A batch and where it belongs.
+/// A batch and its destination partition.
 struct Addressed {
     topic: Arc<str>,
     topic_id: Uuid,
@@ -33,7 +34,7 @@ struct Addressed {
     batch: Batch,
 }
 
-/// The end of one request.
+/// The result of one Produce request.
 struct Completion {
     node: i32,
     batches: Vec<Addressed>,
@@ -54,12 +55,13 @@ pub(super) struct Sender {
     nodes: BTreeMap<i32, Node>,
     completions: Completions,
     completed: Completed,
-    /// Batches that were out of order though nothing was before them, one a partition at most, with that refusal.
+    /// Batches rejected as out of order although no earlier batch was pending, with the error. At most one per
+    /// partition.
     out_of_order: Vec<(Addressed, Error)>,
 }
 
-/// A queue keeps room for many items also while it is empty, and a program may have very many producers: so these are
-/// small.
+/// Completions are boxed because a channel reserves space for many items even when empty, and a process may have very
+/// many producers.
 type Completions = mpsc::Receiver<Box<Completion>>;
 type Completed = mpsc::Sender<Box<Completion>>;
 
@@ -106,9 +108,9 @@ impl Sender {
         }
     }
 
-    /// After an unclean election the leader lacks records that were confirmed, and refuses all that follow. Java's
-    /// producer then begins a new epoch. This one first asks the leader whether that is the reason, because Kafka also
-    /// refuses an old batch that it has appended, when it was restarted in between.
+    /// Recovers from an unclean election, after which the leader lacks acknowledged records and rejects all later
+    /// batches. The Java producer simply bumps the epoch. This one first checks the leader's producer state, because a
+    /// restarted Kafka broker also rejects the retry of an older batch that it has already appended.
     async fn go_on_after_loss(&self, mut sent: Addressed, refusal: &Error) {
         let goes_on = match tokio::time::timeout(DESCRIBE_TIMEOUT, self.known_producers(&sent)).await {
             Ok(Ok(known)) => {
@@ -134,7 +136,7 @@ impl Sender {
         Admin::new(self.client.clone()).ask_for_producers(&channel, &sent.topic, sent.partition).await
     }
 
-    /// Sends what is ready to every broker that has room; returns when to look again.
+    /// Sends ready batches to every broker below its in-flight limit. Returns when to check again.
     async fn send_ready(&mut self) -> Option<Instant> {
         loop {
             let (ready, next) = self.shared.accumulator.lock().ready(Instant::now());
@@ -152,8 +154,8 @@ impl Sender {
         }
     }
 
-    /// The ready partitions by their leaders. One without a leader rests until the time that comes with them, and holds
-    /// up no other.
+    /// Groups the ready partitions by leader. A leaderless partition backs off until the returned time and does not
+    /// block the others.
     async fn by_leader(
         &mut self,
         ready: Vec<(Arc<str>, i32)>,
@@ -257,11 +259,11 @@ impl Sender {
         let mut accumulator = self.shared.accumulator.lock();
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) => accumulator.succeed(&sent.topic, sent.partition, &sent.batch, answer.base_offset),
-            // Appended by an earlier attempt whose answer was lost.
+            // An earlier attempt appended the batch, but its response was lost.
             Some(ErrorCode::DuplicateSequenceNumber) => {
                 accumulator.succeed(&sent.topic, sent.partition, &sent.batch, -1)
             }
-            // Its predecessor is to be sent again, or still on its way, and this one goes after it.
+            // An earlier batch awaits a retry or is still in flight. Retry this one after it.
             Some(ErrorCode::OutOfOrderSequenceNumber)
                 if accumulator.may_have_overtaken(&sent.topic, sent.partition, &sent.batch) =>
             {
@@ -320,7 +322,7 @@ fn answer_for<'a, 'r>(
     topics.flat_map(|topic| &topic.partition_responses).find(|answer| answer.index == sent.partition)
 }
 
-/// Sends to one broker, in order.
+/// Sends Produce requests to one broker, in order.
 struct NodeWorker {
     node: i32,
     client: Client,
@@ -338,7 +340,7 @@ impl NodeWorker {
                     let (node, completed) = (self.node, self.completed.clone());
                     tokio::spawn(async move {
                         let response = in_flight.response().await.map(Some).map_err(Error::from);
-                        // The receiver is gone only when the producer is, and then nobody wants to know.
+                        // The receiver is dropped only with the producer, and then the result is not needed.
                         let _ = completed.send(Box::new(Completion { node, batches, response })).await;
                     });
                 }
@@ -393,7 +395,7 @@ impl NodeWorker {
         let with_ids = batches.iter().all(|sent| sent.topic_id != Uuid::ZERO);
         let allowed = self.transactions.as_ref().map_or(i16::MAX, |transactions| transactions.produce_version_max());
         let newest = if with_ids { allowed } else { allowed.min(PRODUCE_BY_ID - 1) };
-        // Version 3 is the first for batches of format 2, 7 the first for zstd (KIP-110).
+        // Version 3 is the first to support message format v2, and version 7 the first to support zstd (KIP-110).
         let oldest = if self.options.compression.codec == Codec::Zstd { 7 } else { 3 };
         Ok(channel.negotiate::<ProduceRequest<'_>>(oldest..=newest)?)
     }

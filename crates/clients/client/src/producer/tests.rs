@@ -6,7 +6,7 @@ use record::Codec;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// A batch a record, so that many requests are in flight.
+/// Returns options with one record per batch, so that many requests are in flight.
 fn one_record_batches() -> ProducerOptions {
     ProducerOptions { batch_bytes: 1, linger: Duration::ZERO, ..ProducerOptions::default() }
 }
@@ -28,7 +28,7 @@ fn values(broker: &Rc<Broker>, partition: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn records_arrive_once_and_in_order_whatever_happens_to_the_requests() {
+async fn records_are_appended_once_and_in_order_despite_faults() {
     use Fault::{CloseAfter, CloseBefore, Code, None};
     let faults = [
         None,
@@ -55,11 +55,10 @@ async fn records_arrive_once_and_in_order_whatever_happens_to_the_requests() {
     .await;
 }
 
-/// After a change of leader two batches of a partition can be in flight to two brokers, and the newer one may answer
-/// first: that the batch is out of order there is no verdict on the producer. A batch that was sent alone has overtaken
-/// none.
+/// After a leader change, two batches of a partition can be in flight to different brokers, and the newer one may
+/// complete first. Its out-of-order error is then not fatal. A batch sent on its own cannot have overtaken another.
 #[tokio::test]
-async fn a_batch_may_have_overtaken_what_is_still_in_flight() {
+async fn batch_may_overtake_earlier_in_flight_batch() {
     let mut accumulator = Accumulator::new(one_record_batches(), ProducerId(77), ProducerEpoch(0));
     accumulator.set_partitions(TOPIC, 1).expect("a partition");
     for value in [b"a", b"b"] {
@@ -82,7 +81,7 @@ async fn a_batch_may_have_overtaken_what_is_still_in_flight() {
 }
 
 #[tokio::test]
-async fn without_idempotence_order_holds_because_one_batch_is_in_flight() {
+async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
     let faults = [Fault::None, Fault::Code(ErrorCode::NotEnoughReplicas), Fault::None, Fault::CloseBefore];
     let prepare = |state: &mut crate::testing::State| {
         state.faults = VecDeque::from(faults);
@@ -98,7 +97,7 @@ async fn without_idempotence_order_holds_because_one_batch_is_in_flight() {
 }
 
 #[tokio::test]
-async fn an_error_that_cannot_be_retried_breaks_the_producer_and_every_delivery_knows() {
+async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
     let prepare = |state: &mut crate::testing::State| {
         state.faults = VecDeque::from([Fault::None, Fault::Code(ErrorCode::TopicAuthorizationFailed)]);
     };
@@ -125,14 +124,14 @@ async fn an_error_that_cannot_be_retried_breaks_the_producer_and_every_delivery_
 }
 
 #[tokio::test]
-async fn memory_is_bounded_and_sending_waits_for_room() {
+async fn send_blocks_when_buffer_is_full() {
     let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([Fault::Silence; 5]);
     with_broker(1, prepare, async |client, broker| {
         let options = ProducerOptions { buffer_bytes: 2000, ..one_record_batches() };
         let producer = Producer::new(client, options).await.expect("a producer");
         let value = [b'x'; 500];
         let record = ToSend { partition: Some(0), value: Some(&value), ..ToSend::default() };
-        // However long it takes, the first one is taken: it connects, too.
+        // Send the first record without a timeout, because it also has to connect.
         producer.send(TOPIC, &record).await.expect("is taken");
         let mut taken = 1;
         let send_all = async {
@@ -150,7 +149,7 @@ async fn memory_is_bounded_and_sending_waits_for_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_without_an_answer_is_sent_again_and_appended_once() {
+async fn timed_out_request_is_retried_and_appended_once() {
     let prepare = |state: &mut crate::testing::State| state.faults = VecDeque::from([Fault::Silence]);
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
@@ -162,7 +161,7 @@ async fn a_request_without_an_answer_is_sent_again_and_appended_once() {
 }
 
 #[tokio::test]
-async fn a_partition_without_a_leader_holds_up_no_other() {
+async fn leaderless_partition_does_not_block_others() {
     let prepare = |state: &mut crate::testing::State| state.partitions[0].is_leaderless = true;
     with_broker(2, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
@@ -177,7 +176,7 @@ async fn a_partition_without_a_leader_holds_up_no_other() {
 }
 
 #[tokio::test]
-async fn keys_choose_partitions_as_kafkas_own_producer_does() {
+async fn key_partitioning_matches_java_producer() {
     with_broker(
         5,
         |_| {},
@@ -207,7 +206,7 @@ async fn keys_choose_partitions_as_kafkas_own_producer_does() {
 }
 
 #[tokio::test]
-async fn a_broker_as_old_as_kafka_2_1_is_spoken_to_in_its_versions() {
+async fn negotiates_versions_with_kafka_2_1_broker() {
     let newest = [(0, 7), (1, 10), (2, 4), (3, 7), (18, 2), (22, 1)];
     let prepare = |state: &mut crate::testing::State| state.newest = newest.into_iter().collect();
     with_broker(1, prepare, async |client, broker| {
@@ -224,7 +223,7 @@ async fn a_broker_as_old_as_kafka_2_1_is_spoken_to_in_its_versions() {
 }
 
 #[tokio::test]
-async fn what_was_sent_with_acks_0_has_left_when_flush_returns() {
+async fn flush_with_acks_0_waits_until_records_are_sent() {
     with_broker(
         1,
         |_| {},
@@ -242,9 +241,9 @@ async fn what_was_sent_with_acks_0_has_left_when_flush_returns() {
     .await;
 }
 
-/// It was sent again for ever: the batch that waited to be sent again was itself the one that nothing can follow.
+/// Regression test: the batch was retried forever, because it was mistaken for the earlier batch that awaited a retry.
 #[tokio::test(start_paused = true)]
-async fn a_batch_that_stays_out_of_order_breaks_the_producer() {
+async fn persistent_out_of_order_sequence_is_fatal() {
     let out_of_order = Fault::Code(ErrorCode::OutOfOrderSequenceNumber);
     let prepare = |state: &mut crate::testing::State| {
         state.faults = VecDeque::from([Fault::Code(ErrorCode::NotLeaderOrFollower), out_of_order, out_of_order]);
@@ -260,7 +259,7 @@ async fn a_batch_that_stays_out_of_order_breaks_the_producer() {
 }
 
 #[tokio::test]
-async fn a_producer_goes_on_when_an_unclean_leader_lacks_what_was_confirmed() {
+async fn producer_continues_after_unclean_election_loses_records() {
     let prepare = |_: &mut crate::testing::State| {};
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
@@ -270,7 +269,7 @@ async fn a_producer_goes_on_when_an_unclean_leader_lacks_what_was_confirmed() {
         };
         send(0, 3).await;
         let behind = broker.state.borrow().partitions[0].clone();
-        // The second election also takes the whole epoch that began after the first.
+        // The second election also loses the entire producer epoch that started after the first.
         for lost in [100, 200] {
             send(lost, lost + 4).await;
             broker.state.borrow_mut().partitions[0] = behind.clone();
@@ -281,9 +280,10 @@ async fn a_producer_goes_on_when_an_unclean_leader_lacks_what_was_confirmed() {
     .await;
 }
 
-/// Kafka's snapshots keep only the last batch of a producer. After a restart it refuses a repeat of an earlier one.
+/// Kafka's producer snapshots keep only a producer's last batch, so a restarted broker rejects the retry of an earlier
+/// one.
 #[tokio::test]
-async fn r23_a_batch_that_is_out_of_order_and_in_the_log_is_not_appended_again() {
+async fn out_of_order_batch_already_in_log_is_not_duplicated() {
     let prepare = |state: &mut crate::testing::State| {
         state.faults = VecDeque::from([Fault::CloseAfter, Fault::Code(ErrorCode::OutOfOrderSequenceNumber)]);
     };

@@ -1,9 +1,9 @@
-//! Transactions of a producer: records of several partitions, and offsets of groups, that readers of committed records
-//! see all together or never.
+//! Producer transactions: records in several partitions and group offsets that `read_committed` consumers see
+//! atomically.
 //!
-//! There are two protocols. Where the cluster has agreed on transaction.version 2 (KIP-890) a partition joins with the
-//! first record that is sent to it, and each end gives the producer another epoch. Before that the coordinator is told
-//! of each partition first, and the epoch stays.
+//! There are two protocols. With a finalized `transaction.version` of 2 (KIP-890), a partition is added implicitly by
+//! the first record sent to it, and every EndTxn bumps the producer epoch. With older versions, each partition is first
+//! added with AddPartitionsToTxn, and the epoch does not change.
 
 use crate::admin::{CommittedOffset, Place, by_topic};
 use crate::client::{Client, OwnLane};
@@ -26,26 +26,25 @@ use std::sync::Arc;
 use tokio::time::Duration;
 use types::{ProducerEpoch, ProducerId};
 
-/// The feature whose level decides on the protocol, and the level from which partitions join by themselves.
+/// The feature that selects the protocol, and the first level at which partitions are added implicitly.
 const FEATURE: &str = "transaction.version";
 const IMPLICIT_FROM: i16 = 2;
-/// The last versions of each request that belong to the older protocol.
+/// The last version of each request in the older protocol.
 const OLD_PRODUCE: i16 = 11;
 const OLD_ADD_PARTITIONS: i16 = 3;
 const OLD_END: i16 = 4;
 const OLD_COMMIT_OFFSETS: i16 = 4;
-/// The last version of TxnOffsetCommit that names topics.
+/// The last TxnOffsetCommit version that identifies topics by name.
 const NAMED_TOPICS_UNTIL: i16 = 5;
-/// From this version on InitProducerId is told who asks (KIP-360).
+/// First InitProducerId version that carries the current producer ID and epoch (KIP-360).
 const KNOWN_FROM: i16 = 3;
 
-/// How a producer takes part in transactions.
+/// Transaction settings of a producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transactional {
-    /// `transactional.id`. The next producer with the same one takes the place of this one, and what this one has left
-    /// open is aborted.
+    /// `transactional.id`. A newer producer with the same ID fences this one and aborts its open transaction.
     pub id: String,
-    /// `transaction.timeout.ms`: a transaction that is open for longer is aborted. Brokers allow 15 minutes
+    /// `transaction.timeout.ms`: a transaction open for longer is aborted. Brokers allow up to 15 minutes by default
     /// (`transaction.max.timeout.ms`).
     pub timeout: Duration,
 }
@@ -55,27 +54,27 @@ pub(super) type Identity = (ProducerId, ProducerEpoch);
 
 struct State {
     producer: Identity,
-    /// The coordinator's node, once it is known.
+    /// The cached node ID of the coordinator.
     coordinator: Option<i32>,
     is_open: bool,
-    /// Whether the coordinator may know of the transaction, and has to be told of its end.
+    /// Whether the coordinator may know of the transaction, so that EndTxn is required.
     has_begun: bool,
-    /// The partitions that the coordinator was told of, in the older protocol.
+    /// The partitions already added with AddPartitionsToTxn (older protocol only).
     partitions: BTreeSet<(Arc<str>, i32)>,
 }
 
-/// The transactions of one producer.
+/// The transaction state of one producer.
 pub(super) struct Transactions {
     client: Client,
     lane: OwnLane,
     options: Transactional,
-    /// Whether partitions join with the records that are sent to them.
+    /// Whether Produce requests add partitions to the transaction implicitly (KIP-890).
     is_implicit: bool,
     state: Mutex<State>,
 }
 
 impl Transactions {
-    /// Takes the transactional id over from its last producer.
+    /// Initializes the transactional ID, fencing its previous producer.
     pub(super) async fn start(client: &Client, options: Transactional) -> Result<Transactions, Error> {
         let is_implicit = client.any_channel().await?.feature_level(FEATURE) >= IMPLICIT_FROM;
         let state = State {
@@ -99,12 +98,12 @@ impl Transactions {
         self.state.lock().producer
     }
 
-    /// The newest version of Produce that this protocol allows.
+    /// Returns the highest Produce version that the protocol in use allows.
     pub(super) fn produce_version_max(&self) -> i16 {
         if self.is_implicit { i16::MAX } else { OLD_PRODUCE }
     }
 
-    /// Whether a producer that has left out a record needs another epoch than the one it gets with each end.
+    /// Returns whether EndTxn leaves the epoch unchanged, so that a sequence gap requires an explicit epoch bump.
     pub(super) fn keeps_epoch(&self) -> bool {
         !self.is_implicit
     }
@@ -118,7 +117,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Notes that something is about to belong to the transaction.
+    /// Records that data is about to be added to the transaction. Fails if none is open.
     pub(super) fn join(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
         if !state.is_open {
@@ -128,7 +127,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Asks for a producer id with a new epoch, as the producer that this one is by now.
+    /// Sends InitProducerId with the current ID and epoch to obtain a new epoch.
     pub(super) async fn renew(&self) -> Result<(), Error> {
         let what = format!("cannot get a producer id for transactional id {}", self.options.id);
         let (id, epoch) = self.producer();
@@ -150,7 +149,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Tells the coordinator of those partitions that it does not know to belong to the transaction.
+    /// Sends AddPartitionsToTxn for partitions not yet in the transaction (older protocol only).
     pub(super) async fn include(&self, places: &[(Arc<str>, i32)]) -> Result<(), Error> {
         if self.is_implicit {
             return Ok(());
@@ -194,7 +193,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Makes the offsets of a group a part of the transaction.
+    /// Adds a group's offsets to the transaction.
     pub(super) async fn commit_offsets(
         &self,
         member: &GroupMetadata,
@@ -248,7 +247,7 @@ impl Transactions {
         self.check(what, frame.decode()?.error_code)
     }
 
-    /// Ends the transaction.
+    /// Commits or aborts the transaction.
     pub(super) async fn end(&self, committed: bool) -> Result<(), Error> {
         let (has_begun, (id, epoch)) = {
             let state = self.state.lock();
@@ -264,7 +263,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Tells the coordinator how the transaction ends. The answer is the producer as it goes on.
+    /// Sends EndTxn. Returns the producer ID and epoch for the next transaction.
     async fn tell_end(&self, id: ProducerId, epoch: ProducerEpoch, committed: bool) -> Result<Identity, Error> {
         let what = if committed { "cannot commit the transaction" } else { "cannot abort the transaction" };
         let newest = if self.is_implicit { i16::MAX } else { OLD_END };
@@ -286,13 +285,13 @@ impl Transactions {
         self.client.with_retries(what, attempt).await
     }
 
-    /// Sends a request to the coordinator, which is looked up when it is not known.
+    /// Sends a request to the coordinator, looking it up first if necessary.
     async fn ask<R: Request + Encode>(
         &self,
         newest: i16,
         request: impl FnOnce(i16) -> R,
     ) -> Result<ResponseFrame<R>, Error> {
-        // Kept only if it answers.
+        // The coordinator stays cached only if it responds.
         let known = self.state.lock().coordinator.take();
         let node = match known {
             Some(node) => node,
@@ -305,7 +304,7 @@ impl Transactions {
         Ok(frame)
     }
 
-    /// As [`Error::check`]. After a refusal the coordinator is looked up again: it may be another one by now.
+    /// Calls [`Error::check`], and clears the cached coordinator on an error because it may have moved.
     fn check(&self, what: &str, code: i16) -> Result<(), Error> {
         if code != 0 {
             self.state.lock().coordinator = None;

@@ -1,4 +1,4 @@
-//! The records of one partition that a member has taken with one fetch.
+//! The records of one partition that a member acquired in one fetch.
 
 use super::Place;
 use crate::error::Error;
@@ -10,7 +10,7 @@ use record::{BatchView, RecordView};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-/// Records next to each other that were delivered equally often.
+/// A range of acquired records with the same delivery count.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Taken {
     pub(super) first: i64,
@@ -18,7 +18,7 @@ pub(super) struct Taken {
     deliveries: i16,
 }
 
-/// Records of one partition that a member holds, still as the broker sent them.
+/// Acquired records of one partition, still in wire format.
 pub struct ShareRecords {
     /// The topic.
     pub topic: Arc<str>,
@@ -28,7 +28,7 @@ pub struct ShareRecords {
     pub(super) place: Place,
     pub(super) acquired: Vec<Taken>,
     frame: Arc<ResponseFrame<ShareFetchRequest<'static>>>,
-    /// Of the frame's body.
+    /// Byte range of the batches within the frame's body.
     range: Range<usize>,
     decompressed_bytes_max: usize,
 }
@@ -61,16 +61,17 @@ impl ShareRecords {
         }
     }
 
-    /// How many there are.
+    /// Returns the number of acquired offsets.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.acquired.iter().map(|taken| (taken.last - taken.first + 1).unsigned_abs()).sum()
     }
 
-    /// Visits the records, each with how often it was delivered, until `visit` breaks.
+    /// Calls `visit` with each record and its delivery count, until it breaks.
     ///
     /// # Errors
-    /// When a batch is damaged.
+    ///
+    /// Fails if a batch is corrupt.
     pub fn for_each(&self, visit: &mut impl FnMut(&RecordView<'_>, i16) -> ControlFlow<()>) -> Result<(), Error> {
         let mut rest = &self.frame.body()[self.range.clone()];
         let mut scratch = Vec::new();

@@ -1,4 +1,4 @@
-//! The broker's coordinators: they write down what they are asked, in words.
+//! The mock broker's coordinators, which record a description of each request.
 
 use super::{Broker, Fault, encode};
 use network::Reply;
@@ -23,11 +23,11 @@ use protocol::messages::txn_offset_commit_response::{
 };
 use protocol::wire::{Decode, Reader};
 
-/// From this version on EndTxn gives the producer another epoch.
+/// First EndTxn version that bumps the producer epoch.
 const BUMPS_FROM: i16 = 5;
 
 impl Broker {
-    /// Answers a request for a coordinator; `None` for any other.
+    /// Handles a coordinator request. Returns `None` for other requests.
     pub(super) fn coordinate(&self, key: ApiKey, version: i16, id: i32, reader: &mut Reader<'_>) -> Option<Reply> {
         let reply = match key {
             ApiKey::FindCoordinator => {

@@ -1,11 +1,12 @@
-//! A topology and its records as JSON, and what comes out.
+//! Runs a test case that describes a topology and its input records as JSON.
 //!
-//! A case is `{"id", "topology": [step, ..], "in": [record, ..]}`. A step is `{"as": name, "op": operator, "from":
-//! name, ..}`. A record is `[topic, key, value, milliseconds]`, and may have headers after that, `[[name, text], ..]`;
-//! `{"advance": milliseconds}` moves the wall clock. Keys and values are text, counts are numbers.
+//! A case is `{"id", "topology": [step, ..], "in": [record, ..]}`. A step is
+//! `{"as": name, "op": operator, "from": name, ..}`. A record is `[topic, key, value, milliseconds]`, optionally
+//! followed by headers, `[[name, text], ..]`. `{"advance": milliseconds}` advances the wall clock. Keys and values are
+//! text; counts are numbers.
 //!
-//! The answer has the records of the topics under `out`, those of internal topics in hex under `internal`, each with
-//! the number of the input that caused it, and the names under `topology`.
+//! The result lists output records under `out` and records of internal topics in hex under `internal`, each with the
+//! index of the input that caused it. The topology description is under `topology`.
 
 use crate::functions::{Text, add, function, joined, number, predicate, reducer, shown, words};
 use serde_json::{Map, Value as Json, json};
@@ -36,26 +37,26 @@ enum Made {
     Nothing,
 }
 
-/// How the bytes of a topic are shown.
+/// How to format the records of a topic.
 #[derive(Clone, Default)]
 struct Shown {
-    /// The size of the keys' windows; sessions have none.
+    /// Set for windowed keys: the window size, or `None` for session windows.
     window: Option<Option<i64>>,
     is_number: bool,
 }
 
-/// Trouble for the engine while it works on a case. None of it may be seen in the answer.
+/// A fault to inject while a case runs. It must not affect the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// Nothing.
+    /// No fault.
     None,
-    /// Each record is worked on twice, and the first time forgotten.
+    /// Each record is processed twice, and the first attempt is aborted.
     Aborts,
     /// After each record the stores are lost, and restored from their changelogs.
     Restarts,
 }
 
-/// The engine's answer to a case.
+/// Runs a case and returns the engine's result.
 pub fn answer(case: &Json, trouble: Trouble) -> Json {
     let id = case["id"].clone();
     match run(case, trouble) {
@@ -174,7 +175,7 @@ struct Steps<'b> {
 type Sink = Option<(String, Shown)>;
 
 impl Steps<'_> {
-    /// Takes one step; gives the topic that it writes to, if it does.
+    /// Adds one step to the topology. Returns the topic that it writes to, if any.
     fn step(&mut self, step: &Json) -> Result<Sink, String> {
         let (op, name) = (word(step, "op"), step["as"].as_str().unwrap_or(word(step, "op")).to_owned());
         let Some(from) = step["from"].as_str() else {
@@ -229,7 +230,7 @@ impl Steps<'_> {
         self.made.iter().rev().find(|(known, ..)| known == name).map_or_else(Shown::default, |(.., how)| how.clone())
     }
 
-    /// The result of a step. Windows and splits are taken: they are used once.
+    /// Returns the result of a named step. Windows and splits are moved out because they can be used only once.
     fn find(&mut self, name: &str) -> Result<Made, String> {
         let found = self.made.iter_mut().rev().find(|(known, ..)| known == name);
         let (_, made, _) = found.ok_or_else(|| format!("no step {name}"))?;
@@ -310,7 +311,7 @@ impl Steps<'_> {
     }
 }
 
-/// Numbers each key's events, and when called tells how many there were.
+/// Numbers each key's events, and emits the count per key on punctuation.
 struct Numbering {
     seen: KeyValueStore<String, i64>,
     schedule: Option<Schedule>,

@@ -1,31 +1,31 @@
-//! The functions that the steps of a case name.
+//! The functions that the steps of a case can refer to by name.
 
 use serde_json::Value as Json;
 
 /// A key or value of a case, which may be null.
 pub type Text = Option<String>;
 
-/// A value, or `null`.
+/// Returns the value, or the text `null`.
 pub fn shown(value: Option<&String>) -> &str {
     value.map_or("null", String::as_str)
 }
 
-/// The value that joins make of two.
+/// Combines the two sides of a join.
 pub fn joined(a: Option<&String>, b: Option<&String>) -> Text {
     Some(format!("{}&{}", shown(a), shown(b)))
 }
 
-/// The aggregate with one more value.
+/// Appends a value to the aggregate.
 pub fn add(_: &String, value: &Text, so_far: String) -> String {
     format!("{so_far}+{}", shown(value.as_ref()))
 }
 
-/// The number that a text stands for.
+/// Parses a number, defaulting to 0.
 pub fn number(text: &str) -> i64 {
     text.parse().unwrap_or_default()
 }
 
-/// The words of a value.
+/// Splits a value into words.
 pub fn words(value: Option<&str>) -> Vec<Text> {
     let Some(value) = value else { return Vec::new() };
     let mut words: Vec<&str> = value.split(' ').collect();
@@ -35,7 +35,7 @@ pub fn words(value: Option<&str>) -> Vec<Text> {
     words.into_iter().map(|word| Some(word.to_owned())).collect()
 }
 
-/// The tests that a step may name: `null`, `not_null`, `has:text`, `key:text`, `over:number`.
+/// Returns the named predicate: `null`, `not_null`, `has:text`, `key:text` or `over:number`.
 pub fn predicate(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> bool + Send + Sync + 'static {
     let (name, argument) = name.split_once(':').unwrap_or((name, ""));
     let (name, argument) = (name.to_owned(), argument.to_owned());
@@ -48,7 +48,7 @@ pub fn predicate(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> boo
     }
 }
 
-/// The functions that a step may name. `part:0` is the part before the first comma.
+/// Returns the named mapping function. For example, `part:0` selects the part before the first comma.
 pub fn function(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> Text + Send + Sync + 'static {
     let (name, argument) = name.split_once(':').unwrap_or((name, ""));
     let (name, argument) = (name.to_owned(), argument.to_owned());
@@ -68,7 +68,7 @@ pub fn function(name: &str) -> impl Fn(Option<&String>, Option<&String>) -> Text
     }
 }
 
-/// The functions by which a step may reduce.
+/// Returns the reducer that a step names.
 pub fn reducer(step: &Json) -> impl Fn(&String, &Text) -> Text + Send + Sync + 'static {
     let name = step["fn"].as_str().unwrap_or("concat").to_owned();
     move |a, b| match &name[..] {

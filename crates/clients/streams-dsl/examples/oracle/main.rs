@@ -1,8 +1,8 @@
-//! `cargo run --release --example oracle -p thalweg-streams-dsl < cases.jsonl`: what our engine makes of topologies and
-//! records that are given as JSON.
+//! `cargo run --release --example oracle -p thalweg-streams-dsl < cases.jsonl`: runs topologies and records given as
+//! JSON through the engine and prints the results.
 //!
-//! The same lines can be given to Kafka Streams' own test driver; `testdata/cases.jsonl` has some, and
-//! `testdata/answers.jsonl` what it said. `case.rs` explains the form.
+//! The same input can be fed to the Kafka Streams test driver. `testdata/cases.jsonl` has sample cases, and
+//! `testdata/answers.jsonl` has the results from Kafka Streams. `case.rs` describes the format.
 
 mod case;
 mod functions;

@@ -1,4 +1,4 @@
-//! Where a topology begins: its topics, as streams and tables.
+//! Entry point of the DSL: reads topics as streams and tables.
 
 use crate::datum::{Datum, Value, by_type};
 use crate::operators::kstream::KStream;
@@ -16,18 +16,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::Timestamp;
 
-/// Takes down what a topology does. Streams and tables are handles into it: each call of theirs adds an operator.
+/// Builds a topology. Streams and tables are handles into the builder, and each of their methods adds an operator.
 ///
-/// Operators, stores and internal topics get the names that Kafka Streams gives them for the same calls in the same
-/// order.
+/// Operators, stores and internal topics get the same names as in Kafka Streams for the same calls in the same order.
 pub struct StreamsBuilder {
     pub(crate) graph: Rc<RefCell<Graph>>,
 }
 
-/// The name of the store of an aggregation or a table, and so of its changelog.
+/// The store name of an aggregation or table, which also determines its changelog's name.
 ///
-/// A name of one's own stays when the topology changes. `"clicks".into()` is one; operators take anything that becomes
-/// one.
+/// An explicit name, such as `"clicks".into()`, stays stable when the topology changes. Operators accept anything that
+/// converts into this type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Materialized {
     name: Option<String>,
@@ -35,25 +34,25 @@ pub struct Materialized {
 }
 
 impl Materialized {
-    /// A numbered name, as Kafka Streams gives it where no `Materialized` is handed over.
+    /// Uses a generated name, as Kafka Streams does when no `Materialized` is passed.
     #[must_use]
     pub fn unnamed() -> Materialized {
         Materialized::default()
     }
 
-    /// A numbered name, as Kafka Streams gives it where a `Materialized` without a name is handed over: a count then
-    /// takes two numbers.
+    /// Uses a generated name, as Kafka Streams does when an unnamed `Materialized` is passed. A count then consumes two
+    /// name indexes.
     #[must_use]
     pub fn with_serdes() -> Materialized {
         Materialized { name: None, counts_twice: true }
     }
 
-    /// The store's name, numbered after `prefix` unless it was given.
+    /// Returns the explicit store name, or generates one from `prefix`.
     pub(crate) fn name(&self, graph: &mut Graph, prefix: &str) -> String {
         self.name.clone().unwrap_or_else(|| graph.number(&format!("{prefix}STATE-STORE-")))
     }
 
-    /// The same for a count.
+    /// Returns the store name for a count, which may consume an extra name index.
     pub(crate) fn name_of_count(&self, graph: &mut Graph, prefix: &str) -> String {
         if self.counts_twice {
             graph.number(prefix);
@@ -83,8 +82,8 @@ impl StreamsBuilder {
         StreamsBuilder { graph: Rc::new(RefCell::new(Graph::new())) }
     }
 
-    /// The records of a topic as events. With values of type `Option<V>` it has those without a value, too; else they
-    /// cannot be read.
+    /// Reads a topic as a stream of events. Use `Option<V>` as the value type to accept null values; otherwise they are
+    /// decoding errors.
     #[must_use]
     pub fn stream<K: Datum, V: Value>(&self, topic: &str) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
@@ -101,8 +100,8 @@ impl StreamsBuilder {
         KStream::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), keys, false)
     }
 
-    /// The records of all topics whose whole name matches a regular expression, also of those that are made later. A
-    /// topic that the topology names, or that an earlier pattern matches, is left out.
+    /// Reads all topics whose full name matches a regular expression, including topics created later. Excludes topics
+    /// that the topology names explicitly or that an earlier pattern matches.
     #[must_use]
     pub fn stream_matching<K: Datum, V: Value>(&self, pattern: &str) -> KStream<K, V> {
         let (name, mut graph) = (name_of_pattern(pattern), self.graph.borrow_mut());
@@ -115,13 +114,13 @@ impl StreamsBuilder {
         self.stream(&name)
     }
 
-    /// The records of a topic as rows: each replaces the one before with its key, and one without a value deletes it.
+    /// Reads a topic as a table. Each record replaces the row with its key, and a null value deletes it.
     #[must_use]
     pub fn table<K: Datum, V: Datum>(&self, topic: &str) -> KTable<K, V> {
         self.table_in(topic, Materialized::unnamed())
     }
 
-    /// A table with a store of this name, which can be asked for its rows.
+    /// Reads a topic as a table with a named, queryable store.
     #[must_use]
     pub fn table_in<K: Datum, V: Datum>(&self, topic: &str, store: impl Into<Materialized>) -> KTable<K, V> {
         let store = store.into();
@@ -132,8 +131,8 @@ impl StreamsBuilder {
         self.read_table(topic, Keeps::Rows(rows), store.is_named())
     }
 
-    /// A table that remembers the past versions of its rows for `history`. A stream is joined with the version of its
-    /// event's time, and late updates do not replace newer rows.
+    /// Reads a topic as a table that retains past versions of its rows for `history`. A stream event is joined with the
+    /// version at its timestamp, and out-of-order updates do not replace newer rows.
     #[must_use]
     pub fn versioned_table<K: Datum, V: Datum>(&self, topic: &str, store: &str, history: Duration) -> KTable<K, V> {
         let rows = VersionedState::new(&mut self.graph.borrow_mut(), store, by_type::<K>(), millis(history));
@@ -150,7 +149,7 @@ impl StreamsBuilder {
         let operator = graph.add(&[ROOT], &name, traits, {
             let (name, source, keys, table) = (name.clone(), source.clone(), keys.clone(), table.clone());
             move |writer| {
-                // The topic may hold deletions, so its values are read as ones that may be null.
+                // The topic may contain tombstones, so values are decoded as nullable.
                 let make =
                     move |next: &[usize]| Box::new(TypedSource::<K, Option<V>>::new(keys.clone(), next)) as Box<_>;
                 writer.source(&source, topic, Box::new(make));
@@ -160,13 +159,14 @@ impl StreamsBuilder {
         KTable::new(&self.graph, operator, name, BTreeSet::from([source]), keys, table)
     }
 
-    /// A table of which every instance of the application has all rows, so that streams are joined with it by any key.
+    /// Reads a topic as a global table. Every application instance has all rows, so streams can be joined with it on
+    /// any key.
     #[must_use]
     pub fn global_table<K: Datum, V: Datum>(&self, topic: &str) -> GlobalKTable<K, V> {
         self.global_table_in(topic, Materialized::unnamed())
     }
 
-    /// A global table with a store of this name.
+    /// Reads a topic as a global table with a named store.
     #[must_use]
     pub fn global_table_in<K: Datum, V: Datum>(
         &self,
@@ -184,17 +184,17 @@ impl StreamsBuilder {
         GlobalKTable { view: Arc::new(GlobalState(rows)) }
     }
 
-    /// Takes the time of each record of a topic, or of a pattern's topics, from its value. `extract` is given the
-    /// value and the record's timestamp, and gives the time; both are milliseconds since 1970.
+    /// Sets the timestamp extractor for a topic or pattern. `extract` receives the value and the record's timestamp and
+    /// returns the event time. Both times are in milliseconds since the Unix epoch.
     ///
-    /// A record without a value keeps its timestamp. One with a time below 0, or with a value of another type,
-    /// counts as one that cannot be read.
+    /// A record with a null value keeps its timestamp. A negative time or a value of the wrong type is treated as a
+    /// decoding error.
     pub fn timestamp_extractor<V: Datum>(&self, topic: &str, extract: impl Fn(&V, i64) -> i64 + Send + Sync + 'static) {
         let extract = move |value: &[u8], Timestamp(own)| Ok(Timestamp(extract(&V::decode(value)?, own)));
         self.graph.borrow_mut().extractors.insert(topic.to_owned(), Arc::new(extract));
     }
 
-    /// A store for operators of one's own: [`KStream::process`].
+    /// Creates a store for custom processors. See [`KStream::process`].
     #[must_use]
     pub fn key_value_store<K: Datum, V: Datum>(&self, name: &str) -> crate::KeyValueStore<K, V> {
         let mut graph = self.graph.borrow_mut();
@@ -204,7 +204,7 @@ impl StreamsBuilder {
     }
 }
 
-/// Stands for a pattern among the names of topics, none of which has a slash.
+/// Returns the pseudo topic name of a pattern. It cannot collide, because topic names have no slashes.
 pub(crate) fn name_of_pattern(pattern: &str) -> String {
     format!("/{pattern}/")
 }

@@ -1,4 +1,4 @@
-//! Several grouped streams that make one aggregate together.
+//! Cogroup: aggregates several grouped streams into one table.
 
 use crate::datum::{Codec, Datum, Key, Value};
 use crate::operators::builder::Materialized;
@@ -16,20 +16,20 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Grouped streams with what each adds to a common aggregate.
+/// Grouped streams, each with its aggregator for a shared aggregate.
 pub struct CogroupedKStream<K, A> {
     graph: Rc<RefCell<Graph>>,
     keys: Codec<K>,
     groups: Vec<Box<dyn Member<K, A>>>,
 }
 
-/// Grouped streams whose common aggregate is made by key and window.
+/// Cogrouped streams that are aggregated by key and window.
 pub struct TimeWindowedCogroupedKStream<K, A> {
     groups: CogroupedKStream<K, A>,
     windows: Windows,
 }
 
-/// Grouped streams whose common aggregate is made by key and session.
+/// Cogrouped streams that are aggregated by key and session.
 pub struct SessionWindowedCogroupedKStream<K, A> {
     groups: CogroupedKStream<K, A>,
     windows: SessionWindows,
@@ -37,18 +37,18 @@ pub struct SessionWindowedCogroupedKStream<K, A> {
 
 type Start<A> = Arc<dyn Fn() -> Option<A> + Send + Sync>;
 
-/// Where the common aggregate is kept.
+/// The store of the shared aggregate.
 enum Kept<'a, K, A> {
     Rows(&'a KeyValueState<K, A>, &'a Rc<Aggregated<K, A>>),
     Windows(&'a WindowTable<K, A>),
 }
 
-/// A grouped stream without the type of its values.
+/// A grouped stream with its value type erased.
 trait Member<K, A> {
-    /// The operator below which the aggregation may stand, with its sources.
+    /// Repartitions if necessary. Returns the operator to attach the aggregation to, and its sources.
     fn settle(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
 
-    /// Adds the aggregation of this stream below `above`.
+    /// Adds this stream's aggregation downstream of `above`.
     fn add(&self, graph: &mut Graph, above: usize, start: &Start<A>, kept: &Kept<'_, K, A>) -> usize;
 }
 
@@ -64,7 +64,7 @@ const AGGREGATE: &str = "COGROUPKSTREAM-AGGREGATE-";
 const STARTED: &str = "an aggregation starts from its initial value";
 
 impl<K: Key, V: Value> KGroupedStream<K, V> {
-    /// Begins an aggregate of several streams; this one's values are put to it by `add`.
+    /// Starts a cogroup. `add` is the aggregator for this stream's values.
     #[must_use]
     pub fn cogroup<A: Datum, R: Value<Some = A>>(
         &self,
@@ -76,7 +76,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 }
 
 impl<K: Key, A: Datum> CogroupedKStream<K, A> {
-    /// Another stream, whose values are put to the aggregate by `add`.
+    /// Adds another stream, with `add` as the aggregator for its values.
     #[must_use]
     pub fn cogroup<V: Value, R: Value<Some = A>>(
         mut self,
@@ -88,7 +88,7 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         self
     }
 
-    /// The aggregate of each key; `start` gives that of no value.
+    /// Aggregates by key. `start` returns the initial value.
     #[must_use]
     pub fn aggregate(
         self,
@@ -104,13 +104,13 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         KTable::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), self.keys.clone(), table)
     }
 
-    /// Cuts the events into windows of a fixed length.
+    /// Groups the events into fixed-size windows.
     #[must_use]
     pub fn windowed_by(self, windows: impl Into<Windows>) -> TimeWindowedCogroupedKStream<K, A> {
         TimeWindowedCogroupedKStream { groups: self, windows: windows.into() }
     }
 
-    /// Cuts the events into sessions, which end with a gap.
+    /// Groups the events into sessions separated by an inactivity gap.
     #[must_use]
     pub fn windowed_by_session(self, windows: SessionWindows) -> SessionWindowedCogroupedKStream<K, A> {
         SessionWindowedCogroupedKStream { groups: self, windows }
@@ -125,8 +125,8 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         windows.below(&self.graph, operator, name.clone(), BTreeSet::from([name]))
     }
 
-    /// Puts all streams to the aggregate. Gives the operator, with its name, through which all changes of rows go; `R`
-    /// is the type of their keys.
+    /// Connects all streams to the aggregate. Returns the merge operator that emits all row changes, and its name. `R`
+    /// is the key type of those rows.
     fn gather<R: 'static>(
         &self,
         graph: &mut Graph,
@@ -156,7 +156,7 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
 }
 
 impl<K: Key, A: Datum> TimeWindowedCogroupedKStream<K, A> {
-    /// The aggregate of each key and window; `start` gives that of no value.
+    /// Aggregates by key and window. `start` returns the initial value.
     #[must_use]
     pub fn aggregate(
         self,
@@ -169,8 +169,8 @@ impl<K: Key, A: Datum> TimeWindowedCogroupedKStream<K, A> {
 }
 
 impl<K: Key, A: Datum> SessionWindowedCogroupedKStream<K, A> {
-    /// The aggregate of each key and session; `start` gives that of no value. `join` makes one of two when a record
-    /// joins their sessions.
+    /// Aggregates by key and session. `start` returns the initial value, and `join` merges two aggregates when a record
+    /// connects their sessions.
     #[must_use]
     pub fn aggregate<R: Value<Some = A>>(
         self,

@@ -1,8 +1,8 @@
-//! Joins of two tables by a foreign key: a row of the left one names the row of the right one that it belongs to.
+//! Foreign-key joins of two tables: each left row references a row of the right table.
 //!
-//! The rows of the two are on different partitions. So a left row subscribes to its foreign key through a topic, and
-//! gets the right row back through another one, now and whenever that changes. An answer counts only if the left row is
-//! still the one that asked, which a hash of it tells.
+//! The two rows may be in different partitions. A left row therefore subscribes to its foreign key through one topic
+//! and receives the right row through a response topic, both initially and whenever it changes. A response applies only
+//! if the left row is unchanged since it subscribed, which is checked with a hash.
 
 use crate::datum::{Codec, Datum, Key, Undecodable, Value};
 use crate::fault::Fault;
@@ -25,7 +25,7 @@ type Joiner<A, B, R> = Arc<dyn Fn(&A, Option<&B>) -> Option<R> + Send + Sync>;
 type Extract<K, A, F> = Arc<dyn Fn(&K, &A) -> Option<F> + Send + Sync>;
 
 impl<K: Key, A: Datum> KTable<K, A> {
-    /// Rows joined with the row of `other` whose key `foreign_key` gives. Rows without one are left out.
+    /// Joins each row with the row of `other` whose key `foreign_key` returns. Rows without a match are omitted.
     #[must_use]
     pub fn join_foreign_key<F: Datum, S: Value<Some = F>, B: Datum, R: Value>(
         &self,
@@ -37,7 +37,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         self.subscribe(other, Arc::new(move |key, row| foreign_key(key, row).into_some()), false, Arc::new(join))
     }
 
-    /// Rows joined with the row of `other` whose key `foreign_key` gives, if there is one.
+    /// Joins each row with the row of `other` whose key `foreign_key` returns, or with `None` if there is no match.
     #[must_use]
     pub fn left_join_foreign_key<F: Datum, S: Value<Some = F>, B: Datum, R: Value>(
         &self,
@@ -93,7 +93,8 @@ impl<K: Key, A: Datum> KTable<K, A> {
         KTable::new(&self.graph, operator, names.result, sources, self.keys.clone(), table)
     }
 
-    /// Adds the operators that subscribe left rows to their foreign keys, up to the source of that topic.
+    /// Adds the operators that subscribe left rows to their foreign keys, up to the source node of the subscription
+    /// topic.
     fn send<F: Datum>(
         &self,
         graph: &mut Graph,
@@ -128,14 +129,14 @@ impl<K: Key, A: Datum> KTable<K, A> {
 struct Names {
     registration: String,
     send: String,
-    /// Sink and source of the topic to the right table.
+    /// Sink and source nodes of the subscription topic.
     there: (String, String),
     store: String,
     receive: String,
     join: String,
     changes: String,
     response: String,
-    /// Sink and source of the topic back.
+    /// Sink and source nodes of the response topic.
     back: (String, String),
     resolver: String,
     result: String,
@@ -165,7 +166,7 @@ impl Names {
     }
 }
 
-/// The wish of a left row for its foreign key. The numbers are Kafka's.
+/// The action that a subscription requests. The codes match Kafka Streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Instruction {
     Leave = 0,
@@ -174,17 +175,17 @@ enum Instruction {
     JoinAndAnswerIfThere = 3,
 }
 
-/// A subscription, in Kafka's form: version, instruction, hash of the left row, its key, its partition.
+/// A subscription in the Kafka Streams format: version, instruction, and the left row's hash, key and partition.
 struct Subscription<'a> {
     instruction: Instruction,
-    /// `None` where the left row is gone.
+    /// Hash of the left row, or `None` if it was deleted.
     hash: Option<[u8; 16]>,
     left_key: &'a [u8],
     partition: PartitionId,
 }
 
 const VERSION: u8 = 1;
-/// Set in the version where there is no hash.
+/// Flag in the version byte, set when there is no hash.
 const NO_HASH: u8 = 0x80;
 
 impl Subscription<'_> {
@@ -214,7 +215,7 @@ impl Subscription<'_> {
     }
 }
 
-/// The right row for a left one, in Kafka's form, and where to send it.
+/// A subscription response in the Kafka Streams format, and its destination partition.
 struct Answer {
     bytes: Vec<u8>,
     partition: PartitionId,
@@ -245,7 +246,7 @@ fn hash_of(row: &impl Datum) -> [u8; 16] {
     hash128(&bytes)
 }
 
-/// Subscribes a left row to its foreign key, and takes it from the one it had.
+/// Subscribes a left row to its foreign key and unsubscribes it from the previous one.
 struct Ask<K, A, F> {
     left_keys: Codec<K>,
     keys: Codec<F>,
@@ -289,7 +290,7 @@ impl<K: 'static, A: Datum, F: Datum> OnChange<K, A> for Ask<K, A, F> {
     }
 }
 
-/// The subscriptions to rows of the right table, by the length of the foreign key, that key, and the left key.
+/// The subscription store. Its keys consist of the foreign key's length, the foreign key and the left key.
 struct Subscriptions<K, F> {
     rows: KeyValueState<Vec<u8>, Vec<u8>>,
     left_keys: Codec<K>,
@@ -313,8 +314,7 @@ impl<K, F> Subscriptions<K, F> {
     }
 }
 
-/// Adds the operators that take subscriptions and answer them with the row that is there. They are two, as in Kafka
-/// Streams.
+/// Adds two operators, as in Kafka Streams: one stores subscriptions, and one responds with the current right row.
 fn answer_subscriptions<K: Key, F: Datum, B: Datum>(
     graph: &mut Graph,
     above: usize,
@@ -368,7 +368,7 @@ fn answer_subscriptions<K: Key, F: Datum, B: Datum>(
     })
 }
 
-/// Adds the operator that tells all subscribers of a right row when it changes.
+/// Adds the operator that notifies all subscribers when a right row changes.
 fn answer_changes<K: Key, F: Datum, B: Datum>(
     graph: &mut Graph,
     names: &Names,
@@ -389,7 +389,7 @@ fn answer_changes<K: Key, F: Datum, B: Datum>(
                     }
                     let Change { timestamp, headers, new, .. } = change;
                     for (_, row) in context.rows(kept.rows.store).with_prefix(&kept.prefix(change.key)) {
-                        // A row begins with its time.
+                        // A stored row starts with its 8-byte timestamp.
                         let asked = Subscription::decode(&row[8..]).map_err(crate::runtime::state::unreadable)?;
                         let left_key =
                             kept.left_keys.decode(asked.left_key).map_err(crate::runtime::state::unreadable)?;
@@ -403,7 +403,7 @@ fn answer_changes<K: Key, F: Datum, B: Datum>(
     })
 }
 
-/// Answers go to the partition that asked, whatever the partitioner of the left table's topic is.
+/// Creates the sink that sends each response to the subscriber's partition, regardless of the left topic's partitioner.
 fn answer_sink<K: 'static>(topic: usize, keys: Codec<K>) -> Slot {
     each_record(move |context: &mut Context<'_>, record: Record<'_, K, Answer>| -> Outcome {
         let Record { value, timestamp, headers, .. } = record;
@@ -414,7 +414,7 @@ fn answer_sink<K: 'static>(topic: usize, keys: Codec<K>) -> Slot {
     })
 }
 
-/// Adds the operator that joins a left row with the answer it got.
+/// Adds the operator that joins a left row with its subscription response.
 fn resolve<K: Key, A: Datum, B: Datum, R: Datum>(
     graph: &mut Graph,
     above: usize,
@@ -450,7 +450,7 @@ impl<K: 'static, A: Datum, B: Datum, R: Datum> OnRecord<K, Vec<u8>> for Resolver
         };
         let left: Option<(A, Timestamp)> = record.key.map(|key| self.view.get(context, key)).transpose()?.flatten();
         if left.as_ref().map(|(left, _)| hash_of(left)) != asked {
-            // The left row has changed since, and has asked again.
+            // The response is stale: the left row has changed and subscribed again.
             context.drop_record();
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Events and rows by key, and what is counted or aggregated of them without windows.
+//! Grouped streams and tables, and their non-windowed aggregations.
 
 use crate::datum::{Datum, Key, Undecodable, Value, by_type};
 use crate::fault::Fault;
@@ -17,12 +17,12 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Events by key, to be counted or aggregated.
+/// A stream grouped by key, ready to be aggregated.
 pub struct KGroupedStream<K, V> {
     pub(crate) stream: KStream<K, V>,
-    /// The name of the topic that brings equal keys together, if one was given.
+    /// The explicit name of the repartition topic, if any.
     topic: Option<String>,
-    /// That topic, once there is one with a given name.
+    /// The repartition operator, reused if the topic has an explicit name.
     regrouped: Rc<Cell<Option<usize>>>,
     given: Option<String>,
 }
@@ -39,9 +39,9 @@ impl<K, V> Clone for KGroupedStream<K, V> {
     }
 }
 
-/// How values become an aggregate.
+/// The functions of an aggregation.
 pub(crate) struct Fold<K, V, A> {
-    /// The aggregate of no value.
+    /// Returns the initial value.
     pub(crate) start: Arc<dyn Fn() -> Option<A> + Send + Sync>,
     pub(crate) add: Add<K, V, A>,
 }
@@ -88,20 +88,20 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         KGroupedStream { stream, topic, regrouped: Rc::default(), given: None }
     }
 
-    /// The same group; its next operator has this name.
+    /// Returns this grouped stream with a name for its next operator.
     #[must_use]
     pub fn named(&self, name: &str) -> KGroupedStream<K, V> {
         KGroupedStream { given: Some(name.to_owned()), ..self.clone() }
     }
 
-    /// How many events each key has. Those without a key or value do not count.
+    /// Counts the events of each key. Events with a null key or value are dropped.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<K, i64> {
         let name = store.into().name_of_count(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
         self.keep("KSTREAM-AGGREGATE-", &name, Fold::count())
     }
 
-    /// The values of each key, put together two by two.
+    /// Combines the values of each key with `reduce`.
     #[must_use]
     pub fn reduce(
         &self,
@@ -112,8 +112,8 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         self.keep("KSTREAM-REDUCE-", &name, Fold::reduce(reduce))
     }
 
-    /// An aggregate of each key's values: `start` gives the first one, `add` puts a value to it. An `Option` that is
-    /// `None` deletes it.
+    /// Aggregates the values of each key. `start` returns the initial value and `add` adds a value to the aggregate.
+    /// Returning `None` from `add` deletes the row.
     #[must_use]
     pub fn aggregate<A: Datum, R: Value<Some = A>>(
         &self,
@@ -145,8 +145,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         KTable::new(&self.stream.graph, operator, name, sources, self.stream.keys.clone(), table)
     }
 
-    /// The operator below which an aggregation may stand, with its sources: after a topic that brings equal keys
-    /// together, if they changed.
+    /// Repartitions if the key was changed. Returns the operator to attach an aggregation to, and its sources.
     pub(crate) fn settle(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
         let stream = &self.stream;
         if !stream.is_rekeyed {
@@ -214,9 +213,9 @@ impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Aggregate<K, V, A> {
         };
         let row = self.rows.key(key);
         let (was, at) = self.rows.row(context, &row)?.unzip();
-        // The result has the greatest time of its values, not that of the last one to come.
+        // The result has the maximum timestamp of its inputs, not that of the last one to arrive.
         let timestamp = at.map_or(timestamp, |at| at.max(timestamp));
-        // A key's first result tells the aggregate of no value as the old row, as Kafka Streams does.
+        // As in Kafka Streams, a key's first result reports the initial value as the old value.
         let was = was.or_else(|| (self.fold.start)());
         let old = if self.tells_old { was.clone() } else { None };
         let new = (self.fold.add)(key, value, was);
@@ -226,7 +225,7 @@ impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Aggregate<K, V, A> {
     }
 }
 
-/// Rows by another key than that of their table, to be counted or aggregated.
+/// A table regrouped by a new key, ready to be aggregated.
 pub struct KGroupedTable<K, V> {
     graph: Rc<RefCell<Graph>>,
     operator: usize,
@@ -261,7 +260,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         KGroupedTable { graph, operator, topic, given: None, regrouped: Rc::default(), values: PhantomData }
     }
 
-    /// The same group; its next operator has this name.
+    /// Returns this grouped table with a name for its next operator.
     #[must_use]
     pub fn named(&self, name: &str) -> KGroupedTable<K, V> {
         let (graph, topic, regrouped) = (self.graph.clone(), self.topic.clone(), self.regrouped.clone());
@@ -269,13 +268,13 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         KGroupedTable { graph, operator: self.operator, topic, given, regrouped, values: PhantomData }
     }
 
-    /// How many rows each key has.
+    /// Counts the rows of each key.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<K, i64> {
         self.aggregate(|| 0, |_, _, count| count + 1, |_, _, count| count - 1, store)
     }
 
-    /// The values of each key, put together two by two. `remove` takes out one that is no longer there.
+    /// Combines the values of each key with `add`. `remove` subtracts a value that was updated or deleted.
     #[must_use]
     pub fn reduce<R: Value<Some = V>, S: Value<Some = V>>(
         &self,
@@ -291,7 +290,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         self.keep("KTABLE-REDUCE-", store.into(), Arc::new(add), Arc::new(remove))
     }
 
-    /// An aggregate of each key's values. `remove` takes out one that is no longer there.
+    /// Aggregates the values of each key. `remove` subtracts a value that was updated or deleted.
     #[must_use]
     pub fn aggregate<A: Datum, R: Value<Some = A>, S: Value<Some = A>>(
         &self,
@@ -346,7 +345,8 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
     }
 }
 
-/// A row that keeps its key is one change; one that moves is taken from the old key, then added to the new one.
+/// Forwards one change if a row keeps its grouping key. Otherwise removes it from the old key and then adds it to the
+/// new one.
 fn rekey<K0: 'static, V0, K: Datum, V: Datum, R: Value<Some = K>>(
     context: &mut Context<'_>,
     change: Change<'_, K0, V0>,
@@ -379,7 +379,7 @@ fn encoded(datum: &impl Datum) -> Vec<u8> {
     bytes
 }
 
-/// Adds the topic that brings rows with equal new keys together.
+/// Adds the repartition topic for the new keys.
 fn through_topic<K: Datum, V: Datum>(
     graph: &mut Graph,
     above: usize,
@@ -402,13 +402,13 @@ fn through_topic<K: Datum, V: Datum>(
     })
 }
 
-/// Kafka's form of a change: the row that is there and a byte that says which, or both rows after the length of the new
-/// one.
+/// Encodes a change in the Kafka Streams format: either one value and a byte that marks it as old or new, or both
+/// values prefixed by the new one's length.
 fn encode_change<V: Datum>(new: Option<&V>, old: Option<&V>, bytes: &mut Vec<u8>) {
     match (new, old) {
         (Some(new), Some(old)) => {
             let new = encoded(new);
-            // Zigzag, then 7 bits a byte, as Kafka writes numbers of varying length.
+            // Kafka's varint: zigzag encoding, then 7 bits per byte.
             let mut length = new.len() << 1;
             while length >= 0x80 {
                 bytes.push(length as u8 | 0x80);

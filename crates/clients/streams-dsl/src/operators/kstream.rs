@@ -1,4 +1,4 @@
-//! Streams of events, and what can be done with each event alone. Joins and groups stand in files of their own.
+//! Event streams and their stateless operators. Joins and aggregations are in separate modules.
 
 use crate::datum::{Codec, Datum, Key, Value, by_type};
 use crate::operators::builder::Materialized;
@@ -17,19 +17,19 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A stream of events. Its values may be null where `V` is an `Option`; a key may always be.
+/// A stream of events. Keys may always be null, and values may be null if `V` is an `Option`.
 ///
-/// Each method adds an operator and gives the stream after it; the stream itself can be used again.
+/// Each method adds an operator and returns the resulting stream. The original stream remains usable.
 pub struct KStream<K, V> {
     pub(crate) graph: Rc<RefCell<Graph>>,
     pub(crate) operator: usize,
     pub(crate) name: String,
-    /// The sources above, whose topics a join needs to be equally partitioned.
+    /// The upstream source nodes, whose topics must be co-partitioned for a join.
     pub(crate) sources: BTreeSet<String>,
     pub(crate) keys: Codec<K>,
-    /// The key was changed, so a state or join stands after a topic that brings equal keys together.
+    /// Whether the key was changed, so that a stateful operator or join must repartition first.
     pub(crate) is_rekeyed: bool,
-    /// Such a topic, once there is one for joins.
+    /// The repartition operator shared by joins, once it exists.
     regrouped: Rc<Cell<Option<usize>>>,
     /// The name of the next operator, if one was given.
     pub(crate) given: Option<String>,
@@ -65,14 +65,14 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         KStream { graph, operator, name, sources, keys, is_rekeyed, regrouped, given: None, values: PhantomData }
     }
 
-    /// The same stream; its next operator has this name, and the internal topics and nodes that belong to it begin with
-    /// it.
+    /// Returns this stream with a name for its next operator. The name also prefixes that operator's internal topics
+    /// and nodes.
     #[must_use]
     pub fn named(&self, name: &str) -> KStream<K, V> {
         KStream { given: Some(name.to_owned()), ..self.clone() }
     }
 
-    /// Adds an operator of one node. `make` makes it for a task.
+    /// Adds a single-node operator. `make` instantiates it for each task.
     pub(crate) fn then<K2: 'static, V2: Send + Sync + 'static>(
         &self,
         prefix: &str,
@@ -89,7 +89,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         KStream::new(&self.graph, operator, name, self.sources.clone(), keys, is_rekeyed)
     }
 
-    /// The events for which `test` is true.
+    /// Keeps the events for which `test` returns `true`.
     #[must_use]
     pub fn filter(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
         let test = Arc::new(test);
@@ -102,13 +102,13 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         })
     }
 
-    /// The events for which `test` is false.
+    /// Keeps the events for which `test` returns `false`.
     #[must_use]
     pub fn filter_not(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
         self.filter(move |key, value| !test(key, value))
     }
 
-    /// Calls `look` with each event and passes it on.
+    /// Calls `look` for each event and forwards the event unchanged.
     #[must_use]
     pub fn peek(&self, look: impl Fn(Option<&K>, &V) + Send + Sync + 'static) -> KStream<K, V> {
         let look = Arc::new(look);
@@ -121,7 +121,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         })
     }
 
-    /// Calls `act` with each event, which ends here.
+    /// Calls `act` for each event. This is a terminal operation.
     pub fn for_each(&self, act: impl Fn(Option<&K>, &V) + Send + Sync + 'static) {
         let act = Arc::new(act);
         let _end: KStream<K, V> = self.then("KSTREAM-FOREACH-", self.keys.clone(), self.is_rekeyed, move |_| {
@@ -133,7 +133,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         });
     }
 
-    /// Events with another value and the same key.
+    /// Maps each value, keeping the key.
     #[must_use]
     pub fn map_values<R: Send + Sync + 'static>(
         &self,
@@ -148,7 +148,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         })
     }
 
-    /// For each event any number with other values and the same key.
+    /// Maps each value to any number of values, keeping the key.
     #[must_use]
     pub fn flat_map_values<I: IntoIterator<Item: Send + Sync + 'static>>(
         &self,
@@ -164,7 +164,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         })
     }
 
-    /// Events with another key and value. A state or join below stands after a topic that brings equal keys together.
+    /// Maps each event to a new key and value. A downstream stateful operator or join triggers repartitioning.
     #[must_use]
     pub fn map<R: Value, V2: Send + Sync + 'static>(
         &self,
@@ -173,7 +173,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         self.rekey("KSTREAM-MAP-", move |key, value| Some(map(key, value)))
     }
 
-    /// For each event any number with other keys and values.
+    /// Maps each event to any number of keys and values.
     #[must_use]
     pub fn flat_map<R: Value, V2: Send + Sync + 'static, I: IntoIterator<Item = (R, V2)>>(
         &self,
@@ -198,7 +198,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         })
     }
 
-    /// Events with another key.
+    /// Sets a new key for each event.
     #[must_use]
     pub fn select_key<R: Value>(
         &self,
@@ -213,7 +213,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         })
     }
 
-    /// The events of both streams.
+    /// Merges the events of both streams.
     #[must_use]
     pub fn merge(&self, other: &KStream<K, V>) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
@@ -226,7 +226,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         KStream::new(&self.graph, operator, name, sources, self.keys.clone(), self.is_rekeyed || other.is_rekeyed)
     }
 
-    /// Parts the stream: each event goes to the first branch whose test is true.
+    /// Splits the stream: each event goes to the first branch whose predicate matches.
     #[must_use]
     pub fn split(&self) -> BranchedKStream<K, V> {
         let tests = Rc::new(RefCell::new(Vec::new()));
@@ -252,7 +252,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     }
 }
 
-/// Hands on what it gets.
+/// Creates an operator that forwards records unchanged.
 fn pass_on<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::Slot {
     let next = Next::<K, V>::new(next);
     each_record(move |context, record: Record<'_, K, V>| next.forward(context, record))
@@ -261,7 +261,7 @@ fn pass_on<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::S
 type Test<K, V> = Box<dyn Fn(Option<&K>, &V) -> bool + Send + Sync>;
 type Tests<K, V> = Arc<[Test<K, V>]>;
 
-/// A stream that is being parted.
+/// A stream that is being split into branches.
 pub struct BranchedKStream<K, V> {
     above: KStream<K, V>,
     operator: usize,
@@ -270,14 +270,14 @@ pub struct BranchedKStream<K, V> {
 }
 
 impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
-    /// The events for which `test` is the first to be true.
+    /// Adds a branch for the events that match `test` and no earlier branch.
     #[must_use]
     pub fn branch(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
         let number = self.tests.borrow().len() + 1;
         self.add(&number.to_string(), Box::new(test))
     }
 
-    /// The events that no branch has taken; ends the split.
+    /// Adds a branch for all remaining events and ends the split.
     #[must_use]
     pub fn default_branch(self) -> KStream<K, V> {
         self.add("0", Box::new(|_, _| true))
@@ -287,7 +287,7 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
         self.tests.borrow_mut().push(test);
         let name = format!("{}{suffix}", self.name);
         let mut graph = self.above.graph.borrow_mut();
-        // Kafka Streams takes a number here and does not use it.
+        // Kafka Streams consumes a name index here without using it.
         graph.number("");
         let operator = graph.add(&[self.operator], &name, Traits::default(), {
             let name = name.clone();
@@ -299,7 +299,7 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
 }
 
 impl<K: Key, V: Value> KStream<K, V> {
-    /// Writes the events to a topic. Their partitions follow from their keys.
+    /// Writes the events to a topic, partitioned by key.
     pub fn to(&self, topic: &str) {
         let mut graph = self.graph.borrow_mut();
         let (name, topic) = (graph.name(self.given.as_deref(), "KSTREAM-SINK-"), graph.topic(topic, false));
@@ -309,9 +309,9 @@ impl<K: Key, V: Value> KStream<K, V> {
         });
     }
 
-    /// Sends the events through a topic of the application's own, so that equal keys come together.
+    /// Repartitions the events by key through an internal topic.
     ///
-    /// Events without a key stay behind, unless a left or outer join of a stream stands below.
+    /// Events with a null key are dropped, unless there is a downstream left or outer stream join.
     #[must_use]
     pub fn repartition(&self) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
@@ -321,7 +321,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         KStream::new(&self.graph, operator, source.clone(), BTreeSet::from([source]), self.keys.clone(), false)
     }
 
-    /// The stream where a join may stand: after a topic that brings equal keys together, if its key was changed.
+    /// Returns this stream ready for a join, repartitioned if its key was changed.
     pub(crate) fn settled(&self, topic: Option<&str>) -> KStream<K, V> {
         if !self.is_rekeyed {
             return self.clone();
@@ -330,7 +330,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         let prefix = topic.unwrap_or(&self.name);
         let names = Regrouping::name(&mut graph, prefix);
         let source = names.source.clone();
-        // A stream that is joined twice goes through one topic, yet Kafka Streams takes numbers for each.
+        // A stream that is joined twice uses one topic, but Kafka Streams consumes name indexes for both joins.
         let operator = match self.regrouped.get() {
             Some(operator) if topic.is_none() => operator,
             _ => names.add::<K, V>(&mut graph, self.operator, &self.keys),
@@ -341,7 +341,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         KStream::new(&self.graph, operator, source, sources, self.keys.clone(), false)
     }
 
-    /// The newest event of each key as a table.
+    /// Converts the stream to a table of the latest value for each key.
     #[must_use]
     pub fn to_table(&self, store: impl Into<Materialized>) -> KTable<K, V::Some> {
         let store = store.into();
@@ -365,13 +365,13 @@ impl<K: Key, V: Value> KStream<K, V> {
         KTable::new(&self.graph, operator, name, sources, self.keys.clone(), table)
     }
 
-    /// The events by their keys, to be counted or aggregated.
+    /// Groups the events by their existing keys for aggregation.
     #[must_use]
     pub fn group_by_key(&self) -> KGroupedStream<K, V> {
         KGroupedStream::new(KStream { given: None, ..self.clone() }, self.given.clone())
     }
 
-    /// The events by keys that `select` gives, to be counted or aggregated.
+    /// Groups the events for aggregation by the key that `select` returns.
     #[must_use]
     pub fn group_by<R: Value>(
         &self,
@@ -381,7 +381,7 @@ impl<K: Key, V: Value> KStream<K, V> {
     }
 }
 
-/// The last operator before a topic.
+/// Creates a sink operator that writes to a topic.
 pub(crate) fn sink<K: 'static, V: Value>(topic: usize, keys: Codec<K>) -> crate::runtime::context::Slot {
     each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> Outcome {
         let Record { timestamp, headers, .. } = record;
@@ -392,7 +392,7 @@ pub(crate) fn sink<K: 'static, V: Value>(topic: usize, keys: Codec<K>) -> crate:
     })
 }
 
-/// The names of a topic that brings equal keys together, and of the nodes around it.
+/// The names of a repartition topic and the nodes around it.
 pub(crate) struct Regrouping {
     topic: usize,
     sink: String,
@@ -411,7 +411,7 @@ impl Regrouping {
         Regrouping { topic: graph.topic(&topic, true), sink, filter, source }
     }
 
-    /// Adds the operator that writes the topic and reads it again.
+    /// Adds the operator that writes to the topic and reads it back.
     pub(crate) fn add<K: 'static, V: Value>(self, graph: &mut Graph, above: usize, keys: &Codec<K>) -> usize {
         let (Regrouping { topic, sink: sink_name, filter, source }, keys) = (self, keys.clone());
         graph.add(&[above], &source.clone(), Traits::default(), move |writer: &mut Writer<'_>| {
@@ -431,7 +431,7 @@ impl Regrouping {
     }
 }
 
-/// Adds a topic that brings equal keys together; gives the operator that reads it, and the name of its source.
+/// Adds a repartition topic. Returns the operator that reads it and the name of its source node.
 pub(crate) fn regroup<K: 'static, V: Value>(
     graph: &mut Graph,
     above: usize,
@@ -443,7 +443,7 @@ pub(crate) fn regroup<K: 'static, V: Value>(
     (names.add::<K, V>(graph, above, keys), source)
 }
 
-/// Whether a name is one that Kafka Streams numbered.
+/// Returns whether `name` has the form of a name generated by Kafka Streams.
 fn is_numbered(name: &str) -> bool {
     let digits = name.rsplit_once('-').map_or("", |(_, digits)| digits);
     name.starts_with("KSTREAM") && digits.len() == 10 && digits.bytes().all(|digit| digit.is_ascii_digit())

@@ -1,4 +1,4 @@
-//! Tables: rows by key, each replaced by the next one of its key. Joins of tables stand in files of their own.
+//! Tables: rows by key, where each update replaces the previous row. Table joins are in separate modules.
 
 use crate::datum::{Codec, Datum, Key, Value};
 use crate::fault::Fault;
@@ -14,31 +14,32 @@ use std::rc::Rc;
 use std::sync::Arc;
 use types::Timestamp;
 
-/// The table above an operator, as it can be asked while the topology is built.
+/// Build-time interface to the table upstream of an operator.
 pub(crate) trait Upstream<K, V> {
-    /// Asks that changes tell the old row, too. Without `force` a table without a store says no, and gets none.
+    /// Requests that changes include the old value. Without `force`, a table that has no store returns `false` and is
+    /// not materialized.
     fn want_old(&self, force: bool) -> bool;
 
-    /// The rows, for a join. Gives the table a store if it has to have one.
+    /// Returns a view of the rows for a join, materializing the table if necessary.
     fn view(&self) -> Arc<dyn View<K, V>>;
 
-    /// The stores that [`Upstream::view`] reads.
+    /// Returns the stores that [`Upstream::view`] reads.
     fn stores(&self) -> Vec<usize>;
 
-    /// Gives a table without a store one of this name; false where that is not for it to do.
+    /// Materializes the table in a store with this name. Returns `false` if this kind of table does not support that.
     fn keep_in(&self, _graph: &mut Graph, _name: &str, _keys: &Codec<K>) -> bool {
         false
     }
 }
 
-/// A table. Its keys and rows are never null: a null deletes.
+/// A table. Keys and values are never null: a null value is a deletion.
 ///
-/// Each method adds an operator and gives the table after it; the table itself can be used again.
+/// Each method adds an operator and returns the resulting table. The original table remains usable.
 pub struct KTable<K, V> {
     pub(crate) graph: Rc<RefCell<Graph>>,
     pub(crate) operator: usize,
     pub(crate) name: String,
-    /// The sources above, whose topics a join needs to be equally partitioned.
+    /// The upstream source nodes, whose topics must be co-partitioned for a join.
     pub(crate) sources: BTreeSet<String>,
     pub(crate) keys: Codec<K>,
     pub(crate) table: Rc<dyn Upstream<K, V>>,
@@ -60,7 +61,7 @@ impl<K, V> Clone for KTable<K, V> {
     }
 }
 
-/// A table of which every instance of the application has all rows.
+/// A table that is fully replicated to every application instance.
 pub struct GlobalKTable<K, V> {
     pub(crate) view: Arc<dyn View<K, V>>,
 }
@@ -83,15 +84,15 @@ impl<K: Key, V: Datum> KTable<K, V> {
         KTable { graph: graph.clone(), operator, name, sources, keys, table, given: None }
     }
 
-    /// The same table; its next operator has this name, and the internal topics and nodes that belong to it begin with
-    /// it.
+    /// Returns this table with a name for its next operator. The name also prefixes that operator's internal topics and
+    /// nodes.
     #[must_use]
     pub fn named(&self, name: &str) -> KTable<K, V> {
         KTable { given: Some(name.to_owned()), ..self.clone() }
     }
 
-    /// Keeps the rows in a store of this name. For what `filter`, `map_values` and `join` give; other tables are given
-    /// their store's name where they are made.
+    /// Materializes the table in a store with this name. Applies to the results of `filter`, `map_values` and `join`;
+    /// other tables take their store name when they are created.
     #[must_use]
     pub fn materialized(self, store: &str) -> KTable<K, V> {
         let mut graph = self.graph.borrow_mut();
@@ -107,7 +108,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         self
     }
 
-    /// The rows for which `test` is true.
+    /// Keeps the rows for which `test` returns `true`.
     #[must_use]
     pub fn filter(&self, test: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KTable<K, V> {
         let (for_view, test) = Arc::new(test).into_pair();
@@ -131,13 +132,13 @@ impl<K: Key, V: Datum> KTable<K, V> {
         })
     }
 
-    /// The rows for which `test` is false.
+    /// Keeps the rows for which `test` returns `false`.
     #[must_use]
     pub fn filter_not(&self, test: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KTable<K, V> {
         self.filter(move |key, value| !test(key, value))
     }
 
-    /// Rows with another value and the same key. An `Option` that is `None` leaves the row out.
+    /// Maps each value, keeping the key. Returning `None` omits the row.
     #[must_use]
     pub fn map_values<R: Value>(&self, map: impl Fn(&K, &V) -> R + Send + Sync + 'static) -> KTable<K, R::Some> {
         let (for_view, map) = Arc::new(map).into_pair();
@@ -157,7 +158,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         })
     }
 
-    /// Adds an operator whose rows follow from those of this table, each from the one of its key.
+    /// Adds an operator that derives each row from this table's row with the same key.
     fn derive<R: Datum>(
         &self,
         prefix: &str,
@@ -181,7 +182,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         KTable::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), derived)
     }
 
-    /// The changes as events; a deletion is a null.
+    /// Converts the table's changes to a stream. A deletion becomes a null value.
     #[must_use]
     pub fn to_stream(&self) -> KStream<K, Option<V>> {
         let mut graph = self.graph.borrow_mut();
@@ -193,8 +194,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         KStream::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), false)
     }
 
-    /// The rows by other keys, to be counted or aggregated. `select` gives key and value; a key that is null leaves the
-    /// row out.
+    /// Regroups the rows for aggregation. `select` returns the new key and value; a null key omits the row.
     #[must_use]
     pub fn group_by<R: Value, V2: Datum>(
         &self,
@@ -212,7 +212,7 @@ fn events<K: 'static, V: Datum>(next: &[usize]) -> Slot {
     })
 }
 
-/// Two handles of one function: for the operator, and for joins that look through it.
+/// Splits a function into two handles: one for the operator, and one for the view that joins read.
 trait IntoPair: Sized {
     fn into_pair(self) -> (Self, Self);
 }
@@ -223,14 +223,14 @@ impl<T: ?Sized> IntoPair for Arc<T> {
     }
 }
 
-/// Rows that follow from those of another table.
+/// A function that derives a row from a row of another table.
 type Derive<K, V, R> = Arc<dyn Fn(&K, V) -> Option<R> + Send + Sync>;
 
 struct Derived<K, V, R> {
     above: Rc<dyn Upstream<K, V>>,
     map: Derive<K, V, R>,
     rows: RefCell<Option<KeyValueState<K, R>>>,
-    /// The store, which stays known when the topology is written.
+    /// The store's index, which remains available after `rows` is taken to build the topology.
     store: Cell<Option<usize>>,
     tells_old: Cell<bool>,
 }
@@ -286,7 +286,7 @@ impl<K: Send + Sync, V, R> View<K, R> for DerivedView<K, V, R> {
     }
 }
 
-/// The store of a table that may have none.
+/// The optional store of a table.
 pub(crate) struct Keeper<K, V> {
     pub(crate) rows: Option<KeyValueState<K, V>>,
     pub(crate) tells_old: bool,
@@ -299,13 +299,13 @@ impl<K, V> Clone for Keeper<K, V> {
 }
 
 impl<K: Key, V: Datum> Keeper<K, V> {
-    /// The stored row, `None` where there is no store or no one asks for old rows.
+    /// Returns the stored row, or `None` if there is no store or old values are not needed.
     fn old(&self, context: &Context<'_>, key: &K) -> Result<Option<Option<V>>, Fault> {
         let Some(rows) = self.rows.as_ref().filter(|_| self.tells_old) else { return Ok(None) };
         Ok(Some(rows.get(context, key)?.map(|(value, _)| value)))
     }
 
-    /// Keeps a change, if there is a store, and tells of it.
+    /// Stores a change, if there is a store, and forwards it.
     pub(crate) fn tell(
         &self,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Joins of a stream with a table: each event with the row of its key, or with that of a global table's.
+//! Stream-table joins: each event is joined with a row of a table or global table.
 
 use crate::datum::{Codec, Datum, Key, Value};
 use crate::held::Held;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::Timestamp;
 
-/// A table for a stream to be joined with: a `&KTable`, or one for whose updates the events wait.
+/// The table side of a stream-table join: a `&KTable`, optionally with a grace period.
 pub struct Joined<'t, K, V> {
     table: &'t KTable<K, V>,
     grace_ms: Option<i64>,
@@ -29,7 +29,8 @@ impl<'t, K, V> From<&'t KTable<K, V>> for Joined<'t, K, V> {
 }
 
 impl<K, V> KTable<K, V> {
-    /// For a versioned table: events wait until stream time is so far after theirs, and so find rows that come late.
+    /// Sets a grace period for a join with a versioned table. Events are buffered until stream time is `grace` past
+    /// their timestamp, so that they see late table updates.
     #[must_use]
     pub fn grace(&self, grace: Duration) -> Joined<'_, K, V> {
         Joined { table: self, grace_ms: Some(millis(grace)) }
@@ -39,7 +40,7 @@ impl<K, V> KTable<K, V> {
 type Joiner<A, B, R> = Arc<dyn Fn(&A, Option<&B>) -> Option<R> + Send + Sync>;
 
 impl<K: Key, A: Value> KStream<K, A> {
-    /// Each event with the table's row of its key. Events without one are left out.
+    /// Joins each event with the table row for its key. Events without a match are dropped.
     #[must_use]
     pub fn join_table<'t, B: Datum, R: Send + Sync + 'static>(
         &self,
@@ -49,7 +50,7 @@ impl<K: Key, A: Value> KStream<K, A> {
         self.look_up(table.into(), false, Arc::new(move |a: &A::Some, b: Option<&B>| Some(join(a, b?))))
     }
 
-    /// Each event with the table's row of its key, if there is one.
+    /// Joins each event with the table row for its key, or with `None` if there is no match.
     #[must_use]
     pub fn left_join_table<'t, B: Datum, R: Send + Sync + 'static>(
         &self,
@@ -59,7 +60,7 @@ impl<K: Key, A: Value> KStream<K, A> {
         self.look_up(table.into(), true, Arc::new(move |a: &A::Some, b: Option<&B>| Some(join(a, b))))
     }
 
-    /// Each event with a global table's row of the key that `select` gives. Events without one are left out.
+    /// Joins each event with the global table row whose key `select` returns. Events without a match are dropped.
     #[must_use]
     pub fn join_global_table<K2: Datum, S: Value<Some = K2>, B: Datum, R: Send + Sync + 'static>(
         &self,
@@ -70,7 +71,7 @@ impl<K: Key, A: Value> KStream<K, A> {
         self.look_up_global(table, select, false, Arc::new(move |a: &A::Some, b: Option<&B>| Some(join(a, b?))))
     }
 
-    /// Each event with a global table's row of the key that `select` gives, if there is one.
+    /// Joins each event with the global table row whose key `select` returns, or with `None` if there is no match.
     #[must_use]
     pub fn left_join_global_table<K2: Datum, S: Value<Some = K2>, B: Datum, R: Send + Sync + 'static>(
         &self,
@@ -132,7 +133,7 @@ impl<K: Key, A: Value> KStream<K, A> {
         join: Joiner<A::Some, B, R>,
     ) -> KStream<K, R> {
         let mut graph = self.graph.borrow_mut();
-        // Kafka Streams names the inner join so, too.
+        // Kafka Streams uses this name for the inner join too.
         let name = graph.name(self.given.as_deref(), "KSTREAM-LEFTJOIN-");
         let traits = Traits { keeps_null_keys: is_left, ..Traits::default() };
         let (view, select) = (table.view.clone(), Arc::new(select));
@@ -176,7 +177,7 @@ struct Lookup<K, A: Value, B, R> {
     types: PhantomData<fn(A)>,
 }
 
-/// Events that wait for late updates of the table, by time, key and number.
+/// Buffer of events that wait for late table updates, keyed by timestamp, key and sequence number.
 #[derive(Clone, Copy)]
 struct Waiting {
     store: usize,
@@ -230,7 +231,7 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> Lookup<K, A, B, R> {
         context.rows_mut(waiting.store).put(&row, Some(&[&held]));
     }
 
-    /// Joins the events that have waited long enough, in the order of their times.
+    /// Joins the events whose grace period has elapsed, in timestamp order.
     fn release(&self, context: &mut Context<'_>, waiting: Waiting) -> Outcome {
         let until = context.clocks[waiting.now] - waiting.grace_ms;
         while let Some((row, value)) = context.rows(waiting.store).first(Bound::Unbounded) {

@@ -1,4 +1,4 @@
-//! Operators of the user's own, with stores, and called when a time has come.
+//! Processor API: user-defined operators with state stores and punctuation.
 
 use crate::datum::{Datum, Value, by_type};
 use crate::fault::Fault;
@@ -10,32 +10,34 @@ use crate::runtime::state::{KeyValueState, timed, unreadable};
 use std::ops::Bound;
 use types::Timestamp;
 
-/// An operator of one's own. Its memory belongs into stores: a struct's fields are lost with the task.
+/// A user-defined operator. Keep its state in stores: struct fields are lost when the task closes.
 pub trait Processor<K, V>: Send + 'static {
-    /// The keys of what it forwards; `Option` where a key may be null.
+    /// The output key type. Use an `Option` if keys may be null.
     type Key: Value;
-    /// The values of what it forwards.
+    /// The output value type.
     type Value: Send + Sync + 'static;
 
-    /// Takes an event.
+    /// Processes one event.
     ///
     /// # Errors
-    /// A fault of one of the context's methods, which is to be returned.
+    ///
+    /// Implementations must propagate errors from the context's methods.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, V>,
     ) -> Result<(), Fault>;
 
-    /// When it wants to be called without an event. This is asked once, when the topology is built.
+    /// Returns the punctuation schedules. Called once, when the topology is built.
     fn schedules(&self) -> Vec<Schedule> {
         Vec::new()
     }
 
-    /// Called when such a time has come.
+    /// Called when a scheduled punctuation is due.
     ///
     /// # Errors
-    /// A fault of one of the context's methods, which is to be returned.
+    ///
+    /// Implementations must propagate errors from the context's methods.
     fn punctuate(
         &mut self,
         _context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
@@ -45,7 +47,7 @@ pub trait Processor<K, V>: Send + 'static {
     }
 }
 
-/// A store for processors: [`crate::StreamsBuilder::key_value_store`].
+/// A state store for processors, created with [`crate::StreamsBuilder::key_value_store`].
 pub struct KeyValueStore<K, V>(pub(crate) KeyValueState<K, V>);
 
 impl<K, V> Clone for KeyValueStore<K, V> {
@@ -54,7 +56,7 @@ impl<K, V> Clone for KeyValueStore<K, V> {
     }
 }
 
-/// The way of a processor to its stores, and to the operators below.
+/// Gives a processor access to its stores and to downstream operators.
 pub struct ProcessorContext<'c, 't, K: Value, V> {
     context: &'c mut Context<'t>,
     next: &'c Next<K::Some, V>,
@@ -63,27 +65,30 @@ pub struct ProcessorContext<'c, 't, K: Value, V> {
 }
 
 impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
-    /// Hands an event on, with the time and headers of the one that is being worked on.
+    /// Forwards an event with the timestamp and headers of the current record.
     ///
     /// # Errors
-    /// When an operator below cannot go on.
+    ///
+    /// Fails if a downstream operator fails.
     pub fn forward(&mut self, key: &K, value: &V) -> Result<(), Fault> {
         let (timestamp, headers) = (self.now, self.headers);
         self.next.forward(self.context, Record { key: key.some(), value, timestamp, headers })
     }
 
-    /// Hands an event on, with time and headers of its own.
+    /// Forwards an event with the given timestamp and headers.
     ///
     /// # Errors
-    /// When an operator below cannot go on.
+    ///
+    /// Fails if a downstream operator fails.
     pub fn forward_at(&mut self, key: &K, value: &V, timestamp: Timestamp, headers: &Headers) -> Result<(), Fault> {
         self.forward_by(key.some(), value, timestamp, headers)
     }
 
-    /// The same with a key that others have.
+    /// Forwards an event with a borrowed key and the given timestamp and headers.
     ///
     /// # Errors
-    /// When an operator below cannot go on.
+    ///
+    /// Fails if a downstream operator fails.
     pub fn forward_by(
         &mut self,
         key: Option<&K::Some>,
@@ -94,50 +99,55 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
         self.next.forward(self.context, Record { key, value, timestamp, headers })
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     ///
     /// # Errors
-    /// When it cannot be read.
+    ///
+    /// Fails if the stored value cannot be decoded.
     ///
     /// # Panics
-    /// When the store was not named where the processor was added.
+    ///
+    /// Panics if the store was not listed when the processor was added.
     pub fn get<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>, key: &SK) -> Result<Option<SV>, Fault> {
         Ok(store.0.row(self.context, &store.0.key(key))?.map(|(value, _)| value))
     }
 
-    /// Sets the value of a key; `None` deletes it.
+    /// Sets the value of a key, or deletes it if `value` is `None`.
     ///
     /// # Panics
-    /// When the store was not named where the processor was added.
+    ///
+    /// Panics if the store was not listed when the processor was added.
     pub fn put<SK, SV: Datum>(&mut self, store: &KeyValueStore<SK, SV>, key: &SK, value: Option<&SV>) {
         store.0.put(self.context, &store.0.key(key), value, self.now);
     }
 
-    /// All keys and values, ordered by the keys' bytes.
+    /// Returns all keys and values, ordered by the serialized keys.
     ///
     /// # Errors
-    /// When one cannot be read.
+    ///
+    /// Fails if an entry cannot be decoded.
     ///
     /// # Panics
-    /// When the store was not named where the processor was added.
+    ///
+    /// Panics if the store was not listed when the processor was added.
     pub fn all<SK, SV: Datum>(&self, store: &KeyValueStore<SK, SV>) -> Result<Vec<(SK, SV)>, Fault> {
         let rows = self.context.rows(store.0.store).scan(Bound::Unbounded);
         rows.map(|(key, row)| Ok((store.0.keys.decode(&key).map_err(unreadable)?, timed(&row)?.0))).collect()
     }
 
-    /// The time of the event, or in a scheduled call the time that it follows.
+    /// Returns the timestamp of the current event, or the punctuation time during a punctuation.
     #[must_use]
     pub fn timestamp(&self) -> Timestamp {
         self.now
     }
 
-    /// The greatest timestamp that the task has seen.
+    /// Returns the stream time: the highest timestamp that the task has seen.
     #[must_use]
     pub fn stream_time(&self) -> Timestamp {
         Timestamp(self.context.clocks[STREAM_TIME])
     }
 
-    /// The clock on the wall, as it was when the task was called.
+    /// Returns the wall-clock time at which the task was called.
     #[must_use]
     pub fn wall_clock_time(&self) -> Timestamp {
         self.context.wall
@@ -145,7 +155,7 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
 }
 
 impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
-    /// Adds an operator of one's own, made for each task, which may use the stores of these names.
+    /// Adds a user-defined processor with access to the named stores. `make` creates one instance per task.
     #[must_use]
     pub fn process<P: Processor<K, V>>(
         &self,

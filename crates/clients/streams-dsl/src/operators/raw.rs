@@ -1,4 +1,4 @@
-//! Events whose form is only known when the program runs: a schema that a user has typed in, and no type of Rust.
+//! Events whose schema is known only at run time, such as one entered by a user, and has no Rust type.
 
 use crate::datum::{Datum, by_type};
 use crate::fault::Fault;
@@ -8,27 +8,28 @@ use crate::runtime::context::{Context, Next, Outcome, each_record};
 use std::sync::Arc;
 use types::{Offset, PartitionId, Timestamp};
 
-/// An event as it stands in its topic.
+/// An undecoded event from a topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Raw<'a> {
     /// The key.
     pub key: Option<&'a [u8]>,
     /// The value.
     pub value: Option<&'a [u8]>,
-    /// The time.
+    /// The timestamp.
     pub timestamp: Timestamp,
     /// The headers.
     pub headers: &'a Headers,
-    /// The partition of its topic.
+    /// The source partition.
     pub partition: PartitionId,
     /// The offset in that partition.
     pub offset: Offset,
 }
 
 impl KStream<Vec<u8>, Option<Vec<u8>>> {
-    /// Reads the events by a form that is given now. `decode` gives key, value and time; `None` leaves the event out.
+    /// Decodes the events with a schema supplied at run time. `decode` returns the key, value and timestamp, or `None`
+    /// to skip the event.
     ///
-    /// Equal keys have to be equal bytes: the events stay in the partitions in which their topic has them.
+    /// Equal keys must have equal bytes, because the events are not repartitioned.
     ///
     /// ```
     /// # use thalweg_streams_dsl::{Raw, TestDriver, Topology};
@@ -50,7 +51,7 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
         self.try_decode(move |raw| Ok(decode(raw)))
     }
 
-    /// The same for a `decode` that may fail, which stops the task at this event.
+    /// Decodes the events with a fallible function. An error stops the task at that event.
     #[must_use]
     pub fn try_decode<K: Datum, V: Send + Sync + 'static>(
         &self,

@@ -1,7 +1,7 @@
-//! Joins of two streams: events with equal keys that are close in time.
+//! Stream-stream joins: match events that have equal keys and are close in time.
 //!
-//! Each side keeps its events for the length of the window and looks into the store of the other. Where an event
-//! without a partner has a result, too, it waits in a third store until none can come any more.
+//! Each side stores its events for the length of the window and looks up the other side's store. In left and outer
+//! joins, an unmatched event waits in a third store until no match can arrive anymore.
 
 use crate::datum::{Codec, Datum, Key, Value};
 use crate::operators::kstream::KStream;
@@ -23,15 +23,15 @@ const LEFT: &str = "a left join has the left value";
 
 #[derive(Clone, Copy)]
 struct Kind {
-    /// Events of this stream have a result without a partner.
+    /// Whether unmatched events of the left stream produce a result.
     left_alone: bool,
-    /// Events of the other stream have a result without a partner.
+    /// Whether unmatched events of the right stream produce a result.
     right_alone: bool,
 }
 
 impl<K: Key, A: Value> KStream<K, A> {
-    /// Pairs of events of both streams with equal keys, at most as far apart as `windows` says. Events without key or
-    /// value have none.
+    /// Joins events of both streams that have equal keys and timestamps within `windows`. Events with a null key or
+    /// value are dropped.
     #[must_use]
     pub fn join<B: Value, R: Send + Sync + 'static>(
         &self,
@@ -43,7 +43,8 @@ impl<K: Key, A: Value> KStream<K, A> {
         self.join_streams(other, Kind { left_alone: false, right_alone: false }, Arc::new(join), windows)
     }
 
-    /// The same, and each event of this stream that has no partner, once none can come any more.
+    /// Joins events with equal keys within `windows`, and also emits each unmatched event of this stream once its
+    /// window closes.
     #[must_use]
     pub fn left_join<B: Value, R: Send + Sync + 'static>(
         &self,
@@ -55,7 +56,8 @@ impl<K: Key, A: Value> KStream<K, A> {
         self.join_streams(other, Kind { left_alone: true, right_alone: false }, Arc::new(join), windows)
     }
 
-    /// The same, and each event of either stream that has no partner, once none can come any more.
+    /// Joins events with equal keys within `windows`, and also emits each unmatched event of either stream once its
+    /// window closes.
     #[must_use]
     pub fn outer_join<B: Value, R: Send + Sync + 'static>(
         &self,
@@ -119,7 +121,7 @@ impl<K: Key, A: Value> KStream<K, A> {
 /// The names of a join's nodes and stores, in the order in which Kafka Streams numbers them.
 struct Names {
     windowed: [String; 2],
-    /// The numbered names of the joins, after which the stores are named even if the joins have names of their own.
+    /// The generated names of the join nodes. The stores are named after these even if the join has an explicit name.
     numbered: [String; 2],
     joins: [String; 2],
     merge: String,
@@ -149,11 +151,11 @@ struct Sides {
     left: Numbered,
     right: Numbered,
     lonely: Option<Lonely>,
-    /// The greatest time of an event of either stream.
+    /// Clock that tracks the highest timestamp of either stream.
     now: usize,
 }
 
-/// Events by key and time. Several may have both in common, so each has a number.
+/// A store of events by key and timestamp. A sequence number distinguishes events that share both.
 #[derive(Clone, Copy)]
 struct Numbered {
     rows: Segments,
@@ -168,8 +170,8 @@ impl std::ops::Deref for Numbered {
     }
 }
 
-/// Adds the node that keeps one side's events. It passes each on before it keeps it, so that a stream joined with
-/// itself does not find it.
+/// Adds the node that stores one side's events. It forwards each event before storing it, so that a self-join does not
+/// find it.
 fn keep<K: Key, V: Value>(graph: &mut Graph, above: usize, name: &str, store: Numbered, keys: Codec<K>) {
     let name = name.to_owned();
     graph.add(&[above], &name.clone(), Traits::default(), move |writer| {
@@ -184,7 +186,7 @@ fn keep<K: Key, V: Value>(graph: &mut Graph, above: usize, name: &str, store: Nu
                     value.encode(&mut bytes);
                     (&[][..], &bytes[..])
                 });
-                // Kafka numbers events from 1, also those without a value, which it does not keep.
+                // Kafka Streams numbers events from 1, including those with null values, which it does not store.
                 let number = (context.clocks[store.number].max(0) + 1) & i64::from(i32::MAX);
                 context.clocks[store.number] = number;
                 let number = (number as u32).to_be_bytes();
@@ -197,17 +199,17 @@ fn keep<K: Key, V: Value>(graph: &mut Graph, above: usize, name: &str, store: Nu
     });
 }
 
-/// Events that wait for a partner, by time, side and key. A row has all that have these in common, in Kafka's form of a
-/// list.
+/// Store of unmatched events, keyed by timestamp, side and key. Each row lists all events with that key in the Kafka
+/// Streams list format.
 #[derive(Clone, Copy)]
 struct Lonely {
     store: usize,
     changelog: usize,
-    /// The time of an event that waits, before which there is nothing to be done; [`UNKNOWN`] where none waits, and
-    /// after a restart.
+    /// Clock with the timestamp of a waiting event, before which nothing can expire. It is [`UNKNOWN`] if no event is
+    /// waiting and after a restart.
     ///
-    /// After a look at the events that wait it is that of the last one looked at, as in Kafka Streams, and so the
-    /// others may wait longer.
+    /// As in Kafka Streams, a scan sets it to the timestamp of the last event scanned, so other events may wait longer
+    /// than necessary.
     oldest: usize,
 }
 
@@ -245,7 +247,7 @@ impl Lonely {
         context.rows_mut(self.store).put(row, list.map(|list| [list]).as_ref().map(|parts| &parts[..]));
     }
 
-    /// An event has found a partner.
+    /// Removes an event that has found a match.
     fn remove(self, context: &mut Context<'_>, row: &[u8], at: Timestamp) {
         if context.rows(self.store).get(row).is_some() {
             self.put(context, row, None, at);
@@ -253,7 +255,7 @@ impl Lonely {
     }
 }
 
-/// The values of a list, without the byte that says the side.
+/// Returns the values of a list, without the byte that marks the side.
 fn values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = &list[5..];
     std::iter::from_fn(move || {
@@ -264,14 +266,15 @@ fn values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Takes the events of one stream, `M`, and looks for partners among those of the other, `O`.
+/// One side of the join: processes events of type `M` and looks for matches among the other stream's events of type
+/// `O`.
 struct Side<K, M: Value, O: Value, R> {
     other: Segments,
     lonely: Option<Lonely>,
     now: usize,
     is_left: bool,
     alone: bool,
-    /// How much earlier and later a partner may be.
+    /// How much earlier and later a match may be, in milliseconds.
     span: (i64, i64),
     windows: JoinWindows,
     keys: Codec<K>,
@@ -305,7 +308,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
         }
     }
 
-    /// Tells of events whose last possible partner has not come.
+    /// Emits the unmatched events whose join window has closed.
     fn give_up(&self, context: &mut Context<'_>, lonely: Lonely, now: i64) -> Outcome {
         let grace_ms = self.windows.grace_ms;
         let oldest = context.clocks[lonely.oldest];
@@ -327,7 +330,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
             if at + wait_ms + grace_ms >= now {
                 is_open[usize::from(is_left)] = true;
                 if is_open == [true; 2] && values(&list).nth(1).is_some() {
-                    // Kafka Streams looks at each value of a row, and so would stop at this one's second.
+                    // Kafka Streams checks each value of a row, so it would stop at this row's second value.
                     break;
                 }
             } else {
@@ -342,7 +345,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
         Ok(())
     }
 
-    /// The headers of the event that ended the wait are none of the result's.
+    /// Emits an unmatched event. The result does not inherit the headers of the event that closed the window.
     fn tell_alone(
         &self,
         context: &mut Context<'_>,

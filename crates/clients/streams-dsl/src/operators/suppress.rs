@@ -1,13 +1,13 @@
-//! Tables that hold their changes back, so that those below get fewer.
+//! Suppression: buffers a table's changes so that downstream operators receive fewer.
 //!
 //! | row | value |
 //! |---|---|
-//! | 0, key | the time by which the change is ordered |
-//! | 1, time, key | the change, as in the changelog |
-//! | 2 | how many changes and bytes there are |
+//! | 0, key | the timestamp by which the change is ordered |
+//! | 1, time, key | the change, in changelog format |
+//! | 2 | the number of buffered changes and bytes |
 //!
-//! The changelog is written when the task commits: a change that came and went since the last commit is never seen
-//! there.
+//! The changelog is written when the task commits, so a change that was buffered and emitted between two commits never
+//! appears in it.
 
 use crate::datum::{Codec, Datum, Key, Undecodable};
 use crate::fault::Fault;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{PartitionId, Timestamp};
 
-/// For how long changes are held back, and how many at most.
+/// Time and size limits of a suppression buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suppressed {
     wait_ms: i64,
@@ -36,30 +36,30 @@ pub struct Suppressed {
 }
 
 impl Suppressed {
-    /// Holds a row's changes back until stream time is so far after the first of them. Only the last one is told.
+    /// Buffers a row's changes until stream time is `limit` past the first one, and then emits only the latest.
     #[must_use]
     pub fn until_time_limit(limit: Duration) -> Suppressed {
         Suppressed { wait_ms: millis(limit), records_max: i64::MAX, bytes_max: i64::MAX }
     }
 
-    /// Tells the oldest changes early when more rows than this are held back.
+    /// Emits the oldest changes early when more than `records` rows are buffered.
     #[must_use]
     pub fn max_records(self, records: u32) -> Suppressed {
         Suppressed { records_max: i64::from(records), ..self }
     }
 
-    /// Tells the oldest changes early when more bytes than this are held back.
+    /// Emits the oldest changes early when more than `bytes` bytes are buffered.
     #[must_use]
     pub fn max_bytes(self, bytes: u32) -> Suppressed {
         Suppressed { bytes_max: i64::from(bytes), ..self }
     }
 }
 
-/// The time by which a key's changes are ordered, where it is not their own.
+/// Returns the time by which a key's changes are ordered, in place of their own timestamps.
 type Order<K> = fn(&K) -> Timestamp;
 
 impl<K: Key, V: Datum> KTable<K, V> {
-    /// Holds changes back.
+    /// Suppresses intermediate updates according to `suppressed`.
     #[must_use]
     pub fn suppress(&self, suppressed: Suppressed) -> KTable<K, V> {
         self.hold(suppressed, None)
@@ -97,9 +97,9 @@ impl<K: Key, V: Datum> KTable<K, V> {
 }
 
 impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
-    /// Tells each window once, when it has closed and takes no more late records.
+    /// Emits each window's result once, after the window has closed and no longer accepts late records.
     ///
-    /// Time comes from records: the last window of a topic that goes quiet stays open.
+    /// Stream time advances only with records, so the last window of an idle topic stays open.
     #[must_use]
     pub fn suppress_until_window_closes(&self) -> KTable<Windowed<K>, V> {
         let mut graph = self.graph.borrow_mut();
@@ -116,7 +116,7 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
 #[derive(Clone, Copy)]
 struct Buffer {
     store: usize,
-    /// The greatest time of a change.
+    /// Clock that tracks the highest timestamp of a change.
     now: usize,
 }
 
@@ -150,7 +150,7 @@ fn put(rows: &mut Rows, key: &[u8], change: &[u8]) {
 
 const COUNTS: &[u8] = &[2];
 
-/// How many changes and bytes are held back.
+/// Returns the number of buffered changes and bytes.
 fn counts(rows: &Rows) -> (i64, i64) {
     let counts = rows.get(COUNTS).map(|counts| u128::from_be_bytes(counts[..].try_into().expect("two numbers")));
     counts.map_or((0, 0), |counts| ((counts >> 64) as i64, counts as i64))
@@ -161,7 +161,7 @@ fn count(rows: &mut Rows, changes: i64, bytes: i64) {
     rows.put(COUNTS, Some(&[&(old_changes + changes).to_be_bytes(), &(old_bytes + bytes).to_be_bytes()]));
 }
 
-/// Takes a change from the changelog.
+/// Restores a change from the changelog.
 pub(crate) fn restore(rows: &mut Rows, key: &[u8], change: Option<&[u8]>) -> Result<(), Undecodable> {
     if let Some(time) = rows.get(&index(key)).map(std::borrow::Cow::into_owned) {
         let row = ordered(&time, key);
@@ -198,7 +198,7 @@ impl<K: 'static, V: Datum> OnChange<K, V> for Suppressor<K, V> {
             })
         };
         let (new, old) = (encoded(change.new), encoded(change.old));
-        // A newer change takes the place of the one that waits, and does not wait longer.
+        // A newer change replaces the buffered one without extending its deadline.
         let waiting = self.buffer.get(context, &key)?;
         let (order, prior) = match &waiting {
             Some((time, held)) => (i64::decode(time).map_err(unreadable)?, held.prior.clone()),
@@ -215,7 +215,7 @@ impl<K: 'static, V: Datum> OnChange<K, V> for Suppressor<K, V> {
     }
 }
 
-/// The bytes that Kafka Streams counts for a change that is held back.
+/// Returns the size of a buffered change in bytes, as Kafka Streams counts it.
 fn size(key: &[u8], held: &Held) -> i64 {
     let length = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
     let headers: usize = held.headers.0.iter().map(|(name, value)| name.len() + length(value)).sum();
@@ -225,7 +225,7 @@ fn size(key: &[u8], held: &Held) -> i64 {
 }
 
 impl<K: 'static, V: Datum> Suppressor<K, V> {
-    /// Tells of the changes up to a time, and then of the oldest ones as long as there are too many.
+    /// Emits the changes up to `until`, and then the oldest ones while the buffer exceeds its limits.
     fn tell(&self, context: &mut Context<'_>, until: i64) -> Outcome {
         let store = self.buffer.store;
         while let Some((row, value)) = context.rows(store).first(Bound::Included(&[1])).filter(|(row, _)| row[0] == 1) {
@@ -246,7 +246,7 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
     }
 
     fn forward(&self, context: &mut Context<'_>, key: &[u8], held: &Held) -> Outcome {
-        // The processors below were never told of a window that was deleted before it closed.
+        // Downstream operators never saw a window that was deleted before it closed.
         if held.new.is_none() && self.order.is_some() {
             return Ok(());
         }
@@ -258,12 +258,12 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
     }
 }
 
-/// Writes the changelog: what is held back now of all that changed since the last commit.
+/// Writes the current buffer entry of every key that changed since the last commit to the changelog.
 pub(crate) fn flush(spec: &StoreSpec, rows: &Rows, output: &mut Output, partition: PartitionId) {
     if spec.kind != StoreKind::Suppressed {
         return;
     }
-    // The version of the form.
+    // The format version.
     let version = Headers(vec![("v".to_owned(), Some(vec![3]))]);
     for (row, time) in rows.changed(&[0]).take_while(|(row, _)| row[0] == 0) {
         let key = &row[1..];
@@ -276,7 +276,7 @@ pub(crate) fn flush(spec: &StoreSpec, rows: &Rows, output: &mut Output, partitio
     }
 }
 
-/// The rows as those below know them: without the changes that are held back.
+/// The table as downstream operators see it, without the buffered changes.
 struct HeldBack<K, V> {
     above: Rc<dyn Upstream<K, V>>,
     buffer: Buffer,

@@ -1,4 +1,4 @@
-//! Joins of two tables by their keys. The result is a table: a row changes when one of its two does.
+//! Primary-key joins of two tables. The result is a table whose rows change when either input row does.
 
 use crate::datum::{Codec, Datum, Key, Value};
 use crate::fault::Fault;
@@ -25,7 +25,7 @@ const BOTH: &str = "an inner join has both rows";
 const LEFT: &str = "a left join has the left row";
 
 impl<K: Key, A: Datum> KTable<K, A> {
-    /// Rows that both tables have, joined.
+    /// Joins the rows whose keys are in both tables.
     #[must_use]
     pub fn join<B: Datum, R: Value>(
         &self,
@@ -36,7 +36,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         self.join_by_key(other, Kind::Inner, Arc::new(join))
     }
 
-    /// The rows of this table, joined with those of the other where there are any.
+    /// Joins each row of this table with the matching row of `other`, if any.
     #[must_use]
     pub fn left_join<B: Datum, R: Value>(
         &self,
@@ -47,7 +47,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         self.join_by_key(other, Kind::Left, Arc::new(join))
     }
 
-    /// Rows that one of the tables has, joined with those of the other where there are any.
+    /// Joins each row of either table with the matching row of the other, if any.
     #[must_use]
     pub fn outer_join<B: Datum, R: Value>(
         &self,
@@ -170,15 +170,15 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> Upstream<K, R> for Joined<K, A, B, R>
     }
 }
 
-/// Takes the changes of one of the tables.
+/// One side of the join, which processes the changes of one table.
 struct Side<K, M, O, R> {
     other: Arc<dyn View<K, O>>,
     join: Joiner<M, O, R>,
-    /// There is no result without the other row.
+    /// Whether a result requires a row in the other table.
     needs_other: bool,
-    /// The other row has a result also without mine.
+    /// Whether the other table's row produces a result without a row on this side.
     stays_alone: bool,
-    /// Late updates of a versioned table change nothing here.
+    /// Whether to ignore out-of-order updates of a versioned table.
     only_latest: bool,
     tells_old: bool,
     next: NextChange<K, R>,
@@ -192,7 +192,7 @@ impl<K: 'static, M, O, R: 'static> OnChange<K, M> for Side<K, M, O, R> {
         }
         let row = self.other.get(context, change.key)?;
         let other = row.as_ref().map(|(value, _)| value);
-        // Deletions of what is gone already are told again, as Kafka Streams tells them.
+        // As in Kafka Streams, deleting an already deleted result emits another tombstone.
         if other.is_none() && (self.needs_other || change.new.is_none() && change.old.is_none()) {
             return Ok(());
         }
@@ -204,7 +204,7 @@ impl<K: 'static, M, O, R: 'static> OnChange<K, M> for Side<K, M, O, R> {
     }
 }
 
-/// The joined rows, made when they are asked for.
+/// A view that computes joined rows on lookup.
 struct JoinedView<K, A, B, R> {
     left: Arc<dyn View<K, A>>,
     right: Arc<dyn View<K, B>>,

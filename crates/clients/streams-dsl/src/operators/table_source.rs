@@ -1,4 +1,4 @@
-//! A table made from events: each event is the new row of its key.
+//! A table built from events: each event replaces the row for its key.
 
 use crate::datum::{Datum, Key, Value};
 use crate::operators::ktable::Upstream;
@@ -9,7 +9,7 @@ use crate::runtime::state::{KeyValueState, VersionedState, View};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// The rows of such a table.
+/// The store of a source table.
 pub(crate) enum Keeps<K, V> {
     Rows(KeyValueState<K, V>),
     Versions(VersionedState<K, V>),
@@ -24,7 +24,7 @@ impl<K, V> Clone for Keeps<K, V> {
     }
 }
 
-/// Such a table while the topology is built. It has a store only if an operator below looks into it.
+/// A source table at build time. It is materialized only if a downstream operator reads it.
 pub(crate) struct SourceTable<K, V> {
     keeps: Keeps<K, V>,
     is_stored: Cell<bool>,
@@ -47,7 +47,7 @@ impl<K: Key, V: Datum> SourceTable<K, V> {
         }
     }
 
-    /// Writes the node that takes events of type `E`.
+    /// Writes the node that processes events of type `E`.
     pub(crate) fn write<E: Value<Some = V>>(&self, writer: &mut Writer<'_>, name: &str, parents: &[String]) {
         let (keeps, tells_old) = (self.is_stored.get().then(|| self.keeps.clone()), self.tells_old.get());
         let stores: Vec<usize> = self.is_stored.get().then(|| self.store()).into_iter().collect();
@@ -98,7 +98,7 @@ impl<K: Key, V: Datum, E: Value<Some = V>> OnRecord<K, E> for Keeper<K, V> {
             Some(Keeps::Rows(rows)) => {
                 let row = rows.key(key);
                 let old = if self.tells_old { rows.row(context, &row)? } else { None };
-                // A late update replaces a newer row, as in Kafka Streams.
+                // An out-of-order update replaces a newer row, as in Kafka Streams.
                 rows.set(context, &row, new, timestamp);
                 let old = old.as_ref().map(|(old, _)| old);
                 let change = Change { key, new, old, latest: true, timestamp, headers };

@@ -1,4 +1,4 @@
-//! Events by key and time: what is counted or aggregated of them in windows.
+//! Windowed aggregations.
 
 pub(crate) mod session;
 pub(crate) mod sliding;
@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use types::Timestamp;
 
-/// Windows of a fixed length.
+/// Fixed-size windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Windows {
     /// Tumbling or hopping.
@@ -48,14 +48,14 @@ impl From<SlidingWindows> for Windows {
     }
 }
 
-/// Events by key and window, to be counted or aggregated.
+/// A stream grouped by key and window, ready to be aggregated.
 pub struct TimeWindowedKStream<K, V> {
     group: KGroupedStream<K, V>,
     windows: Windows,
     emit: EmitStrategy,
 }
 
-/// Events by key and session, to be counted or aggregated.
+/// A stream grouped by key and session, ready to be aggregated.
 pub struct SessionWindowedKStream<K, V> {
     group: KGroupedStream<K, V>,
     windows: SessionWindows,
@@ -63,13 +63,13 @@ pub struct SessionWindowedKStream<K, V> {
 }
 
 impl<K: Key, V: Value> KGroupedStream<K, V> {
-    /// Cuts the events into windows of a fixed length.
+    /// Groups the events into fixed-size windows.
     #[must_use]
     pub fn windowed_by(&self, windows: impl Into<Windows>) -> TimeWindowedKStream<K, V> {
         TimeWindowedKStream { group: self.clone(), windows: windows.into(), emit: EmitStrategy::OnWindowUpdate }
     }
 
-    /// Cuts the events into sessions, which end with a gap.
+    /// Groups the events into sessions separated by an inactivity gap.
     #[must_use]
     pub fn windowed_by_session(&self, windows: SessionWindows) -> SessionWindowedKStream<K, V> {
         SessionWindowedKStream { group: self.clone(), windows, emit: EmitStrategy::OnWindowUpdate }
@@ -77,13 +77,13 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 }
 
 impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
-    /// Says when results are told.
+    /// Sets when results are emitted.
     #[must_use]
     pub fn emit_strategy(self, emit: EmitStrategy) -> TimeWindowedKStream<K, V> {
         TimeWindowedKStream { emit, ..self }
     }
 
-    /// How many events each key has in each window. A null value counts, except in sliding windows.
+    /// Counts the events of each key and window. Null values are counted, except in sliding windows.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<Windowed<K>, i64> {
         let (store, mut graph) = (store.into(), self.group.stream.graph.borrow_mut());
@@ -95,7 +95,7 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         self.keep("KSTREAM-AGGREGATE-", &name, Fold::count())
     }
 
-    /// The values of each key and window, put together two by two.
+    /// Combines the values of each key and window with `reduce`.
     #[must_use]
     pub fn reduce(
         &self,
@@ -106,7 +106,7 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         self.keep("KSTREAM-REDUCE-", &name, Fold::reduce(reduce))
     }
 
-    /// An aggregate of the values of each key and window.
+    /// Aggregates the values of each key and window.
     #[must_use]
     pub fn aggregate<A: Datum, R: Value<Some = A>>(
         &self,
@@ -124,13 +124,13 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
 }
 
 impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
-    /// Says when results are told.
+    /// Sets when results are emitted.
     #[must_use]
     pub fn emit_strategy(self, emit: EmitStrategy) -> SessionWindowedKStream<K, V> {
         SessionWindowedKStream { emit, ..self }
     }
 
-    /// How many events each key has in each session. A null value counts.
+    /// Counts the events of each key and session, including null values.
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<Windowed<K>, i64> {
         let name = store.into().name_of_count(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
@@ -138,7 +138,7 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         self.keep("KSTREAM-AGGREGATE-", &name, Fold::count(), Arc::new(add))
     }
 
-    /// The values of each key and session, put together two by two.
+    /// Combines the values of each key and session with `reduce`.
     #[must_use]
     pub fn reduce(
         &self,
@@ -158,7 +158,8 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         self.keep("KSTREAM-REDUCE-", &name, fold, Arc::new(merge))
     }
 
-    /// An aggregate of the values of each key and session. `merge` makes one of two when a record joins their sessions.
+    /// Aggregates the values of each key and session. `join` merges two aggregates when a record connects their
+    /// sessions.
     #[must_use]
     pub fn aggregate<A: Datum, R: Value<Some = A>, S: Value<Some = A>>(
         &self,
@@ -201,7 +202,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
     }
 }
 
-/// How events are cut into windows.
+/// The window definition.
 pub(crate) enum Cut<K, A> {
     Fixed(Windows),
     Sessions(SessionWindows, Merge<K, A>),
@@ -216,7 +217,7 @@ impl<K, A> Clone for Cut<K, A> {
     }
 }
 
-/// Aggregates by key and window, to which one or more streams are put.
+/// A table of aggregates by key and window, fed by one or more streams.
 pub(crate) struct WindowTable<K, A> {
     cut: Cut<K, A>,
     emit: EmitStrategy,
@@ -250,7 +251,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         WindowTable { cut, emit, grace_ms, keys, rows, table }
     }
 
-    /// Adds an operator that puts the events from `above` to their windows.
+    /// Adds an operator that aggregates the events from `above` into their windows.
     pub(crate) fn put<V: Value>(&self, graph: &mut Graph, above: usize, name: &str, fold: Fold<K, V, A>) -> usize {
         let traits = Traits { versioned: Some(false), grace_ms: Some(self.grace_ms), ..Traits::default() };
         let (now, told) = (graph.clock(), graph.clock());
@@ -271,7 +272,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
         })
     }
 
-    /// The table as those below the operator see it.
+    /// Returns the table that downstream operators see.
     pub(crate) fn below(
         &self,
         graph: &Rc<RefCell<Graph>>,
@@ -295,9 +296,9 @@ pub(crate) struct Parts<K, V, A> {
     pub(crate) keys: Codec<K>,
     pub(crate) fold: Fold<K, V, A>,
     pub(crate) emit: EmitStrategy,
-    /// The greatest time of an event.
+    /// Clock that tracks the highest event timestamp.
     pub(crate) now: usize,
-    /// The time until which closed windows were told of, where they are told of once.
+    /// Clock that tracks the time up to which closed windows have been emitted (emit-on-close only).
     pub(crate) told: usize,
     pub(crate) tells_old: bool,
 }
@@ -309,14 +310,15 @@ impl<K, V, A> Clone for Parts<K, V, A> {
     }
 }
 
-/// After the start of a window stands a number in Kafka's form, which is 0 where windows are not repeated.
+/// The sequence number that follows the window start in Kafka Streams' key format. It is 0 in stores without
+/// duplicates.
 pub(crate) const NUMBER: &[u8] = &[0; 4];
 
 /// A window being updated.
 pub(crate) struct Update<A> {
     pub(crate) start: i64,
     pub(crate) end: i64,
-    /// The aggregate before, with its time.
+    /// The previous aggregate and its timestamp.
     pub(crate) was: Option<(A, Timestamp)>,
 }
 
@@ -327,7 +329,7 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
         bytes
     }
 
-    /// Puts an event to a window, and tells of it unless that waits for the end.
+    /// Adds an event to a window and emits the result, unless results are emitted on close.
     pub(crate) fn update(
         &self,
         context: &mut Context<'_>,
@@ -359,7 +361,7 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
         self.set(context, (key, start, NUMBER), value, at);
     }
 
-    /// Sets or deletes a row; `at` is the time of the changelog's record.
+    /// Sets or deletes a row. `at` is the timestamp of the changelog record.
     pub(crate) fn set(
         &self,
         context: &mut Context<'_>,
@@ -373,7 +375,7 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
         }
     }
 
-    /// Tells of a change of a row, unless that waits for the end of the window.
+    /// Emits a row change, unless results are emitted on close.
     pub(crate) fn tell(
         &self,
         context: &mut Context<'_>,
@@ -388,9 +390,9 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
         next.tell(context, self.rows.store, || self.rows.row(key, time, rest), logged_at, change)
     }
 
-    /// Tells once of the windows that start from `first` to `last`, now that they are closed.
+    /// Emits the final results of the closed windows that start between `first` and `last`.
     ///
-    /// Their results carry no headers: those of the event that closed them are none of theirs.
+    /// The results have no headers: they do not inherit those of the event that closed them.
     pub(crate) fn tell_closed(
         &self,
         context: &mut Context<'_>,
@@ -416,7 +418,7 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
 struct WindowView<K, A> {
     rows: Segments,
     keys: Codec<K>,
-    /// Rows of sessions lie at their ends, and have no time of their own beside that.
+    /// Whether the rows are sessions, which are indexed by end time and store no separate timestamp.
     has_sessions: bool,
     values: PhantomData<fn() -> A>,
 }

@@ -1,7 +1,6 @@
-//! The record cache: a task that has one tells of a changed row when it commits, once, however often the row has
-//! changed.
+//! Record cache: a task with a cache emits each changed row once per commit, no matter how often it changed.
 //!
-//! So the operators below get fewer changes, and the changelog fewer records.
+//! This reduces both the changes sent downstream and the records in the changelog.
 
 use crate::datum::{Datum, Key};
 use crate::record::{Change, Headers};
@@ -13,11 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::Timestamp;
 
-/// Changes that wait.
+/// Row changes waiting to be flushed.
 #[derive(Default)]
 pub(crate) struct Cache {
     stores: BTreeMap<usize, OfStore>,
-    /// Counts the changes, so that they are told in the order in which they came.
+    /// Sequence counter, used to emit changes in arrival order.
     number: u64,
 }
 
@@ -37,25 +36,25 @@ impl OfStore {
 }
 
 struct Waiting {
-    /// The row was there before its first change.
+    /// Whether the row existed before its first cached change.
     was_there: bool,
     number: u64,
-    /// A [`Pending`] of the row's types, once the operator has told of the change.
+    /// A [`Pending`] with the row's types, set once the operator has emitted the change.
     change: Option<Box<dyn Tell>>,
 }
 
-/// A change that waits, without its types.
+/// A type-erased cached change.
 trait Tell: Any + Send {
     fn tell(&self, context: &mut Context<'_>) -> Outcome;
     fn is_deletion(&self) -> bool;
-    /// The time of the changelog's record.
+    /// Returns the timestamp of the changelog record.
     fn logged_at(&self) -> Timestamp;
 }
 
 struct Pending<K, V> {
     key: K,
     new: Option<V>,
-    /// The row as it was told last.
+    /// The value that was last emitted for the row.
     old: Option<V>,
     timestamp: Timestamp,
     logged_at: Timestamp,
@@ -90,7 +89,7 @@ impl Cache {
         self.stores.clear();
     }
 
-    /// Notes that a row is about to change. `is_there` is only asked at the row's first change.
+    /// Records that a row is about to change. `is_there` is called only for the row's first change.
     pub(crate) fn note(&mut self, store: usize, row: &[u8], is_there: impl FnOnce() -> bool) {
         let OfStore { indexes, waiting } = self.stores.entry(store).or_default();
         if indexes.get(row).is_none() {
@@ -100,14 +99,13 @@ impl Cache {
     }
 }
 
-/// Tells of all changes that wait, and of those that follow from them: store by store, and within a store in the order
-/// in which they came.
+/// Flushes all cached changes and those they cause, store by store, and in arrival order within a store.
 pub(crate) fn tell_all(context: &mut Context<'_>) -> Outcome {
     while let Some((store, of_store)) = context.cache.as_mut().and_then(|cache| cache.stores.pop_first()) {
         let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.waiting).collect();
         changes.sort_by_key(|(_, waiting)| waiting.number);
         for (row, Waiting { was_there, change, .. }) in changes {
-            // No one has heard of a row that came and went.
+            // Skip a row that was created and deleted again, since nothing downstream has seen it.
             let Some(change) = change.filter(|change| was_there || !change.is_deletion()) else { continue };
             let stored = context.rows(store).get(row).map(std::borrow::Cow::into_owned);
             let spec = &context.specs[store];
@@ -120,8 +118,8 @@ pub(crate) fn tell_all(context: &mut Context<'_>) -> Outcome {
 }
 
 impl<K: Key, V: Datum> NextChange<K, V> {
-    /// Tells of a change of a stored row: now, or when the task commits if it has a cache. `logged_at` is the time of
-    /// the changelog's record.
+    /// Emits a change of a stored row immediately, or at commit if the task has a cache. `logged_at` is the timestamp
+    /// of the changelog record.
     pub(crate) fn tell(
         self: &Arc<Self>,
         context: &mut Context<'_>,
@@ -138,7 +136,7 @@ impl<K: Key, V: Datum> NextChange<K, V> {
         let told = waiting.change.take().map(|before| before as Box<dyn Any>);
         let old = match told.map(|before| before.downcast::<Pending<K, V>>()) {
             Some(Ok(before)) => before.old,
-            // The processors below were never told of a row that was not there, nor of the aggregate of no value.
+            // A new row has no old value: downstream operators never saw the row or its initial aggregate.
             _ => change.old.filter(|_| waiting.was_there).cloned(),
         };
         let Change { key, new, timestamp, headers, .. } = change;

@@ -3,34 +3,34 @@
 use crate::runtime::graph::StoreSpec;
 use crate::runtime::state::{Segments, parts};
 
-/// How a store's rows follow from its changelog.
+/// How a store's rows are derived from its changelog records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Form {
-    /// The value after the record's time.
+    /// The row is the record's timestamp followed by its value.
     Timed,
-    /// As it stands there.
+    /// The row is the record's value.
     Plain,
-    /// A version at the record's time.
+    /// The row is a version at the record's timestamp.
     Versions {
         seen: usize,
     },
     Segments(Segments, InChangelog),
-    /// Changes that are held back.
+    /// The rows are a suppression buffer.
     HeldBack,
 }
 
-/// The numbers after a key in a changelog, and how the value is kept.
+/// The suffix of a windowed changelog key, and how the value is stored.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum InChangelog {
-    /// Start and a number that is 0. The value is kept after the record's time.
+    /// Window start and a sequence number of 0. The stored value is prefixed with the record's timestamp.
     Windows,
-    /// End and start.
+    /// Session end and start.
     Sessions,
-    /// Time and number; the clock has the last number.
+    /// Timestamp and sequence number. The `number` clock holds the last sequence number.
     Events { number: usize },
 }
 
-/// A row as it stands in the changelog, where it is that of a table.
+/// Converts a table's stored row to its changelog key and value.
 pub(crate) fn logged<'r>(spec: &StoreSpec, row: &[u8], value: Option<&'r [u8]>) -> (Vec<u8>, Option<&'r [u8]>) {
     let after_time = |value: &'r [u8]| &value[8..];
     match spec.form {

@@ -1,7 +1,7 @@
-//! A task at work: what operators reach while a record goes through them, and how they hand it on.
+//! Processing context: the task state that operators access, and record forwarding.
 //!
-//! An operator is taken out of its place while it works, so it can hand records on to those below while it changes
-//! itself. A topology has no cycles, so none is reached twice at once.
+//! An operator is taken out of its slot while it runs, so it can forward records downstream while mutating itself. A
+//! topology has no cycles, so no operator is reentered.
 
 use crate::fault::Fault;
 use crate::held::Held;
@@ -19,31 +19,32 @@ use types::{Offset, PartitionId, Timestamp};
 
 pub(crate) type Outcome = Result<(), Fault>;
 
-/// The state of a task, lent out while it works.
+/// A task's state, borrowed while it processes a record.
 pub(crate) struct Context<'t> {
     pub(crate) slots: &'t mut [Option<Slot>],
-    /// By the number of the store; only those of this sub-topology are there.
+    /// Stores by index. Only those of this subtopology are present.
     pub(crate) stores: &'t mut [Option<Rows>],
     /// The stores of global tables, which all tasks share.
     pub(crate) globals: &'t [Option<Rows>],
-    /// Times that operators remember. They stand here and not in the operators, so that an abort brings them back.
+    /// Timestamps that operators track. They are kept here rather than in the operators so that an abort can roll them
+    /// back.
     pub(crate) clocks: &'t mut [i64],
     pub(crate) output: &'t mut Output,
-    /// Where changes of rows wait, if they do.
+    /// The record cache, if enabled.
     pub(crate) cache: Option<&'t mut Cache>,
     pub(crate) specs: &'t [StoreSpec],
     pub(crate) dropped: &'t mut u64,
     pub(crate) partition: PartitionId,
     pub(crate) wall: Timestamp,
-    /// Where the record came from that is being worked on.
+    /// The origin of the current record.
     pub(crate) origin: Origin,
     pub(crate) topics: &'t [Arc<str>],
 }
 
-/// The place of a record.
+/// The source topic and offset of a record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
-    /// `None` in a scheduled call.
+    /// The topic index, or `None` during a punctuation.
     pub(crate) topic: Option<usize>,
     pub(crate) offset: Offset,
 }
@@ -57,7 +58,7 @@ impl Context<'_> {
         self.stores[store].as_mut().expect("a task has the stores that its operators are connected to")
     }
 
-    /// Sets or deletes a row of which [`NextChange::tell`] tells.
+    /// Sets or deletes a row whose change is then emitted with [`NextChange::tell`].
     pub(crate) fn set(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
         let rows = self.stores[store].as_mut().expect("a task has the stores that its operators are connected to");
         if let Some(cache) = &mut self.cache {
@@ -66,12 +67,12 @@ impl Context<'_> {
         rows.put(row, parts);
     }
 
-    /// The topic of the record that is being worked on.
+    /// Returns the topic of the current record.
     pub(crate) fn topic(&self) -> &str {
         self.origin.topic.map_or("", |topic| &self.topics[topic])
     }
 
-    /// Works on a record that was held back, at the place where it came from.
+    /// Runs `work` for a buffered record with its original topic and offset as the origin.
     pub(crate) fn resume(&mut self, held: &Held, work: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
         let topic = self.topics.iter().position(|topic| **topic == *held.topic);
         let origin = std::mem::replace(&mut self.origin, Origin { topic, offset: held.offset });
@@ -80,18 +81,18 @@ impl Context<'_> {
         outcome
     }
 
-    /// Moves a clock on; it never goes back.
+    /// Advances a clock, never backwards, and returns its new value.
     pub(crate) fn advance(&mut self, clock: usize, to: Timestamp) -> i64 {
         self.clocks[clock] = self.clocks[clock].max(to.0);
         self.clocks[clock]
     }
 
-    /// Counts a record that goes no further: without a key where one is needed, or too late.
+    /// Counts a record that was dropped because it was late or lacked a required key.
     pub(crate) fn drop_record(&mut self) {
         *self.dropped += 1;
     }
 
-    /// A change of a store goes to the partition of its changelog that has the number of this task.
+    /// Returns the envelope for a changelog record, which goes to the partition with this task's number.
     pub(crate) fn change<'a>(&self, topic: usize, timestamp: Timestamp, headers: &'a Headers) -> Envelope<'a> {
         Envelope { topic, partition: Some(self.partition), timestamp, headers }
     }
@@ -111,22 +112,22 @@ impl Context<'_> {
     }
 }
 
-/// An operator that takes events.
+/// An operator that processes events.
 pub(crate) trait OnRecord<K, V>: Send {
     fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome;
 
-    /// Called when a time has come that it scheduled.
+    /// Called when a scheduled punctuation is due.
     fn punctuate(&mut self, _context: &mut Context<'_>, _punctuation: Punctuation) -> Outcome {
         Ok(())
     }
 }
 
-/// An operator that takes changes of a table.
+/// An operator that processes table changes.
 pub(crate) trait OnChange<K, V>: Send {
     fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> Outcome;
 }
 
-/// An operator in its place, without its types.
+/// A type-erased operator.
 pub(crate) struct Slot {
     operator: Box<dyn Any + Send>,
     punctuate: fn(&mut dyn Any, &mut Context<'_>, Punctuation) -> Outcome,
@@ -154,7 +155,7 @@ impl Slot {
 }
 
 impl Context<'_> {
-    /// Lets an operator work, away from its place.
+    /// Takes an operator out of its slot, runs `work`, and puts it back.
     fn with(&mut self, slot: usize, work: impl FnOnce(&mut Slot, &mut Self) -> Outcome) -> Outcome {
         let mut taken = self.slots[slot].take().expect(ACYCLIC);
         let outcome = work(&mut taken, self);
@@ -167,7 +168,7 @@ impl Context<'_> {
     }
 }
 
-/// The operators below one that gives events.
+/// The downstream operators of an operator that emits events.
 pub(crate) struct Next<K, V> {
     slots: Box<[usize]>,
     types: PhantomData<fn(K, V)>,
@@ -182,7 +183,7 @@ impl<K: 'static, V: 'static> Next<K, V> {
         (0..self.slots.len()).try_for_each(|child| self.forward_to(child, context, record))
     }
 
-    /// Gives the record to one of the operators below.
+    /// Forwards the record to one downstream operator.
     pub(crate) fn forward_to(&self, child: usize, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
         context.with(self.slots[child], |slot, context| {
             slot.operator.downcast_mut::<Events<K, V>>().expect(TYPED).take(context, record)
@@ -190,7 +191,7 @@ impl<K: 'static, V: 'static> Next<K, V> {
     }
 }
 
-/// The operators below one that gives changes of a table.
+/// The downstream operators of an operator that emits table changes.
 pub(crate) struct NextChange<K, V> {
     slots: Box<[usize]>,
     types: PhantomData<fn(K, V)>,
@@ -224,33 +225,33 @@ impl<K, V, F: FnMut(&mut Context<'_>, Change<'_, K, V>) -> Outcome + Send> OnCha
     }
 }
 
-/// An operator that is a function of each event.
+/// Creates an operator that calls `take` for each event.
 pub(crate) fn each_record<K: 'static, V: 'static>(
     take: impl FnMut(&mut Context<'_>, Record<'_, K, V>) -> Outcome + Send + 'static,
 ) -> Slot {
     Slot::on_record(Each(take))
 }
 
-/// An operator that is a function of each change.
+/// Creates an operator that calls `take` for each change.
 pub(crate) fn each_change<K: 'static, V: 'static>(
     take: impl FnMut(&mut Context<'_>, Change<'_, K, V>) -> Outcome + Send + 'static,
 ) -> Slot {
     Slot::on_change(Each(take))
 }
 
-/// The clock that has the greatest timestamp that a task has taken in.
+/// Index of the stream-time clock: the highest timestamp that a task has processed.
 pub(crate) const STREAM_TIME: usize = 0;
 
-/// A scheduled call.
+/// A scheduled call to a processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Punctuation {
-    /// The time that the schedule follows.
+    /// The type of time that triggered the call.
     pub by: PunctuationType,
-    /// That time now.
+    /// The current stream time or wall-clock time.
     pub time: Timestamp,
 }
 
-/// An interval at which a processor wants to be called.
+/// A processor's punctuation interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Schedule {
     pub(crate) by: PunctuationType,
@@ -258,18 +259,18 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Every so often; intervals that were missed are called for once.
+    /// Creates a schedule that fires every `interval`. Several missed intervals result in a single call.
     #[must_use]
     pub fn every(interval: Duration, by: PunctuationType) -> Schedule {
         Schedule { by, every_ms: millis(interval).max(1) }
     }
 }
 
-/// Which time a schedule follows.
+/// The type of time that drives a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PunctuationType {
-    /// The greatest timestamp that the task has seen. It stands still when no records come.
+    /// The highest timestamp that the task has seen. It does not advance without records.
     StreamTime,
-    /// The clock on the wall.
+    /// The system's wall-clock time.
     WallClockTime,
 }

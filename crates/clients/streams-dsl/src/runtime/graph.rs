@@ -1,10 +1,9 @@
-//! A topology that is being built: operators with their names, as Kafka Streams numbers them, and the order in which
-//! they are made.
+//! The operator graph of a topology being built, with names and creation order matching Kafka Streams.
 //!
-//! Kafka Streams builds twice, and so does this. The first pass is the calls of the user, which take numbers for names.
-//! The second one, [`Graph::write`], runs when all calls were made: only then is it known which tables need a store and
-//! which have to tell old rows. The order of the second pass decides in which order an operator's children get a
-//! record, and how sub-topologies are numbered.
+//! As in Kafka Streams, building takes two passes. The first consists of the user's DSL calls, which consume name
+//! indexes. The second, [`Graph::write`], runs after all calls, because only then is it known which tables need a store
+//! and which must emit old values. Its order determines the order in which an operator's children receive a record, and
+//! how subtopologies are numbered.
 
 use crate::runtime::changelog_form::Form;
 use crate::runtime::context::{Schedule, Slot};
@@ -13,12 +12,12 @@ use regex::Regex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// A topology that cannot run, with the cause and the fix.
+/// An invalid topology. The message gives the cause and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(pub String);
 
-/// An operator as the user's calls made it. It becomes one or more [`Node`]s.
+/// A logical operator created by a DSL call. It becomes one or more [`Node`]s.
 pub(crate) struct Operator {
     pub(crate) name: String,
     parents: Vec<usize>,
@@ -30,16 +29,16 @@ pub(crate) struct Operator {
 
 type Write = Box<dyn FnOnce(&mut Writer<'_>)>;
 
-/// The properties of an operator that others ask for.
+/// Properties of an operator that other operators depend on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Traits {
-    /// The topic of a stream's source. Two sources of one topic become one.
+    /// The topic of a stream source. Sources of the same topic are merged.
     pub(crate) source_topic: Option<String>,
-    /// A left or outer join of a stream: records without a key have to reach it.
+    /// Set for a left or outer stream join, which must receive records with null keys.
     pub(crate) keeps_null_keys: bool,
-    /// Whether the rows are those of a versioned store; `None` takes it from the parents.
+    /// Whether the rows come from a versioned store. `None` inherits this from the parents.
     pub(crate) versioned: Option<bool>,
-    /// How long after its end a window takes late records, in milliseconds.
+    /// The window's grace period in milliseconds.
     pub(crate) grace_ms: Option<i64>,
 }
 
@@ -48,27 +47,27 @@ pub(crate) struct Traits {
 pub(crate) struct StoreSpec {
     pub(crate) name: String,
     pub(crate) kind: StoreKind,
-    /// The topic that has every change of it, by [`Graph::topic`].
+    /// The changelog topic's index, from [`Graph::topic`].
     pub(crate) changelog: usize,
     pub(crate) form: Form,
 }
 
-/// How a store's changelog is to be made.
+/// The kind of a store, which determines its changelog topic's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreKind {
     /// Rows by key: `cleanup.policy=compact`.
     KeyValue,
-    /// Rows by key with their past versions: compacted, and nothing of the last so many milliseconds.
+    /// Rows by key with their past versions: compacted, except for the most recent `history_ms`.
     Versioned {
         /// `min.compaction.lag.ms`.
         history_ms: i64,
     },
     /// Windows or sessions: `cleanup.policy=compact,delete`.
     Windowed {
-        /// `retention.ms`, without the day that Kafka Streams adds.
+        /// `retention.ms`, excluding the extra day that Kafka Streams adds.
         retention_ms: i64,
     },
-    /// Changes that are held back, and written when the task commits.
+    /// A suppression buffer, whose changelog is written when the task commits.
     Suppressed,
 }
 
@@ -76,7 +75,7 @@ pub enum StoreKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Topic {
     pub(crate) name: String,
-    /// Made for this application: its name begins with the application's id.
+    /// Whether this is an internal topic, whose name is prefixed with the application ID.
     pub(crate) internal: bool,
 }
 
@@ -86,19 +85,19 @@ pub(crate) struct Graph {
     pub(crate) operators: Vec<Operator>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Topic>,
-    /// The patterns that are read, each by the place in `topics` that stands for all topics that match it.
+    /// The source patterns, keyed by the index in `topics` that represents all matching topics.
     pub(crate) patterns: BTreeMap<usize, Regex>,
-    /// By the name of the topic or the pattern, as it was given.
+    /// Timestamp extractors by topic name or pattern, as the user gave it.
     pub(crate) extractors: BTreeMap<String, Extractor>,
-    /// How many clocks the operators keep.
+    /// The number of clocks that the operators use.
     pub(crate) clocks: usize,
-    /// Names of sources whose topics need the same number of partitions.
+    /// Sets of source nodes whose topics must be co-partitioned.
     pub(crate) copartitioned: Vec<BTreeSet<String>>,
-    /// The first fault; those after it often follow from it.
+    /// The first error. Later errors are often caused by it.
     invalid: Option<Invalid>,
 }
 
-/// The operator above all sources.
+/// The root operator, which is the parent of all sources.
 pub(crate) const ROOT: usize = 0;
 
 impl Graph {
@@ -129,18 +128,18 @@ impl Graph {
         self.invalid.get_or_insert(Invalid(why));
     }
 
-    /// The next number after `prefix`.
+    /// Generates a name from `prefix` and the next name index.
     pub(crate) fn number(&mut self, prefix: &str) -> String {
         self.numbers += 1;
         format!("{prefix}{:010}", self.numbers - 1)
     }
 
-    /// The given name, or the next number after `prefix`, which is taken either way.
+    /// Returns the given name, or generates one from `prefix`. Consumes a name index either way.
     pub(crate) fn name(&mut self, given: Option<&str>, prefix: &str) -> String {
         self.suffixed(given, "", prefix)
     }
 
-    /// The given name with `suffix`, or the next number after `prefix`, which is taken either way.
+    /// Returns the given name plus `suffix`, or generates one from `prefix`. Consumes a name index either way.
     pub(crate) fn suffixed(&mut self, given: Option<&str>, suffix: &str, prefix: &str) -> String {
         let numbered = self.number(prefix);
         given.map_or(numbered, |name| format!("{name}{suffix}"))
@@ -165,7 +164,7 @@ impl Graph {
         self.clocks - 1
     }
 
-    /// Adds an operator below `parents`. `write` makes its nodes once all calls were made.
+    /// Adds an operator downstream of `parents`. `write` creates its nodes in the second pass.
     pub(crate) fn add(
         &mut self,
         parents: &[usize],
@@ -188,7 +187,7 @@ impl Graph {
         id
     }
 
-    /// Puts `child` below `parent`, too. Each link makes the child come later.
+    /// Adds `parent` as another parent of `child`. Each link moves the child later in the build order.
     pub(crate) fn link(&mut self, parent: usize, child: usize) {
         self.attach(parent, child);
         self.operators[child].priority = self.priorities;
@@ -202,7 +201,7 @@ impl Graph {
         }
     }
 
-    /// Several sources of one topic are one: the first takes the children of the others.
+    /// Merges sources of the same topic: the first adopts the children of the others.
     fn merge_sources(&mut self) {
         let mut first = BTreeMap::new();
         for source in self.operators[ROOT].children.clone() {
@@ -219,7 +218,7 @@ impl Graph {
         }
     }
 
-    /// Whether a left or outer join of a stream stands anywhere below.
+    /// Returns whether there is a left or outer stream join anywhere downstream.
     fn keeps_null_keys(&self, above: usize) -> bool {
         let mut todo = self.operators[above].children.clone();
         let mut seen = BTreeSet::new();
@@ -234,7 +233,7 @@ impl Graph {
         false
     }
 
-    /// Whether the rows that `id` tells of are those of a versioned store.
+    /// Returns whether the rows that `id` emits come from a versioned store.
     fn is_versioned(&self, id: usize) -> bool {
         let operator = &self.operators[id];
         operator.traits.versioned.unwrap_or_else(|| {
@@ -244,7 +243,7 @@ impl Graph {
         })
     }
 
-    /// How long after its end a window above `id` takes late records; `None` where no window stands above.
+    /// Returns the grace period of the windows upstream of `id`, or `None` if it is not windowed.
     pub(crate) fn grace_ms(&self, id: usize) -> Option<i64> {
         let operator = &self.operators[id];
         if operator.traits.grace_ms.is_some() {
@@ -254,7 +253,7 @@ impl Graph {
         above?.into_iter().max()
     }
 
-    /// The second pass: every operator after all of its parents, and otherwise in the order of the calls.
+    /// Runs the second pass, writing each operator after all its parents and otherwise in call order.
     pub(crate) fn write(&mut self) -> Result<(Vec<Node>, Vec<Scheduled>), Invalid> {
         self.merge_sources();
         let mut writes: Vec<Option<Write>> = self.operators.iter_mut().map(|operator| operator.write.take()).collect();
@@ -300,7 +299,7 @@ pub(crate) enum Role {
     GlobalSource {
         topic: usize,
     },
-    /// Keeps the rows of a global table.
+    /// Stores the rows of a global table.
     GlobalTable,
     Processor(Make),
     Sink {
@@ -309,21 +308,21 @@ pub(crate) enum Role {
     },
 }
 
-/// A node that wants to be called without a record.
+/// A node with a punctuation schedule.
 pub(crate) struct Scheduled {
     pub(crate) node: usize,
     pub(crate) schedule: Schedule,
-    /// When that is next.
+    /// Clock that holds the next punctuation time.
     pub(crate) next: usize,
 }
 
-/// Makes a source for a task, given the numbers of its children.
+/// Creates a source for a task, given the indexes of its children.
 pub(crate) type MakeSource = Box<dyn Fn(&[usize]) -> Box<dyn Source> + Send + Sync>;
 
-/// Makes a processor for a task, given the numbers of its children.
+/// Creates a processor for a task, given the indexes of its children.
 pub(crate) type Make = Box<dyn Fn(&[usize]) -> Slot + Send + Sync>;
 
-/// Takes down the nodes of the operators, in order.
+/// Collects the operators' nodes in order.
 pub(crate) struct Writer<'g> {
     graph: &'g Graph,
     nodes: Vec<Node>,
@@ -334,18 +333,18 @@ pub(crate) struct Writer<'g> {
 }
 
 impl Writer<'_> {
-    /// The names of the nodes above this operator.
+    /// Returns the names of this operator's parent nodes.
     pub(crate) fn parents(&self) -> Vec<String> {
         let operators = &self.graph.operators;
         operators[self.operator].parents.iter().map(|&parent| operators[parent].name.clone()).collect()
     }
 
-    /// Whether records without a key have to pass this operator.
+    /// Returns whether this operator must forward records with null keys.
     pub(crate) fn keeps_null_keys(&self) -> bool {
         self.graph.keeps_null_keys(self.operator)
     }
 
-    /// Whether the parent of this name tells of the rows of a versioned store.
+    /// Returns whether the named parent emits rows from a versioned store.
     pub(crate) fn is_versioned(&self, parent: &str) -> bool {
         let operators = &self.graph.operators;
         let named = operators[self.operator].parents.iter().find(|&&id| operators[id].name == parent);
@@ -357,7 +356,7 @@ impl Writer<'_> {
         self.node(name, &[], &[], Role::Source { topic, make });
     }
 
-    /// A global table: the node that reads it, and the one that keeps it.
+    /// Writes the source and store nodes of a global table.
     pub(crate) fn global_table(&mut self, source: &str, table: &str, topic: usize, store: usize) {
         self.check_source(topic);
         self.node(source, &[], &[], Role::GlobalSource { topic });
@@ -387,7 +386,7 @@ impl Writer<'_> {
         self.node(name, parents, stores, Role::Processor(Box::new(make)));
     }
 
-    /// Has the node that was written last called by a schedule; `next` is a clock of its own.
+    /// Schedules punctuation for the last node written. `next` is a clock dedicated to this schedule.
     pub(crate) fn schedule(&mut self, schedule: Schedule, next: usize) {
         self.schedules.push(Scheduled { node: self.nodes.len() - 1, schedule, next });
     }

@@ -1,4 +1,4 @@
-//! Where records enter a task: bytes become typed.
+//! Source operators, which deserialize the records that enter a task.
 
 use crate::datum::{Codec, Datum, Undecodable, Value};
 use crate::fault::Fault;
@@ -11,19 +11,19 @@ use types::{Offset, Timestamp};
 /// A record as it was read from a topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Incoming<'a> {
-    /// Its offset.
+    /// The offset.
     pub offset: Offset,
-    /// Its time, 0 or more.
+    /// The timestamp, which is never negative.
     pub timestamp: Timestamp,
-    /// Its key.
+    /// The key.
     pub key: Option<&'a [u8]>,
-    /// Its value.
+    /// The value.
     pub value: Option<&'a [u8]>,
-    /// Its headers.
+    /// The headers.
     pub headers: &'a Headers,
 }
 
-/// Gives the time of a record from its value and its timestamp.
+/// Extracts the event time from a record's value and timestamp.
 pub(crate) type Extractor = Arc<dyn Fn(&[u8], Timestamp) -> Result<Timestamp, Undecodable> + Send + Sync>;
 
 /// The operator that reads a topic.
@@ -31,7 +31,7 @@ pub(crate) trait Source: Send {
     fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> Outcome;
 }
 
-/// Decodes keys and values of the types of a stream.
+/// A source that decodes keys and values into a stream's types.
 pub(crate) struct TypedSource<K, V> {
     keys: Codec<K>,
     next: Next<K, V>,

@@ -1,13 +1,14 @@
-//! State as operators use it: typed rows over the bytes of a store, each change also in Kafka's form for the changelog.
+//! Typed state for operators on top of byte stores. Every change is also written to the changelog in the Kafka Streams
+//! format.
 //!
 //! | state | row | changelog |
 //! |---|---|---|
-//! | by key | key -> time, value | key -> value, at the row's time |
+//! | key-value | key -> time, value | key -> value, with the row's timestamp |
 //! | windows | segment, key, start, number -> value | key, start, number -> value |
 //! | sessions | segment, key, end, start -> value | key, end, start -> value |
 //!
-//! Windows stand in segments of time, so that the closed ones go as a range and the windows of one key are still
-//! neighbours.
+//! Windows are grouped into time segments, so expired ones can be deleted as a range while the windows of one key stay
+//! adjacent.
 
 use crate::datum::{Codec, Datum, Undecodable};
 use crate::fault::Fault;
@@ -19,23 +20,23 @@ use crate::store::Row;
 use std::marker::PhantomData;
 use types::Timestamp;
 
-/// The rows of a table, as others read them.
+/// Read access to a table's rows.
 pub(crate) trait View<K, V>: Send + Sync {
-    /// The row now, with its time.
+    /// Returns the current row and its timestamp.
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault>;
 
-    /// The row as it was at a time; where no past is kept, the row now.
+    /// Returns the row as of `at`, or the current row if the store is not versioned.
     fn get_as_of(&self, context: &Context<'_>, key: &K, _at: Timestamp) -> Result<Option<(V, Timestamp)>, Fault> {
         self.get(context, key)
     }
 }
 
-/// A row that cannot be read: its type has another form now than when it was written.
+/// Creates the error for a row that cannot be decoded because its type's encoding has changed.
 pub(crate) fn unreadable(Undecodable(why): Undecodable) -> Fault {
     Fault::Row(Undecodable(why))
 }
 
-/// Rows by key, each with a time.
+/// A timestamped key-value store.
 pub(crate) struct KeyValueState<K, V> {
     pub(crate) store: usize,
     changelog: usize,
@@ -65,8 +66,8 @@ impl<K, V: Datum> KeyValueState<K, V> {
         context.rows(self.store).get(key).map(|row| timed(&row)).transpose()
     }
 
-    /// Sets or deletes a row of which [`crate::runtime::context::NextChange::tell`] tells. With a cache, the changelog
-    /// waits for that.
+    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::NextChange::tell`]. With a
+    /// cache, the changelog write is deferred until the change is flushed.
     pub(crate) fn set(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
         if context.cache.is_none() {
             return self.put(context, key, value, at);
@@ -81,12 +82,12 @@ impl<K, V: Datum> KeyValueState<K, V> {
         }
     }
 
-    /// Sets or deletes a row, and tells the changelog.
+    /// Sets or deletes a row and writes the change to the changelog.
     pub(crate) fn put(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
         self.put_with(context, key, value, at, Headers::NONE);
     }
 
-    /// The same where the changelog has headers.
+    /// Sets or deletes a row and writes the change to the changelog with the given headers.
     pub(crate) fn put_with(
         &self,
         context: &mut Context<'_>,
@@ -106,7 +107,7 @@ impl<K, V: Datum> KeyValueState<K, V> {
     }
 }
 
-/// A value after its time.
+/// Decodes a row that consists of a timestamp followed by a value.
 pub(crate) fn timed<V: Datum>(row: &[u8]) -> Result<(V, Timestamp), Fault> {
     let (time, value) = row.split_first_chunk().expect("rows start with 8 bytes of timestamp");
     Ok((V::decode(value).map_err(unreadable)?, Timestamp(i64::from_be_bytes(*time))))
@@ -118,7 +119,7 @@ impl<K, V: Datum> View<K, V> for KeyValueState<K, V> {
     }
 }
 
-/// Rows of a global table, which all tasks read and none writes.
+/// The rows of a global table, which are read-only for all tasks.
 pub(crate) struct GlobalState<K, V>(pub(crate) KeyValueState<K, V>);
 
 impl<K, V: Datum> View<K, V> for GlobalState<K, V> {
@@ -128,38 +129,38 @@ impl<K, V: Datum> View<K, V> for GlobalState<K, V> {
     }
 }
 
-/// Rows by key and time that are forgotten when they are old.
+/// A segmented store of rows by key and time, which expire after a retention period.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Segments {
     pub(crate) store: usize,
     changelog: usize,
-    /// The greatest time of a row.
+    /// Clock that tracks the highest timestamp of a row.
     seen: usize,
-    /// How much older than that a row may be and still be read.
+    /// How far behind `seen` a row may be and still be readable, in milliseconds.
     retention_ms: i64,
     interval_ms: i64,
 }
 
-/// The bytes before the key: the segment and the key's length.
+/// Length of the prefix before the key: the segment number and the key's length.
 const PREFIX: usize = 12;
 
 impl Segments {
-    /// A store of this name, whose rows stand in the changelog as `windows` says.
+    /// Creates a store with this name. `windows` selects its changelog format.
     pub(crate) fn new(graph: &mut Graph, name: &str, retention_ms: i64, windows: InChangelog) -> Segments {
         let store = graph.store(name, StoreKind::Windowed { retention_ms });
         let (changelog, seen) = (graph.stores[store].changelog, graph.clock());
-        // Two or three segments are there at a time; Kafka Streams has as many.
+        // This keeps two or three segments at a time, like Kafka Streams.
         let segments = Segments { store, changelog, seen, retention_ms, interval_ms: (retention_ms / 2).max(1) };
         graph.stores[store].form = Form::Segments(segments, windows);
         segments
     }
 
-    /// Notes the time of a row that is there.
+    /// Records the timestamp of an existing row.
     pub(crate) fn see(self, clocks: &mut [i64], time: i64) {
         clocks[self.seen] = clocks[self.seen].max(time);
     }
 
-    /// The key of a row: `time` is its first time in the changelog's form, and `rest` what follows that.
+    /// Builds a row's key. `time` is the first timestamp in the changelog key, and `rest` is what follows it.
     pub(crate) fn row(self, key: &[u8], time: i64, rest: &[u8]) -> Vec<u8> {
         let mut row = Vec::with_capacity(PREFIX + key.len() + 8 + rest.len());
         row.extend_from_slice(&self.segment(time));
@@ -174,7 +175,7 @@ impl Segments {
         (time.max(0) / self.interval_ms).to_be_bytes()
     }
 
-    /// The first time that can be read still.
+    /// Returns the earliest timestamp within the retention period.
     fn first_time(self, context: &Context<'_>) -> i64 {
         (context.clocks[self.seen] - self.retention_ms + 1).max(0)
     }
@@ -185,8 +186,8 @@ impl Segments {
         is_kept.then(|| context.rows(self.store).get(&row).map(std::borrow::Cow::into_owned)).flatten()
     }
 
-    /// Sets or deletes a row and tells the changelog, whose record has the time `at`. The value may have another part
-    /// before it that the changelog has not.
+    /// Sets or deletes a row and writes a changelog record with timestamp `at`. The first part of `value` is a prefix
+    /// that is stored but not logged.
     pub(crate) fn put(
         self,
         context: &mut Context<'_>,
@@ -206,8 +207,8 @@ impl Segments {
         }
     }
 
-    /// Sets or deletes a row of which [`crate::runtime::context::NextChange::tell`] tells. With a cache, the changelog
-    /// waits for that.
+    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::NextChange::tell`]. With a
+    /// cache, the changelog write is deferred until the change is flushed.
     pub(crate) fn set(
         self,
         context: &mut Context<'_>,
@@ -228,7 +229,7 @@ impl Segments {
         }
     }
 
-    /// The rows of a key with a time of `from` to `to`, in order of time.
+    /// Returns a key's rows with timestamps from `from` to `to` inclusive, in time order.
     pub(crate) fn fetch(self, context: &Context<'_>, key: &[u8], from: i64, to: i64) -> Vec<Row> {
         let to = to.min(context.clocks[self.seen]);
         let mut found = Vec::new();
@@ -242,7 +243,8 @@ impl Segments {
         found
     }
 
-    /// All rows with a time of `from` to `to`, also those that can no longer be read, by time and key.
+    /// Returns all rows with timestamps from `from` to `to` inclusive, even those past retention, ordered by time and
+    /// key.
     pub(crate) fn fetch_all(self, context: &Context<'_>, from: i64, to: i64) -> Vec<Row> {
         if from > to {
             return Vec::new();
@@ -258,14 +260,14 @@ impl Segments {
         rows
     }
 
-    /// Forgets what is so old that no one reads it, but nothing from `needed` on.
+    /// Deletes expired segments, but keeps all rows at or after `needed`.
     pub(crate) fn forget(self, context: &mut Context<'_>, needed: i64) {
         let floor = self.segment(self.first_time(context).min(needed));
         context.rows_mut(self.store).forget_below(&floor);
     }
 }
 
-/// Key, time and rest of a row's key.
+/// Splits a row's key into record key, timestamp and suffix.
 pub(crate) fn parts(row: &[u8]) -> (&[u8], i64, &[u8]) {
     let (length, rest) = row[8..].split_first_chunk().expect("a row contains its key length");
     let (key, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
@@ -273,21 +275,21 @@ pub(crate) fn parts(row: &[u8]) -> (&[u8], i64, &[u8]) {
     (key, i64::from_be_bytes(*time), rest)
 }
 
-/// The row of a version.
+/// Builds the row key of a version.
 pub(crate) fn version(key: &[u8], at: Timestamp) -> Vec<u8> {
     let length = u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes();
     [&length[..], key, &at.0.to_be_bytes()].concat()
 }
 
-/// The value of a version: nothing for a deletion, any other after a byte of its own.
+/// Encodes a version's value: empty for a tombstone, otherwise prefixed with a marker byte.
 pub(crate) fn version_of(value: Option<&[u8]>) -> Vec<u8> {
     value.map_or_else(Vec::new, |value| [&[1], value].concat())
 }
 
-/// Rows by key that remember their past for a while.
+/// A versioned key-value store, which retains past versions for a limited time.
 pub(crate) struct VersionedState<K, V> {
     rows: KeyValueState<K, V>,
-    /// The greatest time of a version.
+    /// Clock that tracks the highest timestamp of a version.
     seen: usize,
     history_ms: i64,
 }
@@ -311,12 +313,12 @@ impl<K, V: Datum> VersionedState<K, V> {
         self.rows.store
     }
 
-    /// The versions of a key, each under its time; the length in front keeps the keys apart.
+    /// Builds the row key of a key's version at `at`. The length prefix keeps the versions of different keys apart.
     fn version(&self, key: &K, at: Timestamp) -> Vec<u8> {
         version(&self.rows.key(key), at)
     }
 
-    /// The newest version at or before a time; `None` also where it is a deletion.
+    /// Returns the latest version at or before `at`, or `None` if there is none or it is a tombstone.
     fn newest(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(V, Timestamp)>, Fault> {
         let versions = context.rows(self.rows.store).range(&self.version(key, Timestamp(0)), &self.version(key, at));
         let Some((row, version)) = versions.last() else { return Ok(None) };
@@ -325,7 +327,7 @@ impl<K, V: Datum> VersionedState<K, V> {
         Ok(value.map(|value| (value, Timestamp(i64::from_be_bytes(*time)))))
     }
 
-    /// Adds a version. `None` says that it is older than the history, `Some(false)` that a newer one is there.
+    /// Adds a version and returns whether it is the latest. Returns `None` if it is older than the history retention.
     pub(crate) fn put(&self, context: &mut Context<'_>, key: &K, value: Option<&V>, at: Timestamp) -> Option<bool> {
         let horizon = context.advance(self.seen, at) - self.history_ms;
         let logged = value.map(|value| {
@@ -343,7 +345,7 @@ impl<K, V: Datum> VersionedState<K, V> {
         let rows = context.rows_mut(self.rows.store);
         rows.put(&row, Some(&[&version]));
         let versions = rows.range(&first, &last);
-        // The version that held at the horizon is needed still; those before it are not.
+        // The version that was valid at the horizon is still needed, but earlier ones are not.
         let is_old = |(row, _): &&Row| row.last_chunk().is_some_and(|time| i64::from_be_bytes(*time) <= horizon);
         let old = versions.iter().take_while(is_old).count();
         versions.iter().take(old.saturating_sub(1)).for_each(|(row, _)| rows.put(row, None));
@@ -360,7 +362,7 @@ impl<K, V: Datum> View<K, V> for VersionedState<K, V> {
         if at.0 >= context.clocks[self.seen] - self.history_ms {
             return self.newest(context, key, at);
         }
-        // Of what is older than the history only the newest row is known still.
+        // Beyond the history retention, only the latest row is available.
         Ok(self.get(context, key)?.filter(|(_, time)| *time <= at))
     }
 }

@@ -1,9 +1,9 @@
-//! Measures what a streams application costs, beside another one that does the same.
+//! Measures the resource use of a streams application, for comparison with an equivalent one.
 //!
-//! `bench app ..` is ours. `bench measure ..` fills the topics and starts a command, with the arguments BOOTSTRAP
-//! OPERATION APPLICATION GUARANTEE after its own. It reads the process's CPU time and memory when its group has read
-//! everything. `bench restart ..` kills the command then, starts it again, and waits for its first result.
-//! `bench/streams/run` does both for this one and for Kafka Streams in turn.
+//! `bench app ..` runs the Thalweg application. `bench measure ..` fills the topics and starts a command, appending the
+//! arguments BOOTSTRAP OPERATION APPLICATION GUARANTEE. It reads the process's CPU time and memory once its group has
+//! consumed everything. `bench restart ..` then kills the command, restarts it, and waits for its first result.
+//! `bench/streams/run` runs both for Thalweg and for Kafka Streams in turn.
 
 mod measure;
 mod process;
@@ -13,9 +13,9 @@ use std::time::Duration;
 use thalweg_streams::dsl::{Materialized, StreamsBuilder, TimeWindows};
 use thalweg_streams::{App, Error, Guarantee, Options};
 
-/// The records, the rows that they are joined with, and the results.
+/// The input topic, the table topic for joins, and the output topic.
 const TOPICS: [&str; 3] = ["bench-in", "bench-table", "bench-out"];
-/// An operation that begins so counts the keys of the topic of its name.
+/// An operation with this prefix counts the keys in the topic of the same name.
 const ROWS: &str = "bench-rows-";
 
 fn define(operation: &str, builder: &StreamsBuilder) {

@@ -1,4 +1,4 @@
-//! Fills the topics, starts a process, and watches it until its group has read everything.
+//! Fills the topics, starts a process, and waits until its group has consumed everything.
 
 use crate::TOPICS;
 use crate::process::{Process, new_group};
@@ -27,7 +27,7 @@ pub(crate) async fn run(bootstrap: &str, operation: &str, records: u64, command:
     Ok(())
 }
 
-/// The committed results of applications.
+/// A consumer of the applications' committed results.
 pub(crate) struct Results(Consumer);
 
 impl Results {
@@ -38,7 +38,7 @@ impl Results {
         Ok(Results(consumer))
     }
 
-    /// The value of the first result of the next fetch that has one.
+    /// Waits for a fetch that has results and returns the value of its first one.
     pub(crate) async fn next(&mut self) -> Result<Vec<u8>, Error> {
         let mut first = None;
         loop {
@@ -55,7 +55,7 @@ impl Results {
     }
 }
 
-/// Makes a topic with so many records and keys, unless it is there.
+/// Creates a topic and fills it with the given numbers of records and keys, unless it exists.
 pub(crate) async fn fill(client: &Client, topic: &str, records: u64, keys: u64) -> Result<(), Error> {
     if client.refresh_all().await?.topics.contains_key(topic) {
         return Ok(());
@@ -69,11 +69,11 @@ pub(crate) async fn fill(client: &Client, topic: &str, records: u64, keys: u64) 
 pub(crate) async fn write(client: &Client, topic: &str, numbers: Range<u64>, keys: u64) -> Result<(), Error> {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
     for number in numbers {
-        // A step that has no divisor with the number of keys visits each of them.
+        // A step that is coprime to the key count visits every key.
         let key = format!("key-{:06}", number * 7_919 % keys);
         let value = format!("{number:090}");
         let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
-        // A row is a moment older than the first record with its key, so that every record of a join finds one.
+        // A table row is slightly older than the first record with its key, so every record finds a match in a join.
         let age_ms = i64::from(topic == TOPICS[1]);
         let timestamp_ms = 1_790_000_000_000 + i64::try_from(number / 100).unwrap_or(0) - age_ms;
         producer.send(topic, &ToSend { key, value, timestamp_ms, ..ToSend::default() }).await?;

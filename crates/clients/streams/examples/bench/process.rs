@@ -1,11 +1,11 @@
-//! The process of an application that is measured.
+//! The application process being measured.
 
 use client::{Admin, GroupLag, Isolation};
 use std::process::{Child, Command};
 use std::time::Duration;
 use thalweg_streams::Error;
 
-/// Ticks of `/proc/PID/stat` in a second; Linux tells programs no other number.
+/// Clock ticks per second in `/proc/PID/stat`. Linux always reports this rate to user space.
 const TICKS: f64 = 100.0;
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -15,14 +15,14 @@ pub(crate) struct Process {
     group: String,
 }
 
-/// An application id that no earlier run has had.
+/// Returns an application ID that no earlier run has used.
 pub(crate) fn new_group(operation: &str) -> String {
     let now = std::time::SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
     format!("bench-{operation}-{now}")
 }
 
 impl Process {
-    /// The last word of `command` is the guarantee.
+    /// Starts the process. The last word of `command` is the processing guarantee.
     pub(crate) fn start(command: &[&str], bootstrap: &str, operation: &str, group: &str) -> Result<Process, Error> {
         let (name, words, guarantee) = (command[0], &command[1..command.len() - 1], command[command.len() - 1]);
         let child = Command::new(name).args(words).args([bootstrap, operation, group, guarantee]).spawn();
@@ -30,7 +30,7 @@ impl Process {
         Ok(Process { child, name: name.to_owned(), group: group.to_owned() })
     }
 
-    /// Waits until its group has committed the end of a topic.
+    /// Waits until the application's group has committed the end offset of `topic`.
     pub(crate) async fn wait_until_read(&mut self, admin: &Admin, topic: &str) -> Result<(), Error> {
         let mut looks = tokio::time::interval(LOOK);
         while !self.has_read(admin, topic).await? {
@@ -49,7 +49,7 @@ impl Process {
         Ok(!lag.is_empty() && lag.values().all(|lag| GroupLag::records(lag).is_some_and(|records| records <= 0)))
     }
 
-    /// Kills it with SIGKILL, and tells its CPU time and the most memory that it had.
+    /// Kills the process with SIGKILL and returns its CPU time and peak memory.
     pub(crate) fn kill(mut self) -> Result<String, Error> {
         let read = |file: &str| std::fs::read_to_string(format!("/proc/{}/{file}", self.child.id()));
         let cost = read("stat").and_then(|stat| Ok((cpu_seconds(&stat), peak_mib(&read("status")?))));
@@ -63,13 +63,13 @@ impl Process {
     }
 }
 
-/// User and system time in `/proc/PID/stat`.
+/// Parses user plus system time from `/proc/PID/stat`.
 fn cpu_seconds(stat: &str) -> f64 {
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
     fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS
 }
 
-/// The most memory that the process had, of `/proc/PID/status`.
+/// Parses the peak resident memory from `/proc/PID/status`.
 fn peak_mib(status: &str) -> f64 {
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or_default();
     line.split_whitespace().next().and_then(|kib| kib.parse::<f64>().ok()).unwrap_or(0.0) / 1024.0

@@ -1,4 +1,5 @@
-//! Has a process count so many keys, kills it, starts it again, and waits for the next count of its first key.
+//! Restart benchmark: lets a process count a number of keys, kills and restarts it, and waits for the next count of the
+//! first key.
 
 use crate::measure::{Results, fill, write};
 use crate::process::{Process, new_group};

@@ -16,7 +16,7 @@ fn layout(counts: &[(&str, i32)], define: impl FnOnce(&StreamsBuilder)) -> Resul
 }
 
 #[test]
-fn internal_topics_are_those_of_kafka_streams() {
+fn internal_topics_match_kafka_streams() {
     let made = layout(&[("in", 4)], |builder| {
         let words = builder.stream::<String, String>("in").group_by(|_, word| word.clone());
         words.count("all").to_stream().to("out");
@@ -34,7 +34,7 @@ fn internal_topics_are_those_of_kafka_streams() {
 }
 
 #[test]
-fn topics_that_are_joined_need_equally_many_partitions() {
+fn joined_topics_must_be_copartitioned() {
     let join = |left_is_rekeyed: bool| {
         move |builder: &StreamsBuilder| {
             let (a, b) = (builder.stream::<String, String>("a"), builder.stream::<String, String>("b"));
@@ -49,9 +49,10 @@ fn topics_that_are_joined_need_equally_many_partitions() {
     assert!(made.iter().all(|(_, partitions, _)| *partitions == 3), "{made:?}");
 }
 
-/// The two topics of such a join feed each other, and each waited for the other's size: the application never started.
+/// Regression test: the join's two topics feed each other, so each waited for the other's partition count and the
+/// application never started.
 #[test]
-fn the_topics_of_a_foreign_key_join_follow_its_tables() {
+fn foreign_key_join_topics_take_partition_counts_from_tables() {
     let made = layout(&[("orders", 2), ("customers", 3)], |builder| {
         let (orders, customers) =
             (builder.table::<String, String>("orders"), builder.table::<String, String>("customers"));
@@ -66,13 +67,13 @@ fn the_topics_of_a_foreign_key_join_follow_its_tables() {
 }
 
 #[test]
-fn missing_topics_are_named() {
+fn error_lists_missing_source_topics() {
     let refused =
         layout(&[], |builder| builder.stream::<String, String>("rides").to("out")).expect_err("none is there");
     assert_eq!(refused.to_string(), "the application reads topics that do not exist; create them: rides");
 }
 
 #[test]
-fn a_task_is_written_as_in_kafka_streams() {
+fn task_id_format_matches_kafka_streams() {
     assert_eq!(TaskId { subtopology: 1, partition: 12 }.to_string(), "1_12");
 }

@@ -1,7 +1,7 @@
-//! Stores on disk: one fjall database for the process, a keyspace for each store.
+//! On-disk stores: one fjall database per process, with one keyspace per store.
 //!
-//! A row that was changed stays in memory first, and most are changed again before they are written out. A kill takes
-//! those changes, and they are read again from the changelog; how many that can be has a limit.
+//! Changed rows are buffered in memory, and most change again before they are flushed. A kill loses the buffered
+//! changes, which are then replayed from the changelog. Their number is bounded.
 
 mod budget;
 mod store;
@@ -40,7 +40,7 @@ impl Files {
         Ok(Files { database, folder: folder.to_owned(), budget: Arc::new(Budget::new(memory.rows_bytes())) })
     }
 
-    /// Deletes all stores whose names begin so.
+    /// Deletes all stores whose names start with `prefix`.
     pub(crate) fn forget(&self, prefix: &str) -> Result<(), Error> {
         let forget = |name: &str| self.database.delete_keyspace(self.database.keyspace(name, options)?);
         let names = self.database.list_keyspace_names();
@@ -48,8 +48,8 @@ impl Files {
         forgotten.map_err(|error| failed(&self.folder, &error))
     }
 
-    /// The rows of a store and how far they are. They are deleted unless they come from this topic, whose partitions
-    /// end at `ends`.
+    /// Opens a store's rows and progress. The rows are deleted unless they come from this topic and are not ahead of
+    /// its end offsets, `ends`.
     fn rows(&self, name: &str, topic: Uuid, ends: &[Offset]) -> fjall::Result<(Keyspace, Progress)> {
         let mut rows = self.database.keyspace(name, options)?;
         let mut progress = match Progress::read(&rows)? {
@@ -69,7 +69,7 @@ impl Files {
 /// The stores of one application.
 pub(super) struct Disk {
     files: Files,
-    /// Stands before the name of each store.
+    /// The prefix of every store name.
     prefix: String,
     /// The stores that are open.
     open: Mutex<BTreeMap<String, WeakShared<DiskStore>>>,
@@ -81,7 +81,7 @@ impl Disk {
         Disk { files, prefix, open: Mutex::default(), fault: fault.clone() }
     }
 
-    /// Opens the store that is filled from a topic. `ends` has the end of each partition that it reads.
+    /// Opens a store that is filled from a topic. `ends` has the end offset of each partition that it reads.
     pub(super) fn store(&self, name: &str, topic: Uuid, ends: &[Offset]) -> Result<OpenStore, Error> {
         let name = format!("{}{name}", self.prefix);
         let Files { folder, budget, .. } = &self.files;
@@ -92,13 +92,13 @@ impl Disk {
         Ok(OpenStore { store, partition: 0, budget: budget.clone() })
     }
 
-    /// A committed row of a store that is open.
+    /// Returns a committed row of an open store.
     pub(super) fn read(&self, name: &str, key: &[u8]) -> Option<Vec<u8>> {
         let store = self.open.lock().get(&format!("{}{name}", self.prefix))?.upgrade()?;
         store.get(key).map(Cow::into_owned)
     }
 
-    /// Writes out the changes that open stores hold back.
+    /// Flushes the buffered changes of all open stores.
     pub(super) fn write_out(&self) {
         let open: Vec<Shared<DiskStore>> = self.open.lock().values().filter_map(WeakShared::upgrade).collect();
         open.iter().for_each(|store| store.write().write_out());
@@ -118,8 +118,8 @@ impl Disk {
     }
 }
 
-/// A store as the reader of one of its partitions has it. The store of a task has one partition, that of a global table
-/// all of its topic's.
+/// A store as seen by the reader of one partition. A task's store has one partition; a global table's store has all
+/// partitions of its topic.
 pub(super) struct OpenStore {
     store: Shared<DiskStore>,
     partition: usize,
@@ -127,7 +127,7 @@ pub(super) struct OpenStore {
 }
 
 impl OpenStore {
-    /// The same rows, with the offset of another partition.
+    /// Returns a handle to the same rows that tracks another partition's offset.
     pub(super) fn of_partition(&self, partition: usize) -> OpenStore {
         OpenStore { store: self.store.clone(), partition, budget: self.budget.clone() }
     }
@@ -152,15 +152,15 @@ impl StateStore for OpenStore {
     }
 }
 
-/// A task that is closed leaves all that it has committed on disk.
+/// Flushes all committed changes to disk when the task closes.
 impl Drop for OpenStore {
     fn drop(&mut self) {
         self.store.write().write_out();
     }
 }
 
-/// Filters and indexes come in small blocks. A whole filter of a large file would not stay in the block cache, and be
-/// read again for each key.
+/// Returns keyspace options with partitioned filters and indexes. A large file's whole filter would not stay in the
+/// block cache and would be reread for every key.
 fn options() -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .filter_block_partitioning_policy(PartitioningPolicy::all(true))
@@ -172,7 +172,7 @@ fn failed(folder: &Path, error: &fjall::Error) -> Error {
     Error::State(format!("cannot use the state in {folder}: {error}; delete the folder to restore it from changelogs"))
 }
 
-/// The task in `0_3/counts`.
+/// Parses the task ID from a store name such as `0_3/counts`.
 fn read_task(name: &str) -> Option<TaskId> {
     let (task, _) = name.split_once('/')?;
     let (subtopology, partition) = task.split_once('_')?;
@@ -184,9 +184,9 @@ mod tests {
     use super::{Changes, Disk, Fault, Files, Memory, Offset, StateStore, Uuid};
     use test_util::Scratch;
 
-    /// Each store in turn gets twice as many bytes as all may keep in memory, and then rests.
+    /// Each store in turn receives twice the shared memory limit and then goes idle.
     #[test]
-    fn stores_stay_within_one_limit_together_and_lose_no_row() {
+    fn stores_share_memory_limit_without_losing_rows() {
         let (scratch, memory) = (Scratch::new("budget"), Memory { bytes_max: 256 * 1024, threads: 1 });
         let files = Files::open(&scratch, memory).expect("a folder");
         let disk = Disk::new(files.clone(), String::new(), &Fault::default());

@@ -1,4 +1,4 @@
-//! A store that its task writes, and that others read: it outlives the task, too.
+//! A store that its task writes and others can read. It may outlive the task.
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::borrow::Cow;
@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use streams_dsl::{Changes, Row, Scan, StateStore};
 use types::Offset;
 
-/// Rows that a scan reads at a time: few at first, since most scans end soon.
+/// Rows read per scan step. The first step is small because most scans end early.
 const FIRST_ROWS: usize = 4;
 const MORE_ROWS: usize = 64;
 
@@ -34,13 +34,13 @@ impl<S> Shared<S> {
         self.0.write()
     }
 
-    /// The store for as long as its task has it.
+    /// Returns a weak handle that is valid as long as the task holds the store.
     pub(super) fn downgrade(&self) -> WeakShared<S> {
         WeakShared(Arc::downgrade(&self.0))
     }
 }
 
-/// A store that is closed when its task lets go of it.
+/// A weak handle to a store that closes when its task drops it.
 pub(super) struct WeakShared<S>(Weak<RwLock<S>>);
 
 impl<S> WeakShared<S> {

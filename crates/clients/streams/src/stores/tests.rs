@@ -1,4 +1,4 @@
-//! One suite for stores on disk and in memory, with a map beside them.
+//! Tests on-disk and in-memory stores against a reference map.
 
 use super::{Stores, TaskId};
 use crate::memory::Memory;
@@ -15,7 +15,7 @@ fn rows(store: &dyn StateStore, from: Bound<&[u8]>) -> Vec<(Vec<u8>, Vec<u8>)> {
     store.scan(from).map(|(key, value)| (key.into_owned(), value.into_owned())).collect()
 }
 
-/// Changes at random, applied to a store and to a map.
+/// Applies random changes to a store and a map, and checks that they agree.
 fn agree(stores: &Stores) {
     let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
     let (mut map, mut seed) = (BTreeMap::<Vec<u8>, Vec<u8>>::new(), 1_u32);
@@ -54,21 +54,21 @@ fn put(store: &mut dyn StateStore, key: &[u8], changelog: i64) {
 }
 
 #[test]
-fn stores_are_maps() {
+fn stores_match_reference_map() {
     let scratch = Scratch::new("stores-are-maps");
     agree(&Stores::on_disk(&scratch, Memory::default()).expect("a folder"));
     agree(&Stores::in_memory());
 }
 
-/// With so little memory, the changes are written out every few commits.
+/// The memory limit is so small that changes are flushed every few commits.
 #[test]
-fn a_store_that_is_written_out_often_is_a_map() {
+fn frequently_flushed_store_matches_reference_map() {
     let scratch = Scratch::new("written-out-often");
     agree(&Stores::on_disk(&scratch, Memory { bytes_max: 4 * 1024, threads: 1 }).expect("a folder"));
 }
 
 #[test]
-fn a_store_on_disk_is_there_again() {
+fn disk_store_survives_reopen() {
     let scratch = Scratch::new("store-again");
     let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
     put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens"), b"a", 7);
@@ -80,11 +80,11 @@ fn a_store_on_disk_is_there_again() {
 }
 
 #[test]
-fn a_store_of_another_changelog_is_emptied() {
+fn store_is_wiped_if_changelog_was_recreated_or_truncated() {
     let scratch = Scratch::new("store-of-another");
     for stores in [Stores::on_disk(&scratch, Memory::default()).expect("a folder"), Stores::in_memory()] {
         put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens"), b"a", 7);
-        // The topic was deleted and made again.
+        // The topic was deleted and re-created.
         let store = stores.open(TASK, "rows", Uuid(99), END).expect("it opens");
         assert_eq!((store.get(b"a"), store.changelog()), (None, Offset(0)));
         drop(store);
@@ -96,7 +96,7 @@ fn a_store_of_another_changelog_is_emptied() {
 }
 
 #[test]
-fn the_last_value_stays_through_many_starts() {
+fn latest_value_survives_repeated_restarts() {
     let scratch = Scratch::new("many-starts");
     for start in 1..=6_u8 {
         let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
@@ -111,7 +111,7 @@ fn the_last_value_stays_through_many_starts() {
 
 /// Kafka allows both kinds of keys.
 #[test]
-fn an_empty_key_is_kept_and_a_huge_one_is_refused() {
+fn empty_key_is_stored_and_oversized_key_is_rejected() {
     let scratch = Scratch::new("odd-keys");
     let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
     put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens"), b"", 1);
@@ -124,9 +124,9 @@ fn an_empty_key_is_kept_and_a_huge_one_is_refused() {
     assert!(refused.contains("a key has 70000 bytes"), "{refused}");
 }
 
-/// `stored` reads the disk alone, as a start after a kill would.
+/// `stored` reads only the disk, as a restart after a kill would.
 #[test]
-fn changes_that_are_held_back_reach_the_disk_when_asked() {
+fn write_out_flushes_buffered_changes_to_disk() {
     let scratch = Scratch::new("write-out");
     let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
     let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
@@ -137,14 +137,14 @@ fn changes_that_are_held_back_reach_the_disk_when_asked() {
 }
 
 #[test]
-fn a_global_table_keeps_the_offset_of_each_partition() {
+fn global_store_tracks_offset_per_partition() {
     let scratch = Scratch::new("global-store");
     let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
     let table = stores.open_global("rows", Uuid::ONE, &[END; 2]).expect("it opens");
     put(&mut *table.of_partition(0), b"a", 7);
     put(&mut *table.of_partition(1), b"b", 3);
     drop(table);
-    // The topic has got one more partition.
+    // The topic has gained a partition.
     let table = stores.open_global("rows", Uuid::ONE, &[END; 3]).expect("it opens");
     assert_eq!([0, 1, 2].map(|partition| table.offset(partition).0), [7, 3, 0]);
     assert_eq!(rows(&*table.of_partition(2), Bound::Unbounded).len(), 2);

@@ -1,8 +1,7 @@
-//! Sending what tasks have written, and committing: results, changes of state and consumed offsets stand or fall
-//! together.
+//! Produces the tasks' output and commits results, state changes and consumed offsets together.
 //!
-//! Only after the cluster has committed are the changes written to the stores. So a store never has what was not
-//! committed; one that lags reads the rest from its changelog.
+//! Changes are written to the stores only after the cluster has committed. A store therefore never contains uncommitted
+//! data, and one that lags replays the rest from its changelog.
 
 use super::{Shared, Worker};
 use crate::dead_letters::{DeadLetter, Fate};
@@ -15,11 +14,11 @@ use record::Header;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
 
-/// `transaction.timeout.ms`, as Kafka Streams has it: nobody waits longer for a thread that has died for good.
+/// `transaction.timeout.ms`, as in Kafka Streams. Bounds how long others wait for a thread that has died permanently.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Shared {
-    /// A producer with this transactional id. The one before it with the same id can do no more.
+    /// Creates a producer with this transactional ID, fencing the previous one.
     pub(super) async fn new_producer(&self, client: &Client, id: String) -> Result<Producer, Error> {
         let transactional = match self.options.guarantee {
             Guarantee::ExactlyOnce => Some(Transactional { id, timeout: TRANSACTION_TIMEOUT }),
@@ -32,13 +31,13 @@ impl Shared {
 }
 
 impl Worker {
-    /// Sends what a task has written so far.
+    /// Sends a task's pending output.
     pub(super) async fn send(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         if task.task.output().records().len() == 0 && task.dead.is_empty() {
             return Ok(());
         }
-        // Nothing that follows from a failed read may get out.
+        // Nothing computed from a failed read may be published.
         self.shared.stores.check()?;
         self.begin()?;
         self.send_dead_letters(id).await?;
@@ -65,7 +64,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Has a task tell of the changes that it holds back, and sends them.
+    /// Flushes a task's cached changes and sends them.
     pub(super) async fn flush(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         let dropped = task.task.dropped();
@@ -74,7 +73,7 @@ impl Worker {
         self.send(id).await
     }
 
-    /// Begins a transaction, if there are any and none is open.
+    /// Begins a transaction if exactly-once is enabled and none is open.
     fn begin(&mut self) -> Result<(), Error> {
         if !self.is_open && self.shared.options.guarantee == Guarantee::ExactlyOnce {
             self.producer.begin()?;
@@ -83,7 +82,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Deals with the records of a task that could not be read or processed.
+    /// Applies the error policy to a task's records that could not be decoded or processed.
     async fn send_dead_letters(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         for letter in std::mem::take(&mut task.dead) {
@@ -114,7 +113,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether there is something to commit, and either the last commit was long enough ago or memory is short.
+    /// Returns whether there is something to commit and either the commit interval has elapsed or a limit on
+    /// uncommitted work is reached.
     pub(super) fn is_commit_due(&self) -> bool {
         let interval = self.shared.options.commit_interval;
         let bytes: usize = self.tasks.values().map(|task| task.task.uncommitted_bytes()).sum();
@@ -123,7 +123,7 @@ impl Worker {
             && self.tasks.values().any(|task| task.is_dirty)
     }
 
-    /// Commits all that was worked on.
+    /// Commits all processed records.
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
         let dirty: Vec<TaskId> = self.tasks.values().filter(|task| task.is_dirty).map(|task| task.id).collect();
         if dirty.is_empty() {
@@ -154,7 +154,7 @@ impl Worker {
         self.shared.stores.check()
     }
 
-    /// How far the tasks are, with their clocks.
+    /// Returns the offsets to commit for the tasks, with their clocks as metadata.
     fn offsets(&mut self, tasks: &[TaskId]) -> BTreeMap<Place, CommittedOffset> {
         let mut offsets = BTreeMap::new();
         for task in tasks.iter().filter_map(|id| self.tasks.get(id)) {

@@ -1,8 +1,8 @@
-//! Getting past a record whose processing fails, for applications that do not want to stop then.
+//! Skips a record whose processing fails, for applications configured not to stop.
 //!
-//! Such a record may have changed stores and written results before it failed. So the thread goes back to its last
-//! commit and works on the same records again, without that one. Where the failure shows only at the commit, such as a
-//! result that is too large, it commits after half as many records each time, until one record is left.
+//! Such a record may have changed stores and written results before it failed. The thread therefore rolls back to its
+//! last commit and reprocesses the same records without that one. If the failure appears only at commit time, such as
+//! an oversized result, the thread halves the number of records per commit until it has isolated one.
 
 use super::Tasks;
 use crate::active_task::{GivenUp, Position};
@@ -12,22 +12,23 @@ use crate::task_id::TaskId;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// After so many failed records in a row the application stops. The cause is then hardly in the records: one row that
-/// a closing window cannot write fails every record that moves the clock.
+/// Maximum number of consecutive failed records before the application stops. At that point the records are unlikely to
+/// be the cause: one row that a closing window cannot write fails every record that advances stream time.
 const IN_A_ROW_MAX: usize = 100;
 
-/// The search for a record that fails.
+/// State of the search for a failing record.
 pub(super) struct Failures {
     stops: bool,
     pub(super) given_up: GivenUp,
-    /// The records since the last commit that may be to blame, and the last of them.
+    /// The number of records since the last commit that may have caused a failure, and the last of them.
     suspects: usize,
     last: Option<Position>,
-    /// The most records that may be worked on between two commits.
+    /// The maximum number of records to process between two commits.
     suspects_max: usize,
-    /// Whether the wall clock has caused results since the last commit. No record can be blamed then.
+    /// Whether a wall-clock punctuation has produced results since the last commit. A failure then cannot be attributed
+    /// to a record.
     pub(super) has_clock_results: bool,
-    /// For each partition: the offset that was given up last, and how many were in a row up to it.
+    /// For each partition, the last skipped offset and the number of consecutive skips up to it.
     rows: BTreeMap<(usize, i32), (i64, usize)>,
 }
 
@@ -44,24 +45,24 @@ impl Failures {
         }
     }
 
-    /// Runs operators of a task. Their panic becomes an error, unless the application is to stop anyway.
+    /// Runs a task's operators, converting a panic into an error unless the policy is to stop.
     pub(super) fn guard<T>(&self, task: TaskId, run: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         if self.stops {
             return run();
         }
-        // Everything that the operators may have left half changed is dropped with the task.
+        // Any state that the operators left inconsistent is dropped with the task.
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
             Err(Error::Panic { task, message: text.unwrap_or("no panic message").to_owned() })
         })
     }
 
-    /// Records that may still be worked on before the next commit.
+    /// Returns how many more records may be processed before the next commit.
     pub(super) fn room(&self) -> usize {
         self.suspects_max.saturating_sub(self.suspects)
     }
 
-    /// Notes the outcome of a task's work, and the record that it has taken last.
+    /// Records the outcome of a task's processing and the last record that it took.
     pub(super) fn worked(&mut self, outcome: &Result<usize, Error>, last: Option<Position>) {
         match outcome {
             Ok(0) => {}
@@ -70,14 +71,14 @@ impl Failures {
         }
     }
 
-    /// A commit has succeeded: only records that are still ahead are remembered.
+    /// Handles a successful commit. Only skipped records that still lie ahead are remembered.
     pub(super) fn committed(&mut self, tasks: &Tasks) {
         (self.suspects, self.suspects_max) = (0, self.suspects_max.saturating_mul(2));
         self.has_clock_results = false;
         self.given_up.retain(|position, _| tasks.values().any(|task| task.has_ahead(*position)));
     }
 
-    /// Whether the thread can go on from its last commit after this error.
+    /// Returns whether the thread can resume from its last commit after this error.
     pub(super) fn recovers_from(&mut self, error: &Error) -> bool {
         let last = self.last.filter(|_| !self.has_clock_results);
         self.has_clock_results = false;
@@ -92,11 +93,12 @@ impl Failures {
         }
     }
 
-    /// False when too many were given up before it, or this one was: then its dead letter is what fails.
+    /// Marks a record to be skipped. Returns `false` after too many consecutive skips, or if the record was already
+    /// marked, which means that writing its dead-letter record fails.
     fn give_up(&mut self, position: Position, error: &Error) -> bool {
         let (topic, partition, offset) = position;
         let (before, count) = self.rows.entry((topic, partition)).or_insert((offset, 0));
-        // The marker of a transaction may stand between two records.
+        // A transaction marker may separate two consecutive records.
         (*before, *count) = (offset, if offset - *before <= 2 { *count + 1 } else { 1 });
         *count <= IN_A_ROW_MAX && self.given_up.insert(position, error.to_string()).is_none()
     }
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_application_in_which_every_record_fails_stops() {
+    fn application_stops_if_every_record_fails() {
         let (mut every, mut some) = (Failures::new(&Fate::Skip), Failures::new(&Fate::Skip));
         assert_eq!((0..1_000).take_while(|offset| survives(&mut every, *offset)).count(), IN_A_ROW_MAX);
         assert!((0..1_000).all(|number| survives(&mut some, number * 10)));
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn no_record_is_blamed_for_a_result_of_the_wall_clock() {
+    fn wall_clock_punctuation_failure_skips_no_record() {
         let mut failures = Failures::new(&Fate::Skip);
         failures.worked(&Ok(1), Some((0, 0, 7)));
         failures.has_clock_results = true;

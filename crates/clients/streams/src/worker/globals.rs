@@ -1,5 +1,5 @@
-//! Global tables: a process reads all partitions of their topics, up to the end before its tasks begin, and from then
-//! on as records come. It has one copy of each table, which all of its threads read.
+//! Global tables. A process reads all partitions of their topics to the end before its tasks start, and then follows
+//! new records. All threads share one copy of each table.
 
 use crate::active_task::headers_of;
 use crate::error::Error;
@@ -15,12 +15,12 @@ use streams_dsl::{GlobalStores, Incoming, Topology};
 use tokio::sync::watch;
 use types::Offset;
 
-/// Stands for the end of a log in a request for offsets.
+/// The ListOffsets timestamp for the end of a log.
 const LATEST: i64 = -1;
 
 /// The global tables of an application.
 pub(crate) struct Globals {
-    /// By the names of their stores.
+    /// The tables by store name.
     tables: BTreeMap<String, Table>,
     is_read: watch::Sender<bool>,
 }
@@ -28,12 +28,12 @@ pub(crate) struct Globals {
 struct Table {
     topic: Arc<str>,
     store: GlobalStore,
-    /// The end of each partition when the application began.
+    /// The end offset of each partition when the application started.
     ends: Vec<Offset>,
 }
 
 impl Globals {
-    /// Opens the stores, with the rows that they have from before.
+    /// Opens the stores, keeping their existing rows.
     pub(crate) async fn open(
         client: &Client,
         topology: &Topology,
@@ -58,24 +58,25 @@ impl Globals {
         self.tables.is_empty()
     }
 
-    /// The stores for a thread's tasks, once they have all that their topics had when the application began.
+    /// Waits until the tables have reached the end offsets seen at startup, and returns the stores for a thread's
+    /// tasks.
     pub(crate) async fn for_tasks(&self, topology: &Topology) -> GlobalStores {
         self.is_read.subscribe().wait_for(|is_read| *is_read).await.expect("self owns the sender");
         self.of_partition(topology, 0)
     }
 
-    /// A committed row; the outer `None` when no global table has a store of this name.
+    /// Returns a committed row. The outer `None` means that no global table has a store with this name.
     pub(crate) fn read(&self, store: &str, key: &[u8]) -> Option<Option<Vec<u8>>> {
         Some(self.tables.get(store)?.store.read(key))
     }
 
-    /// The stores as the reader of this partition number writes them.
+    /// Returns the stores for writing records from this partition number.
     fn of_partition(&self, topology: &Topology, partition: usize) -> GlobalStores {
         GlobalStores::new(topology, |name| self.tables[name].store.of_partition(partition))
     }
 }
 
-/// Keeps the global tables up to date, for ever.
+/// Keeps the global tables up to date, forever.
 pub(crate) async fn follow(shared: &Shared, client: Client) -> Result<Infallible, Error> {
     let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..shared.consumer_options() };
     let mut consumer = Consumer::new(client, options);
@@ -100,7 +101,7 @@ pub(crate) async fn follow(shared: &Shared, client: Client) -> Result<Infallible
     }
 }
 
-/// Waits for records, also through the absence of a broker.
+/// Waits for records, retrying while a broker is unavailable.
 async fn poll(consumer: &mut Consumer) -> Result<Vec<PartitionRecords>, Error> {
     loop {
         match consumer.poll().await.map_err(Error::from) {

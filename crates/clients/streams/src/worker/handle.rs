@@ -1,4 +1,4 @@
-//! Asking and steering an application while it runs, from anywhere in its program.
+//! Queries and controls a running application from anywhere in its process.
 
 use crate::error::Error;
 use crate::metrics::{Counters, Metrics};
@@ -11,10 +11,10 @@ use streams_dsl::Datum;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Duration, Instant};
 
-/// A question without an answer is repeated after this time: its task may have been on its way to another instance.
+/// Retry interval for an unanswered query, whose task may have been moving to another instance.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// An application while it runs. Cheap to clone.
+/// A handle to a running application. Cheap to clone.
 #[derive(Clone)]
 pub struct Handle {
     /// Weak, so that state is closed when the application ends.
@@ -43,30 +43,30 @@ impl Handle {
         self.is_paused.subscribe()
     }
 
-    /// Waits until the application has all the topics that it needs, and its state.
+    /// Waits until the application has all required topics and has opened its state.
     pub async fn begun(&self) {
         let mut has_begun = self.has_begun.subscribe();
         has_begun.wait_for(|has_begun| *has_begun).await.expect("self owns the sender");
     }
 
-    /// Reads no more records until [`Handle::resume`]. The process keeps its place in the group, and its tasks.
+    /// Stops processing records until [`Handle::resume`]. The process stays in the group and keeps its tasks.
     pub fn pause(&self) {
         self.is_paused.send_replace(true);
     }
 
-    /// Goes on after [`Handle::pause`].
+    /// Resumes processing after [`Handle::pause`].
     pub fn resume(&self) {
         self.is_paused.send_replace(false);
     }
 
-    /// How many changes of state this process has read from changelogs: for its tasks when they began, and for the
-    /// copies that it keeps of others. The records of global tables count, too.
+    /// Returns the number of changelog records that this process has restored for active and standby tasks, plus the
+    /// records of global tables.
     #[must_use]
     pub fn restored(&self) -> u64 {
         self.counters.restored.get()
     }
 
-    /// The counts of its work in this process. They can still be read when it has ended.
+    /// Returns this process's metrics. They remain available after the application has stopped.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         self.counters.read(self.shared().map_or(0, |shared| shared.running.lock().len()))
@@ -76,11 +76,12 @@ impl Handle {
         self.running.lock().upgrade()
     }
 
-    /// The committed row of a key in a table, global table, count or aggregation with this store.
+    /// Returns the committed value for `key` from the named store of a table, global table, count or aggregation.
     ///
     /// # Errors
-    /// [`Error::Elsewhere`] when another process has the key, or none has taken it over yet. Also when there is no such
-    /// store of rows by key, or the row is of another type.
+    ///
+    /// Returns [`Error::Elsewhere`] if the key belongs to another process or is not assigned yet. Also fails if there
+    /// is no such key-value store or the value has a different type.
     pub fn get<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
         let shared = self.running()?;
         let bytes = encoded(key);
@@ -91,12 +92,14 @@ impl Handle {
         decoded(store, row)
     }
 
-    /// As [`Handle::get`], for any key: the instance that has it is asked through the cluster. All instances need
-    /// [`crate::Options::answers_questions`]. An instance that has lost a task answers with its old rows until it
-    /// hears of that.
+    /// Looks up any key like [`Handle::get`], querying the owning instance through the cluster. All instances must
+    /// enable [`crate::Options::answers_questions`]. An instance that has lost a task returns stale rows until it
+    /// learns of the reassignment.
     ///
     /// # Errors
-    /// [`Error::Elsewhere`] when no instance has answered within the client's `api_timeout`. Also as [`Handle::get`].
+    ///
+    /// Returns [`Error::Elsewhere`] if no instance responds within the client's `api_timeout`. See also
+    /// [`Handle::get`].
     pub async fn ask<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
         let until = Instant::now() + self.running()?.options.client.api_timeout;
         loop {
@@ -131,12 +134,12 @@ fn encoded(key: &impl Datum) -> Vec<u8> {
 }
 
 fn decoded<V: Datum>(store: &str, row: Option<Vec<u8>>) -> Result<Option<V>, Error> {
-    // Rows stand after their time.
+    // A stored row starts with its 8-byte timestamp.
     let value = row.as_ref().and_then(|row| row.get(8..)).map(V::decode).transpose();
     value.map_err(|why| Error::Invalid(format!("the row in store {store} has a different type: {why}")))
 }
 
-/// A committed row of the task that has this key.
+/// Returns a committed row from the task that owns `key`.
 pub(crate) fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let (subtopology, partitions) = shared
         .layout
@@ -150,12 +153,12 @@ pub(crate) fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<O
     shared.stores.check().map(|()| row)
 }
 
-/// A question of this process.
+/// A query from this process to another instance.
 pub(crate) struct Question {
     pub(crate) store: String,
     pub(crate) key: Vec<u8>,
     pub(crate) answer: oneshot::Sender<Row>,
 }
 
-/// A row with its time before it, if there is one.
+/// A stored row, prefixed with its timestamp, or `None` if the key is absent.
 pub(crate) type Row = Option<Vec<u8>>;

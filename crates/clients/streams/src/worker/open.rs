@@ -1,4 +1,4 @@
-//! Opening the tasks that the group gives a thread: their stores, their clocks, and the place where each goes on.
+//! Opens a thread's assigned tasks: their stores, clocks and starting offsets.
 
 use super::Worker;
 use super::place::Share;
@@ -12,15 +12,15 @@ use std::sync::Arc;
 use streams_dsl::{StateStore, Task};
 use types::{Offset, PartitionId};
 
-/// Stands for the end of a log in a request for offsets.
+/// The ListOffsets timestamp for the end of a log.
 const LATEST: i64 = -1;
 
 type Committed = BTreeMap<Place, CommittedOffset>;
-/// The ends of changelogs.
+/// The end offsets of changelog partitions.
 type Ends = BTreeMap<(Arc<str>, i32), Offset>;
 
 impl Worker {
-    /// Opens the tasks of a share, and those whose state it has copies of.
+    /// Opens the active and standby tasks of an assignment.
     pub(super) async fn open(&mut self, share: &Share) -> Result<(), Error> {
         let (tasks, standbys) = match share {
             Share::All => (self.shared.layout.all_tasks(), BTreeSet::new()),
@@ -34,7 +34,7 @@ impl Worker {
             }
         };
         self.shared.layout.check_grown(&self.shared.topology, &tasks)?;
-        // Waits for transactions that others have left: only then is it known how far the tasks are.
+        // This waits for transactions left by other members, since the committed offsets are known only after they end.
         let admin = Admin::new(self.client.clone());
         let committed = admin.group_offsets(&self.shared.application, self.shared.options.isolation()).await?;
         let ends = self.changelog_ends(&(&tasks | &standbys)).await?;
@@ -78,7 +78,7 @@ impl Worker {
         Ok(ActiveTask::new(id, task, inputs))
     }
 
-    /// The ends of the tasks' changelogs, also of records whose transaction has not ended.
+    /// Returns the end offsets of the tasks' changelogs, including records of open transactions.
     async fn changelog_ends(&self, tasks: &BTreeSet<TaskId>) -> Result<Ends, Error> {
         let topics = self.shared.topology.topics();
         let changelogs = tasks.iter().flat_map(|task| {
@@ -91,7 +91,7 @@ impl Worker {
         Ok(ends.into_iter().map(|((topic, partition), end)| ((Arc::from(topic), partition), Offset(end))).collect())
     }
 
-    /// Begins to read the topics of a task.
+    /// Starts reading a task's input partitions.
     async fn assign(&mut self, id: TaskId, committed: &Committed) -> Result<Vec<Input>, Error> {
         let mut inputs = Vec::new();
         for &topic in &self.shared.layout.subtopologies[id.subtopology].sources {
@@ -112,7 +112,8 @@ impl Worker {
         Ok(inputs)
     }
 
-    /// The clocks that were committed with the offsets: the latest of each, where topics were committed apart.
+    /// Returns the clocks committed with the offsets. Takes the maximum of each if the topics were committed
+    /// separately.
     fn clocks(&self, inputs: &[Input], id: TaskId, committed: &Committed) -> Vec<i64> {
         let count = self.shared.topology.clocks();
         let known = inputs.iter().filter_map(|input| committed.get(&(input.name.to_string(), id.partition)));

@@ -1,7 +1,7 @@
-//! A thread's place in the group of its application: a streams group, or else a classic one.
+//! A thread's membership in its application's group, which is a streams group or a classic group.
 //!
-//! A group without members lets the first one wait for others, mostly for 3 seconds
-//! (`group.initial.rebalance.delay.ms`). A thread that finds nobody else there works on all tasks meanwhile:
+//! An empty group makes its first member wait for others, usually for 3 seconds (`group.initial.rebalance.delay.ms`). A
+//! thread that finds no other member processes all tasks in the meantime:
 //!
 //! ```text
 //! this thread                                        another one, which comes meanwhile
@@ -14,8 +14,9 @@
 //! opens the tasks that it is given                   opens its tasks
 //! ```
 //!
-//! The id keeps it exact: once another thread has taken it, this one cannot commit any more, however late it hears of
-//! the group. A streams group answers at once, with no tasks; there the thread works alone until its epoch changes.
+//! The shared transactional ID preserves exactly-once processing: once another thread has initialized it, this one is
+//! fenced and cannot commit, no matter how late it learns of the group. A streams group responds immediately with no
+//! tasks; there, the thread runs alone until its member epoch changes.
 
 use super::{OTHERS_SESSION_LOOK, OTHERS_SESSION_MAX, REBALANCE_TIMEOUT, Shared, Worker, stopped};
 use crate::error::Error;
@@ -32,39 +33,39 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use types::ErrorCode;
 
-/// How often, and after which pauses, a thread looks whether its own JoinGroup has arrived.
+/// Number of attempts, and the pause between them, when checking whether the thread's JoinGroup has arrived.
 const LOOKS: usize = 50;
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
-/// A time at which nothing is due.
+/// A delay long enough to mean that nothing is due.
 const NEVER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The tasks of a thread.
+/// A thread's assignment.
 pub(super) enum Share {
-    /// All of them.
+    /// All tasks.
     All,
-    /// The tasks that a streams group has given to it, and those whose state it is to keep a copy of.
+    /// The active and standby tasks assigned by a streams group.
     Tasks { active: BTreeSet<TaskId>, standbys: BTreeSet<TaskId> },
-    /// The partitions that a classic group has given to it.
+    /// The partitions assigned by a classic group.
     Assigned(Assignment),
 }
 
-/// The place of a thread.
+/// A thread's group membership.
 pub(super) struct Place {
-    /// Set while it is in a streams group; the next two fields mean nothing then.
+    /// Set while the thread is in a streams group. The next two fields are then unused.
     pub(super) streams: Option<Box<StreamsMembership>>,
     membership: Membership,
-    /// Set while it has no other members to wait for, and joins beside its work.
+    /// Set while the thread runs alone and joins in the background.
     alone: Option<Alone>,
-    /// Whether it has not looked for others yet.
+    /// Whether the thread has not yet checked for other members.
     pub(super) is_new: bool,
-    /// Whether it has the producer of those that are alone, in a streams group.
+    /// Whether the thread is in a streams group and uses the producer for running alone.
     pub(super) is_alone_in_streams_group: bool,
-    /// Whether it has settled for a classic group.
+    /// Whether the thread has settled on the classic protocol.
     is_classic: bool,
 }
 
 impl Shared {
-    /// Names all threads that work alone: each takes the place of the last one.
+    /// Returns the transactional ID shared by all threads that run alone, so that each fences the previous one.
     fn alone_id(&self) -> String {
         format!("{}-alone", self.application)
     }
@@ -81,7 +82,7 @@ impl Shared {
         Ok(Membership::new(client.clone(), options, self.assignor()?))
     }
 
-    /// Whether the thread with this number is the group's only member; its producer then.
+    /// Returns a producer for running alone if this thread is the group's only member.
     pub(super) async fn producer_if_alone(&self, client: &Client, number: usize) -> Option<Producer> {
         self.find_alone(client, number).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "thread {number} is waiting for its group");
@@ -108,7 +109,7 @@ impl Shared {
 
 impl Place {
     pub(super) fn new(shared: &Shared, client: &Client, number: usize) -> Result<Place, Error> {
-        // The threads of one process share its stores, so none of them begins before the others.
+        // The threads of one process share its stores, so none of them may start ahead of the others.
         let is_new = shared.options.guarantee == Guarantee::ExactlyOnce && shared.options.threads <= 1;
         Ok(Place {
             streams: None,
@@ -120,7 +121,7 @@ impl Place {
         })
     }
 
-    /// The member as commits name it.
+    /// Returns the identity to use in this member's offset commits.
     pub(super) fn metadata(&self, shared: &Shared) -> GroupMetadata {
         if let Some(streams) = &self.streams {
             return streams.metadata();
@@ -131,7 +132,7 @@ impl Place {
         }
     }
 
-    /// When [`Place::is_kept`] is to be asked next.
+    /// Returns when [`Place::is_kept`] must be called next.
     pub(super) fn heartbeat_at(&self) -> Instant {
         if let Some(streams) = &self.streams {
             return streams.heartbeat_at();
@@ -143,7 +144,7 @@ impl Place {
         }
     }
 
-    /// Returns at `wake`, or when a heartbeat may be due before it.
+    /// Sleeps until `wake`, or until a heartbeat may be due if that is earlier.
     pub(super) async fn rest_until(&self, wake: Instant) {
         if let Some(streams) = &self.streams {
             return tokio::time::sleep_until(wake.min(streams.heartbeat_at())).await;
@@ -160,7 +161,7 @@ impl Place {
         }
     }
 
-    /// Whether it still has its tasks: tells the group that it lives.
+    /// Sends a heartbeat and returns whether the thread still owns its tasks.
     pub(super) async fn is_kept(&mut self) -> Result<bool, Error> {
         if let Some(streams) = &mut self.streams {
             return Ok(streams.heartbeat().await?);
@@ -171,15 +172,15 @@ impl Place {
         }
     }
 
-    /// A late JoinGroup of this process's killed predecessor may have taken the place. No other process can have its
-    /// instance id, so the thread joins as a new member.
+    /// Recovers from FENCED_INSTANCE_ID, which a delayed JoinGroup from this process's killed predecessor can cause. No
+    /// other live process can have the instance ID, so the thread rejoins as a new member.
     pub(super) fn recover(&mut self, error: &Error) {
         if matches!(error, Error::Client(error) if error.code() == Some(ErrorCode::FencedInstanceId)) {
             self.membership.forget_id();
         }
     }
 
-    /// Leaves the group, so that others need not wait for the end of its session.
+    /// Leaves the group, so that other members need not wait for the session timeout.
     pub(super) async fn leave(self) -> Result<(), Error> {
         if let Some(mut streams) = self.streams {
             return Ok(streams.leave().await?);
@@ -195,7 +196,7 @@ impl Place {
 }
 
 impl Worker {
-    /// Finds out which tasks the thread has now; `None` when the application stops.
+    /// Returns the thread's current assignment, or `None` if the application is stopping.
     pub(super) async fn find_share(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Option<Share>, Error> {
         if !self.place.is_classic {
             let share = tokio::select! {
@@ -252,8 +253,8 @@ impl Worker {
         }
     }
 
-    /// Joins the classic group, or the streams group that other instances have made of it meanwhile. An application of
-    /// Kafka Streams that was stopped does not leave its group, and its session has to end first.
+    /// Joins the classic group, or the streams group that other instances have converted it to in the meantime. A
+    /// stopped Kafka Streams application does not leave its group, so its session must expire first.
     async fn join(&mut self) -> Result<Share, Error> {
         let begun = Instant::now();
         loop {
@@ -281,7 +282,7 @@ impl Worker {
         }
     }
 
-    /// Ends the work of a thread that was alone, and has not heard yet that it is not any more.
+    /// Fences any thread that is running alone and has not yet learned of other members.
     pub(super) async fn end_alone(&self) -> Result<(), Error> {
         if self.shared.options.guarantee == Guarantee::ExactlyOnce {
             self.shared.new_producer(&self.client, self.shared.alone_id()).await?;
@@ -290,12 +291,12 @@ impl Worker {
     }
 }
 
-/// A member, and the answer to its JoinGroup.
+/// A member and the result of its join.
 type Joined = (Membership, Result<Assignment, client::Error>);
 
-/// A JoinGroup on its way beside the thread's work.
+/// A JoinGroup in flight while the thread processes tasks.
 struct Alone {
-    /// `None` when it was given up.
+    /// The join task. It yields `None` if it was canceled.
     joining: JoinHandle<Option<Joined>>,
     is_answered: watch::Receiver<bool>,
     given_up: Arc<Notify>,
@@ -324,10 +325,10 @@ impl Alone {
         Alone { joining, is_answered, given_up, begun: Instant::now() }
     }
 
-    /// Returns when the group has answered.
+    /// Waits until the coordinator has responded.
     async fn answer(&self) {
         let mut is_answered = self.is_answered.clone();
-        // It fails when the task has ended, and then there is nothing to wait for either.
+        // An error means that the join task has ended, so there is nothing to wait for.
         let _ = is_answered.wait_for(|is_answered| *is_answered).await;
     }
 
@@ -338,7 +339,7 @@ impl Alone {
 
     async fn leave(mut self) {
         self.given_up.notify_one();
-        // It has either left, or was answered before.
+        // The join task has either left the group or received its response first.
         if let Ok(Some((membership, _))) = (&mut self.joining).await
             && let Err(error) = membership.leave().await
         {

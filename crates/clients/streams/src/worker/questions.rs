@@ -1,8 +1,8 @@
-//! Reading a store of another instance. Questions and answers go through a topic that all instances read, so an
-//! instance opens no port, and the cluster's logins and ACLs decide who may ask.
+//! Remote store queries. Queries and responses go through a topic that all instances read, so an instance opens no
+//! port, and the cluster's authentication and ACLs control access.
 //!
-//! A question is a record without a value. The instance that runs the key's task writes the row under the same record
-//! key. While a task moves nobody answers, and [`crate::Handle::ask`] repeats the question.
+//! A query is a record without a value. The instance that runs the key's task responds with the row under the same
+//! record key. No instance responds while a task is being reassigned, and [`crate::Handle::ask`] retries the query.
 
 use crate::error::Error;
 use crate::topics;
@@ -16,19 +16,20 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use types::ErrorCode;
 
-/// The end of the topic's name, which begins with the application's id.
+/// Suffix of the query topic's name, which starts with the application ID.
 pub(crate) const SUFFIX: &str = client::STORE_QUERIES_SUFFIX;
-/// Its records are needed for a moment only.
+/// Configs of the query topic, whose records are needed only briefly.
 const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("retention.ms", "60000"), ("segment.ms", "60000"), ("message.timestamp.type", "LogAppendTime")];
-/// Questions that wait to be sent, and questions that wait for an answer. Further ones are asked later.
+/// Maximum number of unsent queries, and of queries awaiting a response. Further queries are retried later.
 const WAITING_MAX: usize = 1_024;
-/// The pause after an error of the topic.
+/// Backoff after an error on the query topic.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A record key begins with the asking process, the offset at which it began to read, and a number.
+/// Length of a record key's prefix: the querying process's ID, the offset at which it started reading, and a sequence
+/// number.
 const ID_BYTES: usize = 16 + 8 + 8;
 
-/// The way from the program's threads to [`serve`].
+/// The channel that carries queries from the application's threads to [`serve`].
 pub(crate) struct Questions {
     pub(crate) sender: mpsc::Sender<Question>,
     unsent: Mutex<mpsc::Receiver<Question>>,
@@ -41,12 +42,12 @@ impl Questions {
     }
 }
 
-/// The name of an application's topic of questions.
+/// Returns the name of an application's query topic.
 pub(crate) fn topic(application: &str) -> String {
     format!("{application}{SUFFIX}")
 }
 
-/// Sends this process's questions and answers those of others. Its errors do not stop the application.
+/// Sends this process's queries and responds to those of other instances. Errors do not stop the application.
 pub(crate) async fn serve(shared: &Shared, questions: &Questions, client: Client) -> Infallible {
     let mut unsent = questions.unsent.lock().await;
     loop {
@@ -90,7 +91,7 @@ async fn exchange(
                     match (record.key, record.value) {
                         (Some(id), None) => to_send.extend(answer_to(shared, id).map(|row| (id.to_vec(), Some(row)))),
                         (Some(id), Some(row)) => {
-                            // Its caller may have given up.
+                            // The caller may have timed out.
                             let row = Some(row.to_vec()).filter(|row| !row.is_empty());
                             drop(waiting.remove(id).map(|answer| answer.send(row)));
                         }
@@ -112,7 +113,7 @@ async fn exchange(
     }
 }
 
-/// The row that a question is about, empty if there is none. `None` when it is for another instance to answer.
+/// Returns the queried row, which is empty if the key is absent. Returns `None` if another instance must respond.
 fn answer_to(shared: &Shared, id: &[u8]) -> Option<Vec<u8>> {
     let named = id.get(ID_BYTES..)?;
     let (store, key) = named.split_at(named.iter().position(|byte| *byte == 0)?);

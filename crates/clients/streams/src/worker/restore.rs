@@ -1,5 +1,5 @@
-//! Bringing stores up to date: each reads its changelog from where it is to where the log ended when the task was
-//! opened.
+//! State restoration: each store replays its changelog from its current offset to the end offset at the time the task
+//! was opened.
 
 use super::{Shared, Tasks, Worker, stopped};
 use crate::active_task::headers_of;
@@ -14,14 +14,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use types::Offset;
 
-/// The changelogs that are behind, each with its end.
+/// The changelog partitions still being restored, each with its end offset.
 type Behind = BTreeMap<(Arc<str>, i32), i64>;
 
 impl Worker {
-    /// Reads what the stores lack; false when the group shares its tasks out anew, or the application stops, before it
-    /// is done.
+    /// Restores the stores. Returns `false` if interrupted by a rebalance or by shutdown.
     pub(super) async fn restore(&mut self, stop: &mut watch::Receiver<bool>) -> Result<bool, Error> {
-        // A log that was compacted or cut begins later than the store is.
+        // A compacted or trimmed changelog may start after the store's offset.
         let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..self.shared.consumer_options() };
         let mut consumer = Consumer::new(self.client.clone(), options);
         let mut behind = self.find_behind(&mut consumer).await?;
@@ -60,8 +59,8 @@ impl Worker {
         let changelogs: Vec<((Arc<str>, i32), i64)> = changelogs.collect();
         let places: Vec<(&str, i32)> =
             changelogs.iter().map(|((topic, partition), _)| (&**topic, *partition)).collect();
-        // Up to its end at this time, not to that of committed records: a transaction that is ending belongs to the
-        // state, and is waited for.
+        // Read up to the high watermark, not the last stable offset: a transaction that is still completing is part of
+        // the state and must be waited for.
         let ends = self.client.list_offsets(&places, -1, Isolation::ReadUncommitted).await?;
         let mut behind = Behind::new();
         for (place, from) in &changelogs {
@@ -75,7 +74,7 @@ impl Worker {
     }
 }
 
-/// Takes records of changelogs into the stores of their tasks; gives how many there were.
+/// Applies changelog records to their tasks' stores and returns the number of records.
 pub(super) fn take_changes(shared: &Shared, tasks: &mut Tasks, polled: Vec<PartitionRecords>) -> Result<u64, Error> {
     let mut count = 0;
     for records in polled {

@@ -1,5 +1,5 @@
-//! Copies of the state of tasks that run in other processes. They follow the changelogs, so that this process can go on
-//! with such a task at once.
+//! Standby replicas of tasks that run in other processes. They follow the changelogs so that this process can take over
+//! such a task immediately.
 
 use super::restore::take_changes;
 use super::{Shared, Tasks};
@@ -18,7 +18,7 @@ impl Standbys {
         Standbys { tasks: Tasks::new(), consumer: Consumer::new(client.clone(), options) }
     }
 
-    /// Begins to follow the changelogs of a task.
+    /// Starts following a task's changelogs.
     pub(super) async fn add(&mut self, shared: &Shared, task: ActiveTask) -> Result<(), Error> {
         for (&changelog, from) in &task.changelogs {
             let name = &shared.topology.topics()[changelog];
@@ -37,12 +37,12 @@ impl Standbys {
         self.consumer.is_idle()
     }
 
-    /// Waits for changes. A caller that stops waiting loses none.
+    /// Waits for changelog records. Canceling the future loses none.
     pub(super) async fn poll(&mut self) -> Result<Vec<PartitionRecords>, Error> {
         Ok(self.consumer.poll().await?)
     }
 
-    /// Takes the changes that have come, without waiting for any.
+    /// Applies the changelog records that have already arrived, without waiting.
     pub(super) async fn take_arrived(&mut self, shared: &Shared) -> Result<(), Error> {
         tokio::select! {
             biased;

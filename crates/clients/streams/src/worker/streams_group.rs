@@ -1,7 +1,7 @@
-//! A thread's place in a streams group (KIP-1071), where the coordinator shares the tasks out.
+//! A thread's membership in a streams group (KIP-1071), where the coordinator assigns the tasks.
 //!
-//! The member id names the thread and its process. So a process that was killed is the same member when it begins
-//! again, and has its tasks at once.
+//! The member ID is derived from the thread and its process. A killed process therefore restarts as the same member and
+//! gets its tasks back immediately.
 
 use super::place::Share;
 use super::{REBALANCE_TIMEOUT, Shared, Worker};
@@ -17,7 +17,7 @@ use streams_dsl::{Subtopology, Topology};
 use types::ErrorCode;
 
 impl Worker {
-    /// The thread's tasks in a streams group; `None` where it has to be in a classic group instead.
+    /// Joins the streams group and returns the thread's tasks, or `None` if it must use a classic group instead.
     pub(super) async fn join_streams_group(&mut self) -> Result<Option<Share>, Error> {
         let assigned = match self.ask_for_tasks().await {
             Err(Error::Client(error)) if is_refused(&error) => return self.do_without_streams_group(&error),
@@ -45,7 +45,7 @@ impl Worker {
         let new = || Box::new(StreamsMembership::new(self.client.clone(), self.shared.member_options(self.number)));
         let member = self.place.streams.get_or_insert_with(new);
         match member.join(&stored).await {
-            // The member with the other topology may be this very one, from before it was killed.
+            // The member with the different topology may be this same member from before it was killed.
             Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
                 member.leave().await?;
                 Ok(member.join(&stored).await?)
@@ -81,7 +81,7 @@ impl Worker {
     }
 }
 
-/// Whether the broker has no streams groups, or this group cannot be one with this member in it.
+/// Returns whether the broker does not support streams groups, or this member cannot join the group as one.
 fn is_refused(error: &client::Error) -> bool {
     use ErrorCode::{GroupIdNotFound, InvalidRequest, StreamsInvalidTopology, UnsupportedVersion};
     error.is_unsupported()
@@ -100,8 +100,8 @@ impl Shared {
     }
 }
 
-/// A topology as the coordinator is told it. Kafka refuses a member whose topology differs from the group's in any
-/// way, so this is the form and the order of Kafka Streams.
+/// Describes a topology to the coordinator. Kafka rejects a member whose topology differs from the group's in any way,
+/// so the format and order match Kafka Streams.
 struct Described<'a> {
     topology: &'a Topology,
     layout: &'a Layout,
@@ -136,7 +136,8 @@ impl Described<'_> {
         }
     }
 
-    /// The number of partitions is left to the coordinator, which checks it against the topics that are there.
+    /// Describes an internal topic. The partition count is left to the coordinator, which checks it against the
+    /// existing topics.
     fn internal(&self, topic: usize) -> wire::TopicInfo<'static> {
         let name = self.name(topic);
         let made = self.layout.internal.iter().find(|made| *made.name == *name);
@@ -164,7 +165,7 @@ impl Described<'_> {
     }
 }
 
-/// Where the topics of `wanted` stand in `topics`.
+/// Returns the indexes in `topics` of the topics in `wanted`.
 fn indexes(topics: &[usize], wanted: &[usize]) -> Vec<i16> {
     (0..).zip(topics).filter(|(_, topic)| wanted.contains(topic)).map(|(index, _)| index).collect()
 }
@@ -174,7 +175,7 @@ mod tests {
     use super::{Described, Layout, Options, Topology};
 
     #[test]
-    fn a_join_after_a_new_key_is_told_with_its_topics_and_which_of_them_go_together() {
+    fn describes_topics_and_copartition_groups_of_rekeyed_join() {
         let topology = Topology::build("app", |builder| {
             let rows = builder.table_in::<String, String>("rows", "kept");
             let events = builder.stream::<String, String>("events").select_key(|_, value| value.clone());

@@ -1,8 +1,8 @@
-//! The receiving half: a buffer that grows only with bytes received, and the frames in it.
+//! The receiving half of a connection: a buffer that grows only with the bytes received, and the frames in it.
 //!
-//! Only a response that this side has asked for gets some room in advance.
+//! Space is allocated in advance only for responses that this side has requested.
 //!
-//! The buffer's bytes beyond [`BUFFER_BYTES`] are the connection's [`Share`] of the node's memory for requests.
+//! Buffer capacity beyond [`BUFFER_BYTES`] is charged to the connection's [`Share`] of the node's request memory.
 
 use crate::error::ProtocolError;
 use crate::pool::{BUFFER_BYTES, Pool};
@@ -21,28 +21,28 @@ use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant};
 use tokio_rustls::TlsStream;
 
-/// The size before every frame.
+/// Length of the size prefix before every frame.
 const SIZE_BYTES: usize = 4;
-/// One read takes at most this much when the size of the next frame is not known. Bytes of several frames in one read
-/// save calls and, more than that, wakes of the sender: it hears of all of them at once.
+/// Maximum size of one read when the next frame's size is unknown. Reading several frames at once saves system calls
+/// and, more importantly, wakeups of the sender, which is notified of all of them together.
 const READ_BYTES_MAX: usize = 256 * 1024;
 /// A frame that takes longer than the idle limit must arrive at least this fast (S03).
 const BYTES_PER_SECOND_MIN: u64 = 1024;
-/// While others wait for memory, who holds some must send at least as fast, after the first moments.
+/// Minimum send rate, after a grace period, for a connection that holds memory while others wait for it.
 const HELD_BYTES_PER_SECOND_MIN: u64 = 256 * 1024;
-/// Those moments, and how long it may then send nothing.
+/// The grace period for that minimum rate, and the longest that such a connection may send nothing.
 pub(crate) const HELD_GRACE: Duration = Duration::from_secs(5);
-/// A buffer this large is not kept for a few bytes that stand in it.
+/// Capacity above which a buffer is not kept for just a few remaining bytes.
 const SPARSE_BUFFER_BYTES: usize = 1024 * 1024;
-/// The size of a response is believed up to this many bytes, which get their room at once.
+/// A response's declared size is trusted, and allocated in advance, up to this many bytes.
 const RESPONSE_BYTES_BELIEVED: usize = 2 * 1024 * 1024;
 
 /// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received {
-    /// Nothing is there; the task is woken when there is.
+    /// No data is available. The task is woken when some arrives.
     Nothing,
-    /// This many bytes.
+    /// The number of bytes read.
     Bytes(usize),
     /// The peer has closed its side.
     End,
@@ -50,29 +50,29 @@ pub(crate) enum Received {
     Starved,
 }
 
-/// Bytes received and not handled yet: `buffer[start..]`.
+/// The receive buffer. `buffer[start..]` has been received but not yet handled.
 pub(crate) struct Input<P> {
     pool: P,
     buffer: Vec<u8>,
     start: usize,
     frame_bytes_max: usize,
-    /// Of the frame handled last, with its size: the next one is likely as long, and then one read brings it whole.
+    /// Size of the last frame, including its prefix. The next is likely as long, so one read can fetch all of it.
     last_frame_bytes: usize,
-    /// Bytes that the next read takes beyond that, since the last ones filled their room.
+    /// Minimum size of the next read. It grows when recent reads filled the available space.
     read_bytes: usize,
-    /// Since when the first frame in the buffer has been incomplete.
+    /// When the first frame in the buffer started to arrive, if it is incomplete.
     partial_since: Option<Instant>,
     share: Share,
     held: Held,
 }
 
-/// How a connection has used the memory that it holds.
+/// A connection's receive progress while it holds request memory.
 #[derive(Clone, Copy, Debug)]
 struct Held {
     since: Instant,
     received: u64,
     last_received: Instant,
-    /// Since when it has waited for more: that time is not its own.
+    /// When it started waiting for more memory. That time does not count against it.
     starved_since: Option<Instant>,
 }
 
@@ -97,12 +97,12 @@ impl<P: Pool> Input<P> {
         }
     }
 
-    /// The bytes of a frame that [`Input::next_frame`] gave.
+    /// Returns the bytes of a frame returned by [`Input::next_frame`].
     pub(crate) fn bytes(&self, frame: Range<usize>) -> &[u8] {
         &self.buffer[frame]
     }
 
-    /// The size of the first frame, once its four bytes are there.
+    /// Returns the size of the first frame, once its four-byte prefix has arrived.
     fn first_size(&self) -> Result<Option<usize>, ProtocolError> {
         let Some((size, _)) = self.buffer[self.start..].split_first_chunk::<SIZE_BYTES>() else { return Ok(None) };
         let size = i32::from_be_bytes(*size);
@@ -115,12 +115,12 @@ impl<P: Pool> Input<P> {
         }
     }
 
-    /// Whether everything that was received has been taken.
+    /// Returns whether all received bytes have been consumed.
     pub(crate) fn is_drained(&self) -> bool {
         self.start == self.buffer.len()
     }
 
-    /// Takes the next complete frame, without its size.
+    /// Consumes the next complete frame and returns its range, excluding the size prefix.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Range<usize>>, ProtocolError> {
         let Some(bytes) = self.first_size()? else { return Ok(None) };
         let begin = self.start + SIZE_BYTES;
@@ -134,8 +134,8 @@ impl<P: Pool> Input<P> {
         Ok(Some(begin..self.start))
     }
 
-    /// The bytes of a frame that [`Input::next_frame`] gave, its size before them, as a buffer of its own: the one it
-    /// was received in when that holds nothing else and is not mostly room.
+    /// Returns a frame from [`Input::next_frame`] as an owned buffer, including its size prefix. Hands over the receive
+    /// buffer itself if it holds only this frame and is at least half full.
     pub(crate) fn take_frame(&mut self, frame: Range<usize>) -> Vec<u8> {
         let whole = frame.start == SIZE_BYTES && frame.end == self.buffer.len();
         if whole && frame.end >= self.buffer.capacity() / 2 {
@@ -145,8 +145,8 @@ impl<P: Pool> Input<P> {
         self.buffer[frame.start - SIZE_BYTES..frame.end].to_vec()
     }
 
-    /// Called when no complete frame is left: forgets what was handled. A large buffer is not kept for a few bytes, and
-    /// none for no bytes when others wait for memory.
+    /// Discards the handled bytes. Called when no complete frame is left. Releases a large buffer that holds only a few
+    /// bytes, and even an empty one if others are waiting for memory.
     pub(crate) fn rest(&mut self) {
         let left = self.buffer.len() - self.start;
         if left == 0 {
@@ -163,14 +163,14 @@ impl<P: Pool> Input<P> {
         }
     }
 
-    /// Until when the first frame must be complete, if one has begun.
+    /// Returns the deadline for completing the first frame, if one has started to arrive.
     pub(crate) fn frame_deadline(&self, idle_max: Duration) -> Option<Instant> {
         let received = (self.buffer.len() - self.start) as u64;
         self.partial_since.map(|since| since + idle_max + Duration::from_secs(received / BYTES_PER_SECOND_MIN))
     }
 
-    /// Until when the connection may keep the memory that it holds while others wait for some; None when it holds none,
-    /// or waits itself.
+    /// Returns the deadline until which the connection may keep its memory while others wait. Returns `None` if it
+    /// holds none or is waiting itself.
     pub(crate) fn held_until(&self) -> Option<Instant> {
         if self.share.bytes() == 0 || self.share.is_waiting() {
             return None;
@@ -179,24 +179,24 @@ impl<P: Pool> Input<P> {
         Some((self.held.since + earned).min(self.held.last_received) + HELD_GRACE)
     }
 
-    /// Whether other connections wait for memory.
+    /// Returns whether other connections are waiting for memory.
     pub(crate) fn others_wait(&self) -> bool {
         self.share.is_wanted()
     }
 
-    /// Whether this one does.
+    /// Returns whether this connection is waiting for memory.
     pub(crate) fn is_starved(&self) -> bool {
         self.share.is_waiting()
     }
 
-    /// Allows frames of this size from now on.
+    /// Sets the maximum size of subsequent frames.
     pub(crate) fn set_frame_bytes_max(&mut self, frame_bytes_max: usize) {
         self.frame_bytes_max = frame_bytes_max;
     }
 
-    /// Reads once. With nothing there and nothing half-read, the buffer goes back to the pool.
+    /// Reads once. Returns the buffer to the pool if no data is available and none is buffered.
     pub(crate) fn receive(&mut self, transport: &mut Transport, cx: &mut Context<'_>) -> io::Result<Received> {
-        // With TLS, bytes may also wait above the socket: only a read tells.
+        // With TLS, data may also be buffered above the socket, which only a read reveals.
         if let Transport::Plain(stream) = transport
             && stream.poll_read_ready(cx)?.is_pending()
         {
@@ -205,8 +205,8 @@ impl<P: Pool> Input<P> {
         }
         let Some(room) = self.make_room(cx)? else { return Ok(Received::Starved) };
         let mut limited = (&mut self.buffer).limit(room);
-        // Not `try_read_buf`: only this way the runtime takes a read that did not fill the room for the last one, and
-        // nobody calls the system to hear that there is no more.
+        // Avoid `try_read_buf`: only with `read_buf` does the runtime treat a short read as draining the socket, which
+        // saves a system call that would return no data.
         let read = match transport {
             Transport::Plain(stream) => pin!(stream.read_buf(&mut limited)).poll(cx),
             Transport::Tls(stream) => read_records(stream, &mut limited, cx),
@@ -223,7 +223,8 @@ impl<P: Pool> Input<P> {
                 }
                 Ok(Received::Bytes(bytes))
             }
-            // A peer may close without TLS' own good-bye. Frames have sizes, so none is taken for shorter than it was.
+            // A peer may close without TLS's close_notify. Frames are length-prefixed, so a truncated one cannot pass
+            // as complete.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Received::End),
             Poll::Ready(Err(error)) => Err(error),
             Poll::Pending => {
@@ -233,7 +234,7 @@ impl<P: Pool> Input<P> {
         }
     }
 
-    /// Lets the next read be larger when this one found all that it had room for, and smaller when it found little.
+    /// Grows the next read if this one filled its space, and shrinks it if this one was small.
     fn adapt(&mut self, bytes: usize, room: usize) {
         if bytes == room && bytes >= self.read_bytes {
             self.read_bytes = (2 * bytes).min(READ_BYTES_MAX);
@@ -242,7 +243,7 @@ impl<P: Pool> Input<P> {
         }
     }
 
-    /// Gives the buffer back when nothing is in it.
+    /// Returns the buffer to the pool if it is empty.
     pub(crate) fn release(&mut self) {
         if self.buffer.is_empty() && self.buffer.capacity() > 0 {
             self.pool.give(std::mem::take(&mut self.buffer));
@@ -250,8 +251,8 @@ impl<P: Pool> Input<P> {
         }
     }
 
-    /// Makes room for the next read and says how much of it to use; None when the memory for it is not to be had. The
-    /// buffer stays within twice the bytes received (or [`BUFFER_BYTES`]), whatever size the frame claims (S01, S03).
+    /// Reserves space for the next read and returns how much to read, or `None` if no memory is available. The buffer
+    /// stays within twice the bytes received (or [`BUFFER_BYTES`]), whatever size the frame claims (S01, S03).
     /// Responses get up to [`RESPONSE_BYTES_BELIEVED`] in advance.
     fn make_room(&mut self, cx: &Context<'_>) -> io::Result<Option<usize>> {
         if P::GIVES_BUFFERS_AWAY {
@@ -265,7 +266,7 @@ impl<P: Pool> Input<P> {
             if self.buffer.capacity() == 0 {
                 self.take_buffer(wanted);
             }
-            // When that much is not to be had, what is there does.
+            // If that much memory is unavailable, use the existing capacity.
             self.grow(wanted, wanted, None);
             return Ok(Some(wanted.min(self.buffer.capacity())));
         }
@@ -273,7 +274,7 @@ impl<P: Pool> Input<P> {
             self.buffer.drain(..self.start);
             self.start = 0;
         }
-        // The size was checked when the frame was looked for; one that is not there yet needs only a little room.
+        // The size was validated in `next_frame`. If it has not arrived yet, only a little space is needed.
         let frame = SIZE_BYTES + self.first_size().map_err(io::Error::other)?.unwrap_or(0);
         let missing = frame.saturating_sub(held);
         let room = missing.max(self.read_bytes);
@@ -281,7 +282,7 @@ impl<P: Pool> Input<P> {
         let is_short = missing <= self.read_bytes;
         if is_short && there < self.read_bytes || there == 0 {
             let more = if is_short { self.read_bytes } else { missing.min(held.max(BUFFER_BYTES)) };
-            // A frame that fits needs no more than there is, and does not wait for it.
+            // Wait for memory only if the buffer is full. A frame that fits needs no more.
             let wait = (there == 0).then_some(cx);
             self.grow(self.buffer.len() + more, frame, wait);
         }
@@ -289,22 +290,22 @@ impl<P: Pool> Input<P> {
         Ok((there > 0).then(|| room.min(there)))
     }
 
-    /// Makes room so that a large frame ends up alone in its buffer, which [`Input::take_frame`] then gives away. The
-    /// first read is short and brings the size. So only its bytes are moved when the buffer grows.
+    /// Reserves space so that a large frame ends up alone in its buffer, which [`Input::take_frame`] then hands over.
+    /// The first read is short and yields the size, so only those bytes are moved when the buffer grows.
     fn make_room_for_one_frame(&mut self) -> io::Result<usize> {
         self.buffer.drain(..std::mem::take(&mut self.start));
         let held = self.buffer.len();
         let frame = SIZE_BYTES + self.first_size().map_err(io::Error::other)?.unwrap_or(0);
         let wanted = frame.clamp(BUFFER_BYTES, RESPONSE_BYTES_BELIEVED.max(2 * held));
         if self.buffer.capacity() < wanted.min(RESPONSE_BYTES_BELIEVED) || self.buffer.capacity() == held {
-            // The buffer gets a spare byte, so the last read does not fill it. After such a read, tokio takes the
-            // socket for empty and saves a system call.
+            // Add a spare byte so that the last read is short. Tokio then treats the socket as drained and saves a
+            // system call.
             self.buffer.reserve_exact(wanted + 1 - held);
         }
         Ok((wanted + 1).min(self.buffer.capacity()) - held)
     }
 
-    /// A buffer from the pool; a large one only when it may be had.
+    /// Takes a buffer from the pool, falling back to a small one if the memory budget does not allow it.
     fn take_buffer(&mut self, wanted: usize) {
         self.buffer = self.pool.take(wanted);
         let capacity = self.buffer.capacity();
@@ -313,14 +314,14 @@ impl<P: Pool> Input<P> {
         }
     }
 
-    /// Lets the buffer have this many bytes in all, if it may.
+    /// Grows the buffer to `capacity` bytes if the memory budget allows it.
     fn grow(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) {
         if capacity > self.buffer.capacity() && self.charge(capacity, frame, wait) == Grant::Given {
             self.buffer.reserve_exact(capacity - self.buffer.len());
         }
     }
 
-    /// Asks for what a buffer of this capacity has beyond the connection's own.
+    /// Charges the budget for the part of `capacity` beyond the connection's free allowance.
     fn charge(&mut self, capacity: usize, frame: usize, wait: Option<&Context<'_>>) -> Grant {
         let bytes = capacity.saturating_sub(BUFFER_BYTES);
         if bytes <= self.share.bytes() {
@@ -331,7 +332,7 @@ impl<P: Pool> Input<P> {
         let now = Instant::now();
         match grant {
             Grant::Given => {
-                // While it waited it could not receive.
+                // Extend the deadlines, since the connection could not receive while it waited.
                 let starved = self.held.starved_since.take().map_or(Duration::ZERO, |since| now - since);
                 self.partial_since = self.partial_since.map(|partial| partial + starved);
                 if held_before {
@@ -350,7 +351,7 @@ impl<P: Pool> Input<P> {
     }
 }
 
-/// Reads until the room is full or nothing more is there: TLS gives a record at a time, which is less than a frame.
+/// Reads until the buffer is full or no data is left. TLS yields one record at a time, which may be less than a frame.
 fn read_records(
     stream: &mut TlsStream<Below>,
     room: &mut Limit<&mut Vec<u8>>,
@@ -360,7 +361,7 @@ fn read_records(
     while room.has_remaining_mut() {
         match pin!(stream.read_buf(room)).poll(cx) {
             Poll::Ready(Ok(bytes)) if bytes > 0 => all += bytes,
-            // The next read hears of an end or an error again.
+            // The next read will report the EOF or error again.
             _ if all > 0 => break,
             nothing => return nothing,
         }
@@ -368,7 +369,8 @@ fn read_records(
     Poll::Ready(Ok(all))
 }
 
-/// Reads what the kernel has decrypted. A short read may end before an alert, so the socket need not be empty then.
+/// Reads data that the kernel has decrypted. A short read may stop before an alert, so it does not mean that the socket
+/// is drained.
 fn read_opened(socket: &TcpStream, room: &mut Limit<&mut Vec<u8>>, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
     loop {
         ready!(socket.poll_read_ready(cx))?;

@@ -1,5 +1,6 @@
-//! The sending half: many small replies in one gathered send; file ranges by sendfile in slices, their headers with
-//! MSG_MORE. With TLS everything passes through this process, a piece at a time, unless the kernel encrypts.
+//! The sending half of a connection. Small responses are combined into one vectored send. File ranges are sent in
+//! slices with sendfile, and their headers with MSG_MORE. With TLS, all data passes through this process in chunks,
+//! unless the kernel encrypts.
 
 use crate::service::{Outgoing, SendFile, Service, Warming};
 use crate::transport::Transport;
@@ -15,62 +16,63 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-/// Buffers gathered into one send.
+/// Maximum number of buffers in one vectored send.
 const GATHER_MAX: usize = 64;
-/// File bytes of one slice; after each, other connections have their turn: 0.1 to 0.4 ms (16 MiB turns starve them).
-/// Smaller ones cost three times the CPU: each ends in a push that wakes the reader (docs/internals/hot-path.md).
+/// Size of one file slice, which takes 0.1 to 0.4 ms. The connection yields after each; 16 MiB slices starve the
+/// others. Smaller slices cost three times the CPU, because each ends in a push that wakes the reader
+/// (docs/internals/hot-path.md).
 const SLICE_BYTES: usize = 1024 * 1024;
-/// As [`SLICE_BYTES`], of bytes in this process's memory. The kernel copies those, which takes several times as long.
-/// Slices of 256 KiB more than double the p99 of other clients, and tiered storage is read no faster with them.
+/// Like [`SLICE_BYTES`], for data in this process's memory. The kernel must copy it, which takes several times as long.
+/// Slices of 256 KiB more than double the p99 latency of other clients without making tiered storage reads faster.
 const HELD_SLICE_BYTES: usize = 32 * 1024;
-/// When so many of these bytes are left after a slice, another thread sends them. Fewer are not worth waking it.
+/// Minimum number of in-memory bytes left after a slice for another thread to send them. Less is not worth waking it.
 const ASIDE_BYTES_MIN: usize = 128 * 1024;
-/// File bytes of one copy, for files that sendfile cannot take.
+/// Size of one copy, for files that do not support sendfile.
 const COPY_BYTES: usize = 64 * 1024;
-/// File bytes that go to TLS at a time, while its records leave at once: 256 KiB cost a third less CPU than 64 KiB.
-/// Where they do not, a connection holds the records of [`COPY_BYTES`] at most.
+/// Maximum file bytes passed to TLS at a time while its records are sent immediately: 256 KiB costs a third less CPU
+/// than 64 KiB. Under backpressure, a connection buffers the records for at most [`COPY_BYTES`].
 const ENCRYPTED_BYTES_MAX: usize = 256 * 1024;
-/// The buffer for these begins in the middle of a page. The payload of a record begins at the fifth byte of one. If its
-/// source began at the first byte, the copy would take AMD's processors fifteen times as long (glibc bug 30994).
+/// Offset that makes the TLS source buffer start in the middle of a page. A record's payload starts at the fifth byte
+/// of a page; if its source started at the first, the copy would take fifteen times as long on AMD processors (glibc
+/// bug 30994).
 const IN_MIDDLE_OF_PAGE: usize = 2048;
 /// Replies with at most this many file bytes are copied into one send.
 const INLINE_BYTES_MAX: usize = 8 * 1024;
 
 thread_local! {
-    /// The bytes of a file on their way to TLS: of one connection at a time, and only within a call.
+    /// Scratch buffer for file data passed to TLS. Used by one connection at a time, and only within one call.
     static FILE_BYTES: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The result of a send.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Sent {
-    /// Nothing: the socket is full, a file is cold, or there is nothing to send.
+    /// Nothing was sent: the socket is full, a file range is not in memory, or the queue is empty.
     Nothing,
-    /// Bytes; `slice` when they came from a file.
+    /// Bytes were sent. `slice` is set if they completed a file slice.
     Some { bytes: usize, slice: bool },
 }
 
-/// Replies on their way out.
+/// The queue of outgoing responses.
 #[derive(Default)]
 pub(crate) struct Output {
     queue: VecDeque<Outgoing>,
-    /// The part of the front reply that the socket has: bytes of its buffer, whole file pieces, bytes of the next
-    /// piece.
+    /// Progress in the front response: buffer bytes sent, file ranges completed, and bytes sent of the next range.
     bytes_sent: usize,
     pieces_sent: usize,
     piece_bytes_sent: usize,
     /// Wire bytes not sent yet.
     wire_len: usize,
-    /// Bytes that the queue's replies hold in memory.
+    /// Memory used by the queued responses, in bytes.
     held: usize,
     warming: Option<Warming>,
-    /// So many bytes from the cursor on were found to be in memory, or brought there.
+    /// Number of file bytes from the cursor on that are known to be in memory.
     warm: usize,
-    /// The wait that brought it: what it brought stays as long as this does.
+    /// The completed prefetch. The data that it loaded stays in memory as long as this is held.
     brought: Option<Warming>,
-    /// File bytes that TLS takes next, beyond [`COPY_BYTES`].
+    /// Number of file bytes beyond [`COPY_BYTES`] to pass to TLS next.
     encrypted_more: usize,
-    /// Another thread sends the next bytes, and tells how many. Nothing else may be sent until it has.
+    /// A send offloaded to another thread, which returns the bytes sent. Nothing else may be sent until it completes.
     aside: Option<JoinHandle<usize>>,
 }
 
@@ -83,12 +85,12 @@ impl Output {
         self.wire_len == 0
     }
 
-    /// Bytes in memory: ranges of files are in none, and a reply is in it until all of it is sent.
+    /// Returns the memory used by queued responses. File ranges use none, and a response counts until it is fully sent.
     pub(crate) fn held(&self) -> usize {
         self.held
     }
 
-    /// Adds a reply. Small file ranges that are in memory are copied now, so that the reply leaves in one send.
+    /// Queues a response. Small file ranges that are already in memory are copied now, so that it takes a single send.
     pub(crate) fn push(&mut self, mut outgoing: Outgoing, service: &impl Service) {
         outgoing.files.retain(|piece| piece.len > 0);
         let file_bytes: usize = outgoing.files.iter().map(|piece| piece.len).sum();
@@ -107,8 +109,8 @@ impl Output {
         self.queue.push_back(outgoing);
     }
 
-    /// Sends once, as much as one system call takes. `Err(None)` when the peer is gone, `Err(Some(reason))` when the
-    /// connection cannot go on because of us.
+    /// Sends as much as one system call accepts. Returns `Err(None)` if the peer has disconnected, and
+    /// `Err(Some(reason))` for a local failure.
     pub(crate) fn send(
         &mut self,
         transport: &mut Transport,
@@ -125,7 +127,7 @@ impl Output {
                     count_for_key(transport, bytes)?;
                     return Ok(Sent::Some { bytes, slice: true });
                 }
-                // The thread has ended before it began to send.
+                // The offloaded send was canceled before it started.
                 Err(error) if error.is_cancelled() => {}
                 Err(error) => return Err(Some(format!("failed to send a reply: {error}"))),
             }
@@ -140,7 +142,7 @@ impl Output {
                     let stream = transport.socket();
                     let Poll::Ready(ready) = stream.poll_write_ready(cx) else { return Ok(Sent::Nothing) };
                     ready.map_err(|_| None)?;
-                    // The socket may be full for long, and a slice gone from memory then.
+                    // The socket may stay full for a long time, and the slice may be evicted from memory meanwhile.
                     let sent = if in_file { self.send_file(stream) } else { self.send_bytes(stream) };
                     if let Ok(bytes) = sent {
                         self.cool_down();
@@ -172,8 +174,9 @@ impl Output {
         }
     }
 
-    /// Lets another thread send the next bytes, if this process holds many of them. It sends as much as the
-    /// socket takes. The loop sends the slice after that, and so learns of a full socket or a lost peer by itself.
+    /// Offloads the next bytes to another thread if they are a large in-memory range. That thread sends as much as the
+    /// socket accepts. The event loop sends the following slice, and so detects a full socket or a disconnected peer
+    /// itself.
     fn send_aside(&self, stream: &TcpStream, service: &impl Service) -> Option<JoinHandle<usize>> {
         let piece = self.is_in_file().then(|| &self.queue[0].files[self.pieces_sent])?;
         let position = piece.position + self.piece_bytes_sent as u64;
@@ -181,24 +184,24 @@ impl Output {
         if len < ASIDE_BYTES_MIN {
             return None;
         }
-        // The connection may be closed meanwhile, and its descriptor's number be given to another one.
+        // Duplicate the descriptor, because the connection may close meanwhile and its number be reused.
         let (socket, file) = (stream.as_fd().try_clone_to_owned().ok()?, Arc::clone(&piece.file));
         service.aside(Box::new(move || {
             send_until_full(socket.as_fd(), file.held(position).and_then(|bytes| bytes.get(..len)).unwrap_or_default())
         }))
     }
 
-    /// Whether a part of a file is to be sent next.
+    /// Returns whether the next bytes to send come from a file.
     pub(crate) fn is_in_file(&self) -> bool {
         !self.is_empty() && self.at_file()
     }
 
-    /// Whether the front reply has ranges of files, and all of them are sent.
+    /// Returns whether the front response has file ranges and all of them have been sent.
     pub(crate) fn is_after_files(&self) -> bool {
         self.pieces_sent > 0 && self.pieces_sent == self.queue[0].files.len()
     }
 
-    /// Whether the next byte of the front reply is in a file.
+    /// Returns whether the next byte of the front response is in a file.
     fn at_file(&self) -> bool {
         let front = &self.queue[0];
         front.files.get(self.pieces_sent).is_some_and(|piece| piece.at == self.bytes_sent)
@@ -225,12 +228,13 @@ impl Output {
         true
     }
 
-    /// The bytes that follow have to be looked for again.
+    /// Forgets which bytes are in memory, so that they are checked again.
     fn cool_down(&mut self) {
         (self.warm, self.brought) = (0, None);
     }
 
-    /// As [`Output::send_bytes`] and [`Output::send_file`], through TLS. Bytes that it has taken count as sent.
+    /// Sends through TLS, like [`Output::send_bytes`] and [`Output::send_file`]. Bytes that TLS has accepted count as
+    /// sent.
     fn encrypt(
         &mut self,
         transport: &mut Transport,
@@ -243,7 +247,7 @@ impl Output {
             let written = ready!(transport.poll_write(cx, &slices[..count]));
             return Poll::Ready(written.map_err(socket_error).inspect(|sent| self.advance_bytes(*sent)));
         }
-        // Before the file is read: a read for a socket that is full would be made again.
+        // Flush before reading the file, because the read would have to be repeated if the socket is full.
         if let Err(error) = ready!(transport.poll_flush(cx)) {
             return Poll::Ready(Err(socket_error(error)));
         }
@@ -268,7 +272,7 @@ impl Output {
         Poll::Ready(sent.inspect(|sent| self.advance_file(*sent)))
     }
 
-    /// Gathers buffers up to the next range of a file, and says how many, and whether a file comes then.
+    /// Collects buffers up to the next file range. Returns their number and whether a file range follows.
     fn gather<'s>(&'s self, slices: &mut [IoSlice<'s>]) -> (usize, bool) {
         let mut count = 0;
         let mut more = false;
@@ -299,7 +303,7 @@ impl Output {
         let flags = if more { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
         let sent = stream.try_io(Interest::WRITABLE, || {
             let sent = match &slices[..count] {
-                // One buffer needs no message around it.
+                // A single buffer does not need sendmsg.
                 [one] => rustix::net::send(stream, one, flags),
                 many => rustix::net::sendmsg(stream, many, &mut SendAncillaryBuffer::default(), flags),
             };
@@ -385,15 +389,15 @@ impl Output {
 }
 
 enum SendError {
-    /// The socket takes no more now.
+    /// The socket's send buffer is full.
     Full,
-    /// The peer is gone.
+    /// The peer has disconnected.
     Peer,
-    /// The file failed.
+    /// Reading the file failed.
     File(String),
 }
 
-/// Counts sent bytes against the key, where the kernel encrypts.
+/// Counts sent bytes toward the key's usage limit when the kernel encrypts.
 fn count_for_key(transport: &mut Transport, bytes: usize) -> Result<(), String> {
     if let Transport::Kernel(tls) = transport { tls.count(bytes) } else { Ok(()) }
 }
@@ -429,8 +433,8 @@ fn send(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Result<usize> 
     stream.try_io(Interest::WRITABLE, send)
 }
 
-/// Sends until the socket is full or fails, and returns how many bytes have left. Between two slices the socket
-/// is free to take the peer's acknowledgements.
+/// Sends until the socket is full or fails, and returns the number of bytes sent. Between slices, the socket is free to
+/// process the peer's acknowledgments.
 fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     let mut sent = 0;
     for slice in bytes.chunks(HELD_SLICE_BYTES) {
@@ -448,8 +452,8 @@ fn is_warm(outgoing: &Outgoing, service: &impl Service) -> bool {
     outgoing.files.iter().all(|piece| service.before_send(&piece.file, piece.position, piece.len).is_none())
 }
 
-/// The reply with its file ranges copied in; `None` when a file cannot be read, which the sending of it will then
-/// report.
+/// Returns the response with its file ranges copied in, or `None` if a file cannot be read. The later send reports that
+/// error.
 fn inline(outgoing: &Outgoing) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(outgoing.wire_len());
     let mut done = 0;

@@ -1,4 +1,4 @@
-//! Real sockets on loopback against a small service that is told by each frame what to answer.
+//! Tests with real loopback sockets and a small service that is scripted by each frame.
 
 use super::*;
 use crate::quotas::{ConnectionQuotas, QuotaLimits};
@@ -17,30 +17,30 @@ mod limits;
 mod memory;
 mod tls;
 
-/// Where a file range stands in a reply, and the range.
+/// A file range and its position in a response.
 type Placed = (usize, Arc<dyn SendFile>, u64, usize);
 
-/// The first byte of a frame says what to do: `e` echo, `l` echo when the gate opens, `n` nothing, `c` close, `f` send
-/// files, `b` answer with a large body, `w` echo after work.
+/// A service scripted by the first byte of each frame: `e` echo, `l` echo when the gate opens, `n` no response, `c`
+/// close, `f` send files, `b` respond with a large body, `w` echo after CPU work.
 #[derive(Default)]
 struct Script {
     calls: Cell<usize>,
-    /// Calls that were told of a later frame.
+    /// Number of calls for which a later frame was already buffered.
     followed: Cell<usize>,
     gate: Rc<Gate>,
-    /// The answer to an `f` frame, header bytes between and around the pieces.
+    /// The file ranges of the response to an `f` frame. `header` holds the bytes between and around them.
     files: RefCell<Vec<Placed>>,
     header: RefCell<Vec<u8>>,
     warmings: Cell<usize>,
     warming_gate: Option<Rc<Gate>>,
-    /// Sends that were handed over. Each waits for `aside_gate`, and every third is cancelled instead.
+    /// Number of offloaded sends. Each waits for `aside_gate`, and every third is canceled instead.
     asides: Cell<usize>,
     aside_gate: Rc<Gate>,
-    /// The name in the certificate of each connection.
+    /// The certificate subject of each connection.
     subjects: RefCell<Vec<Option<String>>>,
 }
 
-/// Lets futures through, one for each ticket.
+/// Blocks futures until it is opened.
 #[derive(Default)]
 struct Gate {
     opened: Cell<bool>,
@@ -123,7 +123,7 @@ impl Service for Script {
     }
 }
 
-/// Takes a loop longer than a turn of a connection may: each step needs the one before.
+/// Burns CPU for longer than a connection's time slice. Each step depends on the previous one.
 fn work() {
     let steps = (0..300_000_u64)
         .fold(1_u64, |at, _| std::hint::black_box(at.wrapping_mul(6_364_136_223_846_793_005) ^ at >> 29));
@@ -196,10 +196,10 @@ async fn serving<F: Future>(
 }
 
 #[test]
-fn local_connections_are_not_paced_and_others_get_what_the_system_says() {
+fn local_connections_are_unpaced_and_remote_use_system_default() {
     let socket = || socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     let name = |socket: &socket2::Socket| socket.tcp_congestion().expect("Linux tells");
-    // A system without BBR has nothing that paces, and its choice is left alone.
+    // A system without BBR does not pace, so its algorithm is left unchanged.
     let (plain, paced) = (socket(), socket());
     plain.set_tcp_congestion(UNPACED).expect("every kernel has it");
     assert_eq!(without_pacing(&plain), None);
@@ -221,7 +221,7 @@ fn local_connections_are_not_paced_and_others_get_what_the_system_says() {
 }
 
 #[test]
-fn all_addresses_are_those_of_ipv6_and_ipv4() {
+fn reserve_all_binds_ipv6_and_ipv4() {
     let listener = Listener::reserve_all(0, options()).expect("a free port");
     listener.opener().and_then(Opener::listen).expect("listening");
     let bound = listener.local_addr().expect("bound");
@@ -239,14 +239,14 @@ fn all_addresses_are_those_of_ipv6_and_ipv4() {
 }
 
 #[test]
-fn only_a_lack_of_ipv6_leaves_ipv4_alone() {
+fn falls_back_to_ipv4_only_if_ipv6_is_unavailable() {
     let of = |errno: rustix::io::Errno| lacks_ipv6(&errno.into());
     assert!(of(rustix::io::Errno::AFNOSUPPORT) && of(rustix::io::Errno::ADDRNOTAVAIL));
     assert!(!of(rustix::io::Errno::ADDRINUSE) && !of(rustix::io::Errno::MFILE) && !of(rustix::io::Errno::ACCESS));
 }
 
 #[tokio::test]
-async fn replies_leave_in_the_order_of_requests_though_an_early_one_is_late() {
+async fn responses_keep_request_order_when_one_is_delayed() {
     let service = Rc::new(Script::default());
     let gate = Rc::clone(&service.gate);
     serving(options(), Rc::clone(&service), async |running: Running| {
@@ -269,14 +269,14 @@ async fn replies_leave_in_the_order_of_requests_though_an_early_one_is_late() {
 }
 
 #[tokio::test]
-async fn a_frame_may_be_split_at_every_byte() {
+async fn frame_may_be_split_at_any_byte() {
     serving(options(), Rc::new(Script::default()), async |running: Running| {
         let bytes: Vec<u8> = [framed(b"e-first"), framed(b"e-second-one"), framed(b"e3")].concat();
         for split in 0..=bytes.len() {
             let mut stream = running.connect().await;
             stream.set_nodelay(true).expect("an option");
             stream.write_all(&bytes[..split]).await.expect("writes");
-            // A whole round trip on another connection of the same thread: the first part has been seen.
+            // A round trip on another connection of the same thread ensures that the first part has been read.
             let mut other = running.connect().await;
             other.write_all(&framed(b"e")).await.expect("writes");
             read_frame(&mut other).await.expect("a reply");
@@ -290,7 +290,7 @@ async fn a_frame_may_be_split_at_every_byte() {
 }
 
 #[tokio::test]
-async fn frames_larger_than_the_buffer_come_back_whole() {
+async fn frames_larger_than_buffer_are_echoed_intact() {
     serving(options(), Rc::new(Script::default()), async |running: Running| {
         let mut stream = running.connect().await;
         for len in [1, 100, 16_379, 16_380, 16_381, 65_536, 300_000, 3_000_000, 5, 70_000] {
@@ -312,7 +312,7 @@ async fn frames_larger_than_the_buffer_come_back_whole() {
 }
 
 #[tokio::test]
-async fn s02_a_size_that_is_no_size_closes_its_own_connection_only() {
+async fn s02_invalid_frame_size_closes_only_its_connection() {
     let options = ListenerOptions { request_bytes_max: 1000, ..options() };
     serving(options, Rc::new(Script::default()), async |running: Running| {
         let mut good = running.connect().await;
@@ -331,7 +331,7 @@ async fn s02_a_size_that_is_no_size_closes_its_own_connection_only() {
 }
 
 #[tokio::test]
-async fn a_refused_frame_closes_after_the_replies_before_it() {
+async fn rejected_frame_closes_connection_after_earlier_responses() {
     let service = Rc::new(Script::default());
     let gate = Rc::clone(&service.gate);
     serving(options(), Rc::clone(&service), async |running: Running| {
@@ -350,7 +350,7 @@ async fn a_refused_frame_closes_after_the_replies_before_it() {
 }
 
 #[tokio::test]
-async fn a_peer_that_goes_away_frees_its_place_and_drops_its_waiting_replies() {
+async fn disconnect_frees_connection_slot_and_drops_pending_responses() {
     let service = Rc::new(Script::default());
     let options = options();
     let quotas = Arc::clone(&options.quotas);
@@ -370,7 +370,7 @@ async fn a_peer_that_goes_away_frees_its_place_and_drops_its_waiting_replies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_finishes_what_is_in_flight_and_takes_nothing_more() {
+async fn shutdown_completes_in_flight_requests_and_accepts_no_more() {
     let service = Rc::new(Script::default());
     let gate = Rc::clone(&service.gate);
     serving(options(), Rc::clone(&service), async |running: Running| {
@@ -393,7 +393,7 @@ async fn shutdown_finishes_what_is_in_flight_and_takes_nothing_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_does_not_wait_longer_than_it_was_told() {
+async fn shutdown_respects_its_deadline() {
     let service = Rc::new(Script::default());
     serving(options(), Rc::clone(&service), async |running: Running| {
         let mut stream = running.connect().await;

@@ -1,8 +1,8 @@
-//! The client's side of one connection: requests go out, responses come back by correlation id, many in flight.
+//! The client side of one connection. Many requests can be in flight, and responses are matched by correlation ID.
 //!
-//! One task owns the socket. A request that is not answered in time ends the connection, as in Kafka: what is still in
-//! flight can then never be taken for the answer of something else. It knows headers and the version table, not what
-//! requests mean; it retries nothing.
+//! One task owns the socket. As in Kafka, a request timeout closes the connection, so a late response can never be
+//! mistaken for that of another request. This module knows headers and API versions but not what requests mean, and it
+//! retries nothing.
 
 mod on_behalf;
 mod relay;
@@ -28,36 +28,36 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Duration;
 pub use versions::VersionRange;
 
-/// An answer that is waited for. It is boxed, so that it is compiled here, and not again wherever somebody waits.
+/// A pending result. The future is boxed so that it is compiled once here rather than at every call site.
 pub type Awaited<'a, T> = Pin<Box<dyn Future<Output = Result<T, ChannelError>> + Send + 'a>>;
 
-/// Requests on their way to the connection's task.
+/// Capacity of the request queue to the connection's task.
 const HANDOVER_MAX: usize = 16;
 
-/// How a channel behaves.
+/// Configuration of a channel.
 #[derive(Clone, Debug)]
 pub struct ChannelOptions {
     /// `client.id`, sent with every request.
     pub client_id: String,
-    /// Told to the broker in ApiVersions (KIP-511).
+    /// The client software name sent in ApiVersions (KIP-511).
     pub software_name: String,
-    /// As above.
+    /// The client software version sent in ApiVersions (KIP-511).
     pub software_version: String,
     /// `socket.connection.setup.timeout.ms`.
     pub connect_timeout: Duration,
-    /// `request.timeout.ms`: a request not answered within it ends the channel.
+    /// `request.timeout.ms`. A request that times out closes the channel.
     pub request_timeout: Duration,
-    /// Requests without a response; beyond it further ones wait.
+    /// Maximum number of in-flight requests. Further requests wait.
     pub in_flight_max: usize,
-    /// A larger response ends the channel.
+    /// Maximum response size in bytes. A larger response closes the channel.
     pub response_bytes_max: usize,
-    /// `connections.max.idle.ms`: the channel ends after so long without a request; `None` leaves that to the broker.
+    /// `connections.max.idle.ms`: the idle time after which the channel closes. `None` leaves that to the broker.
     pub idle_max: Option<Duration>,
-    /// TLS and the login; `None` for a listener without protection.
+    /// TLS and SASL settings, or `None` for a PLAINTEXT listener.
     pub security: Option<Arc<ClientSecurity>>,
     /// The user that requests are authorized as, instead of the one in `security`.
     pub on_behalf_of: Option<Arc<OnBehalfOf>>,
-    /// The way that requests go instead of over a socket, for a simulation.
+    /// In-memory transport used by the simulator instead of a socket.
     pub peers: Option<Arc<dyn Peers>>,
 }
 
@@ -79,76 +79,77 @@ impl Default for ChannelOptions {
     }
 }
 
-/// Why a channel could not do what it was asked.
+/// An error on a channel.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ChannelError {
-    /// No connection could be made.
+    /// The connection could not be established.
     #[error("cannot connect to {address}: {reason}")]
     Connect {
-        /// Where to.
+        /// The target address.
         address: String,
-        /// The system's error.
+        /// The underlying error message.
         reason: String,
-        /// Nothing listens there: the machine itself says so.
+        /// Whether the connection was refused, which means that nothing listens on the port.
         is_refused: bool,
     },
-    /// The request was not answered in time; the channel is closed.
+    /// The request timed out, and the channel is closed.
     #[error("{address} did not answer {api} within {millis} ms")]
     Timeout {
         /// The broker.
         address: SocketAddr,
         /// The API of the request.
         api: &'static str,
-        /// How long.
+        /// The timeout in milliseconds.
         millis: u128,
     },
-    /// The connection ended; whether the request was carried out is unknown.
+    /// The connection closed. Whether the request was executed is unknown.
     #[error("the connection to {address} ended: {reason}")]
     Closed {
-        /// To whom.
+        /// The broker.
         address: SocketAddr,
-        /// Why.
+        /// The reason for the close.
         reason: Arc<str>,
     },
-    /// The broker does not let this client in, or is not the one that it says it is. Trying again does not help.
+    /// Authentication failed: the broker rejected this client or could not prove its own identity. Retrying does not
+    /// help.
     #[error("authentication with {address} failed: {reason}")]
     Refused {
         /// The broker.
         address: SocketAddr,
-        /// Its words, or what is wrong with it.
+        /// The broker's error message, or a description of the failure.
         reason: Arc<str>,
     },
-    /// The request cannot be written in this version.
+    /// The request cannot be encoded in this version.
     #[error("failed to encode the {api} request: {error}")]
     Encode {
-        /// Which.
+        /// The API of the request.
         api: &'static str,
-        /// Why.
+        /// The encoding error.
         error: EncodeError,
     },
-    /// The response is not one.
+    /// The response is malformed.
     #[error("the {api} response cannot be read: {error}")]
     Decode {
-        /// Which.
+        /// The API of the response.
         api: &'static str,
-        /// Why.
+        /// The decoding error.
         error: DecodeError,
     },
-    /// No version of the API is known to both sides.
+    /// The broker and this client support no common version of the API.
     #[error("{address} supports {api} {theirs}, but this client supports {ours}")]
     UnsupportedVersion {
         /// The broker.
         address: SocketAddr,
         /// The API.
         api: &'static str,
-        /// The versions that the broker serves, as text.
+        /// The versions that the broker supports, as text.
         theirs: String,
-        /// The versions that this client speaks, as text.
+        /// The versions that this client supports, as text.
         ours: String,
     },
 }
 
-/// One connection to a broker. Cheap to clone; the connection ends when the last clone is dropped.
+/// One connection to a broker. Cheap to clone; the connection closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct Channel {
     shared: Arc<Shared>,
@@ -161,7 +162,7 @@ struct Shared {
     correlation: AtomicI32,
     state: Arc<State>,
     served: OnceLock<versions::Served>,
-    /// When the login ends (KIP-368); a client makes another connection then.
+    /// When the SASL session expires (KIP-368). The client then opens a new connection.
     session_end: parking_lot::Mutex<Option<tokio::time::Instant>>,
 }
 
@@ -175,11 +176,12 @@ impl fmt::Debug for Channel {
 }
 
 impl Channel {
-    /// Connects and asks for the broker's versions. `address` is `host:port`. Must run inside a tokio runtime, which
-    /// the connection's task is spawned on.
+    /// Connects to `address` (`host:port`) and requests the broker's API versions. Must run inside a Tokio runtime, on
+    /// which the connection's task is spawned.
     ///
     /// # Errors
-    /// When the name does not resolve, nothing listens there, or the broker does not answer ApiVersions.
+    ///
+    /// Fails if the name does not resolve, the connection is refused, or the broker does not respond to ApiVersions.
     pub fn connect(address: &str, options: ChannelOptions) -> Awaited<'_, Channel> {
         Box::pin(Channel::open(address, options))
     }
@@ -225,14 +227,14 @@ impl Channel {
         *session_end = Some(session_end.map_or(end, |earlier| earlier.min(end)));
     }
 
-    /// Learns which versions the broker serves.
+    /// Fetches the broker's supported API versions.
     async fn greet(self) -> Result<Channel, ChannelError> {
         let served = versions::ask(&self).await?;
         self.shared.served.get_or_init(|| served);
         Ok(self)
     }
 
-    /// A channel without a socket.
+    /// Creates a channel that sends through `peers` instead of a socket.
     fn through(peers: Arc<dyn Peers>, address: &str, options: ChannelOptions) -> Option<Channel> {
         let socket_address: SocketAddr = address.parse().ok()?;
         let to = Address { host: socket_address.ip().to_string(), port: socket_address.port() };
@@ -263,13 +265,13 @@ impl Channel {
         Ok(Channel::new(address, options, commands, state))
     }
 
-    /// The broker's address.
+    /// Returns the broker's address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.shared.address
     }
 
-    /// Whether the connection has ended, or its login is about to.
+    /// Returns whether the connection has closed or its SASL session is about to expire.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         let is_over = |end: &tokio::time::Instant| *end <= tokio::time::Instant::now();
@@ -278,29 +280,30 @@ impl Channel {
             || self.shared.session_end.lock().as_ref().is_some_and(is_over)
     }
 
-    /// Waits until the connection has ended.
+    /// Waits until the connection has closed.
     pub(crate) async fn ended(&self) {
         self.shared.commands.closed().await;
     }
 
-    /// The versions of an API that the broker serves; `None` when it does not serve it.
+    /// Returns the versions of an API that the broker supports, or `None` if it does not support the API.
     #[must_use]
     pub fn broker_versions(&self, key: ApiKey) -> Option<VersionRange> {
         let served = self.shared.served.get()?;
         served.apis.iter().find(|(code, _)| *code == key.code()).map(|(_, range)| *range)
     }
 
-    /// The level of a feature that the cluster had agreed on when the connection began; 0 without one.
+    /// Returns a feature's finalized level at the time of connecting, or 0 if it has none.
     #[must_use]
     pub fn feature_level(&self, name: &str) -> i16 {
         let features = self.shared.served.get().map_or(&[][..], |served| &served.features);
         features.iter().find(|(known, _)| **known == *name).map_or(0, |(_, level)| *level)
     }
 
-    /// The newest version of `R` that both sides know and `wanted` contains.
+    /// Returns the highest version of `R` within `wanted` that both sides support.
     ///
     /// # Errors
-    /// [`ChannelError::UnsupportedVersion`].
+    ///
+    /// Returns [`ChannelError::UnsupportedVersion`] if there is none.
     pub fn negotiate<R: Request>(&self, wanted: RangeInclusive<i16>) -> Result<i16, ChannelError> {
         let ours = R::KEY.stable_versions().unwrap_or(R::MIN_VERSION..=R::MAX_VERSION);
         let (low, high) = (*ours.start().max(wanted.start()), *ours.end().min(wanted.end()));
@@ -320,17 +323,19 @@ impl Channel {
         })
     }
 
-    /// Sends a request and waits for its response, for `request.timeout.ms`.
+    /// Sends a request and waits up to `request.timeout.ms` for the response.
     ///
     /// # Errors
+    ///
     /// See [`ChannelError`].
     pub async fn send<R: Request + Encode>(&self, request: &R, version: i16) -> Result<ResponseFrame<R>, ChannelError> {
         self.send_within(request, version, self.shared.options.request_timeout).await
     }
 
-    /// As [`Channel::send`], with a timeout of its own.
+    /// Sends a request like [`Channel::send`], with the given timeout.
     ///
     /// # Errors
+    ///
     /// See [`ChannelError`].
     pub async fn send_within<R: Request + Encode>(
         &self,
@@ -346,10 +351,11 @@ impl Channel {
         Box::pin(async move { self.begin(frame, timeout).await?.response().await })
     }
 
-    /// Hands a request to the connection and returns once it has its place in the order of requests; the response is
-    /// awaited apart, so that several can be in flight in a known order.
+    /// Enqueues a request and returns once its order is fixed. The response is awaited separately, so several requests
+    /// can be in flight in a known order.
     ///
     /// # Errors
+    ///
     /// See [`ChannelError`].
     pub async fn start<R: Request + Encode>(
         &self,
@@ -363,9 +369,10 @@ impl Channel {
         })
     }
 
-    /// As [`Channel::start`], of a request whose body is encoded already.
+    /// Enqueues a request like [`Channel::start`], with a body that is already encoded.
     ///
     /// # Errors
+    ///
     /// See [`ChannelError`].
     pub async fn start_encoded(
         &self,
@@ -385,10 +392,11 @@ impl Channel {
         Ok(Exchange { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
     }
 
-    /// Sends a request that has no response (Produce with acks=0), and returns when the system has taken its last byte:
-    /// what still waits in here would be lost if the process ended.
+    /// Sends a request that has no response (Produce with `acks=0`). Returns once the kernel has accepted its last
+    /// byte, because data still buffered here would be lost if the process exited.
     ///
     /// # Errors
+    ///
     /// See [`ChannelError`].
     pub async fn send_unanswered<R: Request + Encode>(&self, request: &R, version: i16) -> Result<(), ChannelError> {
         let (written, is_written) = oneshot::channel();
@@ -416,7 +424,7 @@ impl Channel {
     }
 }
 
-/// A request as it goes over the wire.
+/// An encoded request frame.
 struct Frame {
     key: ApiKey,
     version: i16,
@@ -424,7 +432,7 @@ struct Frame {
     bytes: Vec<u8>,
 }
 
-/// A body that is encoded already.
+/// A body that is already encoded.
 pub(crate) struct Encoded<'b>(pub(crate) &'b [u8]);
 
 impl Encode for Encoded<'_> {
@@ -434,7 +442,7 @@ impl Encode for Encoded<'_> {
     }
 }
 
-/// A request that is on its way, of whatever kind.
+/// An in-flight request of any type.
 pub struct Exchange {
     channel: Channel,
     response: oneshot::Receiver<Vec<u8>>,
@@ -495,14 +503,14 @@ impl Deref for ResponseBody {
     }
 }
 
-/// A request that is on its way.
+/// An in-flight request of type `R`.
 pub struct InFlight<R> {
     exchange: Exchange,
     request: PhantomData<fn() -> R>,
 }
 
 impl<R> InFlight<R> {
-    /// The same, typed by a request of another lifetime: the response borrows nothing from what was sent.
+    /// Converts to the same request type with a different lifetime. The response borrows nothing from the request.
     #[must_use]
     pub fn forget_request<S: Request>(self) -> InFlight<S>
     where
@@ -524,7 +532,7 @@ impl<R: Request> InFlight<R> {
     }
 }
 
-/// A response as it was received; decoding borrows from it.
+/// An undecoded response. The decoded form borrows from it.
 pub struct ResponseFrame<R> {
     body: ResponseBody,
     version: i16,
@@ -532,23 +540,24 @@ pub struct ResponseFrame<R> {
 }
 
 impl<R: Request> ResponseFrame<R> {
-    /// The version of request and response.
+    /// Returns the API version of the request and response.
     #[must_use]
     pub fn version(&self) -> i16 {
         self.version
     }
 
-    /// The response.
+    /// Decodes the response.
     ///
     /// # Errors
-    /// [`ChannelError::Decode`].
+    ///
+    /// Returns [`ChannelError::Decode`] if it is malformed.
     pub fn decode(&self) -> Result<R::Response<'_>, ChannelError> {
         use protocol::wire::Decode;
         R::Response::decode(&mut Reader::new(&self.body), self.version)
             .map_err(|error| ChannelError::Decode { api: R::KEY.name(), error })
     }
 
-    /// The response's bytes after its header.
+    /// Returns the response's bytes after the header.
     #[must_use]
     pub fn body(&self) -> &[u8] {
         &self.body

@@ -1,4 +1,4 @@
-//! How a client protects its connections and shows who it is: Kafka's `security.protocol`, `ssl.*` and `sasl.*`.
+//! Client-side encryption and authentication: Kafka's `security.protocol`, `ssl.*` and `sasl.*` configs.
 
 use crate::http_client::{Form, fetch_from_provider};
 use crate::outbound::channel::{Channel, ChannelError};
@@ -20,12 +20,12 @@ use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant};
 use types::{ConfigError, ErrorCode};
 
-/// A connection is given up when this share of its session is over, so that no request meets its end.
+/// Fraction of a SASL session's lifetime after which the connection is replaced, so that no request hits the expiry.
 const SESSION_SHARE: f64 = 0.85;
-/// How long a login waits for a new token while the last one is still valid. Well below a broker's session.
+/// How long a login waits for a new token while the previous one is still valid. Well below a broker's session timeout.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The protection of a client's connections.
+/// The TLS and SASL settings of a client's connections.
 #[derive(Debug)]
 pub struct ClientSecurity(ArcSwap<Parts>);
 
@@ -41,14 +41,14 @@ struct Login {
     credentials: Source,
 }
 
-/// Where the secret of a login comes from.
+/// The source of a login's credentials.
 #[derive(Debug)]
 enum Source {
     /// The configuration.
     Known(Credentials),
-    /// A file with a token, which somebody else renews.
+    /// A token file that is renewed externally.
     TokenFile(PathBuf),
-    /// The token endpoint of an identity provider, which gives a token for a client's id and secret (RFC 6749, 4.4).
+    /// An identity provider's token endpoint, using the client credentials grant (RFC 6749, 4.4).
     Endpoint(Box<TokenEndpoint>),
 }
 
@@ -87,11 +87,12 @@ impl TokenEndpoint {
 }
 
 impl ClientSecurity {
-    /// Reads a client's configs; `value` gives a config's, `None` where it is not set. Returns `None` for a client of
-    /// listeners without protection.
+    /// Reads a client's security configs. `value` returns a config's value, or `None` if it is not set. Returns `None`
+    /// for PLAINTEXT.
     ///
     /// # Errors
-    /// The config that is wrong or missing, and what would be right.
+    ///
+    /// Fails if a config is invalid or missing. The message names it and the accepted values.
     pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         ClientSecurity::read_with(value, &|| Login::read(value))
     }
@@ -116,7 +117,7 @@ impl ClientSecurity {
         let tls = match has_tls {
             true => {
                 let settings = TlsSettings::read(value)?;
-                // Kafka's way to switch the check off is to set the config to nothing.
+                // In Kafka, an empty value disables hostname verification.
                 let any_host = value("ssl.endpoint.identification.algorithm").is_some_and(|how| how.trim().is_empty());
                 Some(TlsClient::new(if any_host { settings.without_host_check() } else { settings })?)
             }
@@ -126,17 +127,17 @@ impl ClientSecurity {
         Ok(Some(Arc::new(ClientSecurity(ArcSwap::from_pointee(Parts { tls, login })))))
     }
 
-    /// Reads TLS files again when one has changed.
+    /// Reloads the TLS files if any has changed.
     pub fn refresh(&self) {
         self.0.load().tls.iter().for_each(TlsClient::refresh);
     }
 
-    /// New connections are made as those of another one would be.
+    /// Adopts the settings of `other` for new connections.
     pub fn become_like(&self, other: &ClientSecurity) {
         self.0.store(other.0.load_full());
     }
 
-    /// Begins TLS on a connection to `host`, if it is to have it.
+    /// Runs the TLS handshake with `host`, if TLS is configured.
     pub(crate) async fn protect(&self, host: &str, stream: TcpStream) -> io::Result<Transport> {
         match &self.0.load_full().tls {
             None => Ok(Transport::Plain(stream)),
@@ -144,7 +145,7 @@ impl ClientSecurity {
         }
     }
 
-    /// Logs in, if that is asked for, and says for how long the login is good.
+    /// Authenticates with SASL, if configured, and returns how long the session may be used.
     pub(crate) async fn log_in(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
         match &self.0.load_full().login {
             None => Ok(None),
@@ -153,10 +154,11 @@ impl ClientSecurity {
     }
 }
 
-/// A client's configs by their names; `None` for one that is not set.
+/// Looks up a client config by name, returning `None` if it is not set.
 pub type ConfigValues = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
-/// A way for users to log in to a listener. Their secrets come with each of them, and not from `sasl.jaas.config`.
+/// Settings for authenticating users to a listener. Each user supplies their own credentials instead of
+/// `sasl.jaas.config`.
 #[derive(Clone)]
 pub struct UserLogin {
     mechanism: Mechanism,
@@ -164,22 +166,23 @@ pub struct UserLogin {
 }
 
 impl UserLogin {
-    /// By this mechanism, on connections that are protected as a client's configs say.
+    /// Creates settings that use `mechanism` and take the other connection settings from a client's configs.
     #[must_use]
     pub fn new(mechanism: Mechanism, value: ConfigValues) -> UserLogin {
         UserLogin { mechanism, value }
     }
 
-    /// Whether users have a name and a password; else they have a token.
+    /// Returns whether users authenticate with a name and password rather than a token.
     #[must_use]
     pub fn is_by_password(&self) -> bool {
         self.mechanism != Mechanism::OauthBearer
     }
 
-    /// Protects the connections of such a user.
+    /// Returns the security settings for connections with these credentials.
     ///
     /// # Errors
-    /// As [`ClientSecurity::read`].
+    ///
+    /// See [`ClientSecurity::read`].
     pub fn of(&self, credentials: &Credentials) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         let login = || Ok(Login { mechanism: self.mechanism, credentials: Source::Known(credentials.clone()) });
         ClientSecurity::read_with(&*self.value, &login)
@@ -248,7 +251,8 @@ impl Login {
     }
 
     async fn choose_mechanism(&self, channel: &Channel) -> Result<(), ChannelError> {
-        // In version 0 the messages after it would be no requests. Every broker since 1.0 has version 1.
+        // After a version 0 handshake, SASL messages are not wrapped in Kafka requests. Every broker since 1.0 supports
+        // version 1.
         let version = channel.negotiate::<SaslHandshakeRequest<'_>>(1..=i16::MAX)?;
         let mechanism = Cow::Borrowed(self.mechanism.name());
         let frame = channel.send(&SaslHandshakeRequest { mechanism }, version).await?;
@@ -268,7 +272,7 @@ impl Login {
     }
 }
 
-/// Where a client gets its tokens.
+/// Reads the OAuth token source from a client's configs.
 fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> Result<Source, ConfigError> {
     let url = value("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
     if let Some(path) = url.strip_prefix("file://") {
@@ -282,7 +286,7 @@ fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> R
     }
     let module = jaas.map(login_module).transpose().map_err(|why| format!("sasl.jaas.config: {why}"))?;
     let option = |name: &str| Some(module.as_ref()?.option(name)?.to_owned());
-    // Since Kafka 4.1 they have configs of their own (KIP-1139); the options of the JAAS line are older.
+    // Kafka 4.1 added dedicated configs for these (KIP-1139). The JAAS options are the older form.
     let either = |config: &str, older: &str| value(config).filter(|value| !value.is_empty()).or_else(|| option(older));
     let id = either("sasl.oauthbearer.client.credentials.client.id", "clientId");
     let secret = either("sasl.oauthbearer.client.credentials.client.secret", "clientSecret");
@@ -301,10 +305,11 @@ fn name_of(code: i16) -> &'static str {
     ErrorCode::from_code(code).map_or("an unknown error", ErrorCode::name)
 }
 
-/// Text that nobody can guess, and that is never made twice: 32 letters and digits.
+/// Returns an unguessable, unique string of 32 hexadecimal digits.
 ///
 /// # Panics
-/// When the system has no randomness.
+///
+/// Panics if the system has no secure random generator.
 #[must_use]
 pub fn random_text() -> String {
     random_bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect()
@@ -331,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clients_configs_are_kafkas() {
+    fn parses_kafka_client_security_configs() {
         assert_eq!(read(&[]), Ok(false));
         let jaas =
             "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"s3cret\";";

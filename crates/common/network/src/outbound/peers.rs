@@ -1,8 +1,7 @@
-//! The other nodes of a cluster, as a node asks them: a value that it is handed, so that a simulation can stand in for
-//! the network.
+//! Requests to the other nodes of a cluster. The transport is injected, so that a simulation can replace the network.
 //!
-//! A question ends with one answer or one error. A process that has gone is told apart from one that is silent: its
-//! connections end, and a new one is refused.
+//! Every request completes with exactly one response or error. An exited process is distinguished from an unresponsive
+//! one: its connections close, and a new one is refused.
 
 use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, Encoded, ResponseBody};
 use crate::outbound::client_security::ClientSecurity;
@@ -20,18 +19,19 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Duration, Instant};
 
-/// Requests to one node that wait for its connection. More are refused at once.
+/// Maximum number of queued requests per node. Further requests fail immediately.
 const WAITING_MAX: usize = 256;
-/// How long a connection may take. Nodes of a cluster are near each other.
+/// Timeout for connecting. It is short because the nodes of a cluster are close to each other.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often the log tells that a node does not let this one in.
+/// Minimum interval between log messages about a node that rejects this one.
 const REFUSAL_SAID_EVERY: Duration = Duration::from_secs(30);
-/// How long nothing is tried after a connection has failed while a node is watched.
+/// Backoff after a failed connection to a watched node.
 const WATCH_PAUSE: Duration = Duration::from_millis(200);
-/// Connections of a watch in one such pause. A proxy before a dead node takes each and closes it at once.
+/// Maximum connection attempts of a watch per backoff period. A proxy in front of a dead node accepts each and closes
+/// it immediately.
 const WATCH_ATTEMPTS_MAX: u32 = 8;
 
-/// Where a node listens for others.
+/// The address at which a node listens for other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
     /// Host name or address.
@@ -53,60 +53,63 @@ impl fmt::Display for Address {
 /// A request for another node.
 #[derive(Clone, Debug)]
 pub struct Outbound {
-    /// Its API.
+    /// The API key.
     pub key: ApiKey,
-    /// Its version, which the other node has to serve.
+    /// The API version, which the other node must support.
     pub version: i16,
-    /// Everything after its header.
+    /// The encoded request without its header.
     pub body: Vec<u8>,
     /// How long to wait for the response.
     pub timeout: Duration,
 }
 
 impl Outbound {
-    /// A request in this version.
+    /// Encodes a request in the given version.
     ///
     /// # Errors
-    /// When it cannot be written in this version.
+    ///
+    /// Fails if the request cannot be encoded in this version.
     pub fn new<R: Request + Encode>(request: &R, version: i16, timeout: Duration) -> Result<Self, EncodeError> {
         let mut writer = Writer::default();
         request.encode(&mut writer, version)?;
         Ok(Self { key: R::KEY, version, body: writer.buf, timeout })
     }
 
-    /// The request as a whole frame, its size first.
+    /// Returns the request as a complete frame, including the size prefix.
     ///
     /// # Errors
-    /// When it is longer than a frame may be.
+    ///
+    /// Fails if it exceeds the maximum frame size.
     pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Vec<u8>, EncodeError> {
         frame::encode_request(self.key, self.version, correlation_id, Some(client_id), &Encoded(&self.body))
     }
 }
 
-/// Why there is no response.
+/// The reason why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// Nothing listens there any more: the process has gone.
+    /// The connection was refused, so the process has exited.
     #[error("connection refused")]
     Gone,
-    /// The connection ended, or there was none. Whether the request was carried out is not known.
+    /// The connection closed or could not be established. Whether the request was executed is unknown.
     #[error("{0}")]
     Broken(String),
-    /// There was no response in time.
+    /// The request timed out.
     #[error("the request timed out")]
     Silent,
 }
 
-/// Takes what became of a request. Called once, on a thread that must not be held up.
+/// Callback for a request's result. It is called once and must not block.
 pub type Answered = Box<dyn FnOnce(Result<ResponseBody, PeerError>) + Send>;
 
-/// Is told again and again while nothing listens at an address, and whether something has since the watch began.
+/// Callback that is invoked repeatedly while nothing listens at an address. The argument tells whether anything has
+/// listened there since the watch started.
 pub type Gone = Box<dyn Fn(bool) + Send + Sync>;
 
-/// Ends with a watched node's watch.
+/// A guard that stops watching a node when dropped.
 pub type Watch = Box<dyn Send + Sync>;
 
-/// The way to the other nodes.
+/// The transport to the other nodes.
 pub trait Peers: fmt::Debug + Send + Sync {
     /// Sends a request. Requests to one address are sent in the order of these calls.
     fn ask(&self, to: &Address, request: Outbound, answered: Answered);
@@ -114,15 +117,16 @@ pub trait Peers: fmt::Debug + Send + Sync {
     /// Calls `gone` whenever nothing listens at `address`, until the result is dropped.
     fn watch(&self, address: &Address, gone: Gone) -> Watch;
 
-    /// Keeps the connections on the caller's event loop, which saves two changes of threads for each request. Has no
-    /// effect after the first request, or where there are no sockets.
+    /// Runs the connections on the caller's event loop, which saves two thread switches per request. Has no effect
+    /// after the first request, or if the transport has no sockets.
     fn run_on_this_loop(&self) {}
 }
 
 impl dyn Peers {
-    /// Asks, and hands the decoded response to `see`.
+    /// Sends a request and passes the decoded response to `see`.
     ///
     /// # Errors
+    ///
     /// See [`PeerError`].
     pub async fn exchange<R: Request + Encode, T>(
         &self,
@@ -135,10 +139,11 @@ impl dyn Peers {
         self.begin(to, request, version, timeout)?.response(see).await
     }
 
-    /// Sends a request now, for a caller who has something else to wait for before it takes the response.
+    /// Sends a request now, for a caller that awaits something else before it needs the response.
     ///
     /// # Errors
-    /// When the request cannot be written in this version.
+    ///
+    /// Fails if the request cannot be encoded in this version.
     pub fn begin<R: Request + Encode>(
         &self,
         to: &Address,
@@ -153,7 +158,7 @@ impl dyn Peers {
     }
 }
 
-/// A request of the type `R` that was sent.
+/// An in-flight request of type `R`.
 #[derive(Debug)]
 pub struct Asked<R> {
     answer: oneshot::Receiver<Result<ResponseBody, PeerError>>,
@@ -162,9 +167,10 @@ pub struct Asked<R> {
 }
 
 impl<R: Request> Asked<R> {
-    /// Hands the decoded response to `see`.
+    /// Waits for the response and passes it, decoded, to `see`.
     ///
     /// # Errors
+    ///
     /// See [`PeerError`].
     pub async fn response<T>(self, see: impl FnOnce(R::Response<'_>) -> T) -> Result<T, PeerError> {
         let body = self.answer.await.map_err(|_| broken("the node is shutting down"))??;
@@ -181,7 +187,7 @@ struct Command {
     answered: Answered,
 }
 
-/// The other nodes over sockets: one connection to each, all on one thread.
+/// The socket transport: one connection per node, all on one thread.
 pub struct SocketPeers {
     runtime: Arc<OnceLock<Runtime>>,
     options: ChannelOptions,
@@ -194,14 +200,14 @@ impl fmt::Debug for SocketPeers {
     }
 }
 
-/// An event loop that somebody runs: a thread of the peers' own, until they are dropped, or the caller.
+/// The event loop for the connections: the caller's, or a dedicated thread that runs until this is dropped.
 struct Runtime {
     handle: Handle,
     _until_dropped: Option<oneshot::Sender<()>>,
 }
 
 impl Runtime {
-    /// Begins a thread. Without one every node is silent, which its log says.
+    /// Starts a dedicated thread with its own runtime.
     fn begin(name: &str) -> std::io::Result<Runtime> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
@@ -213,15 +219,15 @@ impl Runtime {
 }
 
 impl SocketPeers {
-    /// Connections are named `client_id`, and protected as `security` says. The thread that they live on begins with
-    /// the first question: a node that is alone has none.
+    /// Creates a transport whose connections use `client_id` and `security`. Its thread starts with the first request,
+    /// so a standalone node has none.
     #[must_use]
     pub fn on_demand(client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
         Self::on(Arc::default(), client_id, security)
     }
 
-    /// More connections on the same thread. A node answers the requests of one connection in their order, so those that
-    /// may wait there must not stand before others.
+    /// Creates another set of connections on the same thread. A node responds to a connection's requests in order, so
+    /// requests that may block need separate connections.
     #[must_use]
     pub fn beside(&self, client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
         Self::on(Arc::clone(&self.runtime), client_id, security)
@@ -233,7 +239,7 @@ impl SocketPeers {
         Arc::new(Self { runtime, options, nodes: Mutex::default() })
     }
 
-    /// As [`SocketPeers::on_demand`], on an event loop that the caller runs.
+    /// Creates a transport like [`SocketPeers::on_demand`], on an event loop that the caller runs.
     #[must_use]
     pub fn new(runtime: Handle, client_id: String) -> Arc<Self> {
         let peers = Self::on_demand(client_id, None);
@@ -284,15 +290,15 @@ impl Drop for Watching {
     }
 }
 
-/// The requests to one node that are not sent yet.
+/// The unsent requests to one node.
 struct Waiting {
     commands: mpsc::Receiver<Command>,
-    /// The oldest ones, with their deadlines; [`WAITING_MAX`] at most.
+    /// The oldest requests with their deadlines, at most [`WAITING_MAX`].
     taken: VecDeque<(Instant, Command)>,
 }
 
 impl Waiting {
-    /// Waits until `taken` has a request; false when none will come any more.
+    /// Waits until `taken` has a request. Returns `false` if no more can arrive.
     async fn has_any(&mut self) -> bool {
         !self.taken.is_empty() || self.take().await
     }
@@ -303,8 +309,8 @@ impl Waiting {
         true
     }
 
-    /// Lets requests time out while a connection is made. The kernel of a frozen process still accepts connections, so
-    /// a handshake may take far longer than they can wait.
+    /// Times out queued requests while `connecting` runs. The kernel of a frozen process still accepts connections, so
+    /// a handshake may take far longer than their timeouts.
     async fn during<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
         loop {
             let first = self.taken.iter().map(|(deadline, _)| *deadline).zip(0..).min();
@@ -322,7 +328,7 @@ impl Waiting {
     }
 }
 
-/// Sends the requests to one node over one connection, which is made again when it has ended.
+/// Sends the requests to one node over one connection, reconnecting when it closes.
 async fn serve(address: String, options: ChannelOptions, commands: mpsc::Receiver<Command>) {
     let mut channel: Option<Channel> = None;
     let mut said: Option<Instant> = None;
@@ -337,7 +343,7 @@ async fn serve(address: String, options: ChannelOptions, commands: mpsc::Receive
             && !matches!(error, ChannelError::Connect { is_refused: true, .. })
             && said.is_none_or(|said| said.elapsed() > REFUSAL_SAID_EVERY)
         {
-            // A wrong certificate or password keeps a cluster from its start, and nobody else would say why.
+            // A wrong certificate or password prevents the cluster from starting, and nothing else would log the cause.
             tracing::warn!(%error, "failed to connect to another node");
             said = Some(Instant::now());
         }
@@ -375,8 +381,8 @@ async fn begin(channel: &Channel, request: &Outbound) -> Result<crate::outbound:
     channel.start_encoded(*key, *version, body, *timeout).await
 }
 
-/// Turns the error of a connection into one of its node. After a connection has ended a new one is tried: only that
-/// tells whether the process has ended, too.
+/// Converts a connection error to a peer error. After a close, it tries a new connection, since only that shows whether
+/// the process has exited.
 async fn peer_error(address: &str, error: ChannelError) -> PeerError {
     match error {
         ChannelError::Connect { is_refused: true, .. } => PeerError::Gone,
@@ -391,7 +397,7 @@ async fn is_refused(address: &str) -> bool {
     matches!(connected, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
-/// Holds a connection that says nothing. When it ends, the next one tells whether the process is there.
+/// Keeps an idle connection to a peer. When it closes, reconnects; a refused connection means that the peer has exited.
 async fn watch(address: String, options: ChannelOptions, gone: Gone) {
     let mut has_listened = false;
     let (mut since, mut attempts) = (Instant::now(), 0);
@@ -402,7 +408,7 @@ async fn watch(address: String, options: ChannelOptions, gone: Gone) {
         }
         attempts += 1;
         if options.security.is_some() {
-            // A stranger that says nothing would be shown the door.
+            // Authenticate, because the peer would close an idle unauthenticated connection.
             match Channel::connect(&address, options.clone()).await {
                 Ok(channel) => {
                     has_listened = true;
@@ -418,7 +424,7 @@ async fn watch(address: String, options: ChannelOptions, gone: Gone) {
         match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await {
             Ok(Ok(mut stream)) => {
                 has_listened = true;
-                // It ends with the process. Whatever else the other side does with it, the next one is tried.
+                // The connection closes when the process exits. If it closes for any other reason, simply reconnect.
                 while stream.read(&mut [0; 64]).await.is_ok_and(|read| read > 0) {}
                 continue;
             }

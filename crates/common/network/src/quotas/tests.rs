@@ -5,7 +5,7 @@ fn from(ip: &str) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn s13_each_address_has_its_limit_and_leaving_makes_room() {
+async fn s13_per_ip_limit_applies_and_closing_frees_a_slot() {
     let overrides = BTreeMap::from([("10.0.0.9".parse().expect("an address"), 3)]);
     let quotas = ConnectionQuotas::new(QuotaLimits {
         connections_per_ip_max: 1,
@@ -27,7 +27,7 @@ async fn s13_each_address_has_its_limit_and_leaving_makes_room() {
 }
 
 #[tokio::test]
-async fn s13_a_full_node_lets_a_connection_wait_until_one_leaves() {
+async fn s13_connection_waits_for_slot_at_max_connections() {
     let quotas = ConnectionQuotas::new(QuotaLimits { connections_max: 1, ..QuotaLimits::default() });
     let first = quotas.admit(from("10.0.0.1")).await.expect("room");
     let mut second = Box::pin(quotas.admit(from("10.0.0.2")));

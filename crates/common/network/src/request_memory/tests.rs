@@ -3,7 +3,7 @@ use std::sync::atomic::AtomicBool;
 use std::task::Wake;
 use types::SeededRng;
 
-/// Whether a task was woken.
+/// A waker that records whether it was woken.
 #[derive(Default)]
 struct Flag(AtomicBool);
 
@@ -19,7 +19,7 @@ impl Flag {
     }
 }
 
-/// A connection with a frame of its own.
+/// A simulated connection that is receiving one frame.
 struct Asking {
     share: Share,
     frame: usize,
@@ -40,7 +40,7 @@ impl Asking {
 const LARGE: usize = 10 << 20;
 
 #[test]
-fn who_waits_is_served_in_the_order_of_coming() {
+fn waiters_are_served_in_arrival_order() {
     let memory = RequestMemory::new(100);
     let (mut holder, mut first, mut second) =
         (Asking::new(&memory, LARGE), Asking::new(&memory, LARGE), Asking::new(&memory, LARGE));
@@ -58,7 +58,7 @@ fn who_waits_is_served_in_the_order_of_coming() {
 }
 
 #[test]
-fn a_small_frame_comes_before_large_ones() {
+fn small_frame_has_priority_over_large_ones() {
     let memory = RequestMemory::new(100);
     let (mut holder, mut large, mut small) =
         (Asking::new(&memory, LARGE), Asking::new(&memory, LARGE), Asking::new(&memory, 1 << 20));
@@ -72,7 +72,7 @@ fn a_small_frame_comes_before_large_ones() {
 }
 
 #[test]
-fn when_all_that_hold_memory_wait_one_may_finish() {
+fn one_holder_may_exceed_limit_when_all_holders_wait() {
     let memory = RequestMemory::new(100);
     let (mut one, mut other) = (Asking::new(&memory, LARGE), Asking::new(&memory, LARGE));
     assert_eq!((one.grow(50), other.grow(50)), (Grant::Given, Grant::Given));
@@ -89,7 +89,7 @@ fn when_all_that_hold_memory_wait_one_may_finish() {
 }
 
 #[test]
-fn who_goes_away_gives_back_what_it_holds_and_its_turn() {
+fn dropped_share_releases_memory_and_queue_position() {
     let memory = RequestMemory::new(100);
     let mut holder = Asking::new(&memory, LARGE);
     assert_eq!(holder.grow(90), Grant::Given);
@@ -102,10 +102,10 @@ fn who_goes_away_gives_back_what_it_holds_and_its_turn() {
     assert_eq!((memory.used(), memory.state.lock().active), (0, 0));
 }
 
-/// Connections each send frames of any size as fast as they are read. Those that are woken go on, in any order, and
-/// every one gets its turn. They could not without going beyond the limit, and that never by more than a frame.
+/// Connections send frames of random sizes as fast as they are read, and woken ones resume in random order. All must
+/// finish. That requires exceeding the limit, but never by more than one frame.
 #[test]
-fn s03_every_frame_gets_whole_and_the_bound_holds() {
+fn s03_every_frame_completes_within_memory_bound() {
     const FRAME_MAX: usize = 4 << 20;
     const LIMIT: usize = 6 << 20;
     let mut beyond = 0;

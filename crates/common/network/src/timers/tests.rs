@@ -10,12 +10,12 @@ fn kept(timers: &Timers) -> usize {
     timers.kept.borrow().len()
 }
 
-/// Ends after this time.
+/// Completes after `time`.
 async fn after(time: Duration) {
     assert_eq!(Timers::default().within(time, pending::<()>()).await, None);
 }
 
-/// How long a wait for nothing takes.
+/// Returns how long a wait takes to time out.
 async fn wait(timers: &Timers, time: Duration) -> Duration {
     let began = Instant::now();
     assert_eq!(timers.within(time, pending::<()>()).await, None);
@@ -23,11 +23,11 @@ async fn wait(timers: &Timers, time: Duration) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_ends_at_its_time_whatever_its_timer_was_set_to() {
+async fn wait_times_out_at_its_own_deadline_with_reused_timer() {
     let timers = Timers::default();
     for time in [SECOND, 3 * SECOND, 30 * SECOND, SECOND / 2, SECOND, Duration::ZERO, SECOND] {
         assert_eq!(wait(&timers, time).await, time);
-        // One that is still running: for longer, and for shorter.
+        // Reuse a timer that is still running, with a deadline that is later or earlier than the wait's.
         assert_eq!(timers.within(10 * SECOND, after(SECOND)).await, Some(()));
         assert_eq!(wait(&timers, time).await, time);
     }
@@ -35,7 +35,7 @@ async fn a_wait_ends_at_its_time_whatever_its_timer_was_set_to() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timer_that_still_runs_is_not_set_anew_for_a_later_time() {
+async fn running_timer_is_not_reset_for_later_deadline() {
     let timers = Timers::default();
     let began = Instant::now();
     for _ in 0..1_000 {
@@ -46,20 +46,20 @@ async fn a_timer_that_still_runs_is_not_set_anew_for_a_later_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_happens_at_once_takes_no_timer() {
+async fn ready_event_takes_no_timer() {
     let timers = Timers::default();
     assert_eq!(timers.within(SECOND, ready(7)).await, Some(7));
     assert_eq!(kept(&timers), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_happens_at_the_same_time_as_the_deadline_counts() {
+async fn event_wins_tie_with_deadline() {
     let timers = Timers::default();
     assert_eq!(timers.within(SECOND, after(SECOND)).await, Some(()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_waits_have_a_timer_each_and_few_are_kept() {
+async fn concurrent_waits_get_own_timers_and_pool_is_bounded() {
     let timers = Timers::default();
     let mut cx = Context::from_waker(Waker::noop());
     {

@@ -1,8 +1,7 @@
-//! TLS on either side of a connection, by rustls: what Kafka's `ssl.*` configs say, and their files while the node
-//! runs.
+//! Server and client TLS with rustls, configured by Kafka's `ssl.*` configs. Keystore and truststore files can be
+//! reloaded while the node runs.
 //!
-//! New connections get the newest files, and those that are open keep theirs. A file that cannot be used changes
-//! nothing: the log says why.
+//! New connections use the latest files, and open connections are unaffected. An invalid file is logged and ignored.
 
 mod below;
 mod kernel;
@@ -26,25 +25,25 @@ use tokio::time::Duration;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream, server};
 use types::ConfigError;
 
-/// How long a client may take for its handshake: a slow one holds a socket and a place among the connections (S13).
+/// Timeout for a client's handshake. A slow client holds a socket and a connection slot (S13).
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// Records of one connection that wait for its socket.
+/// Maximum size of one connection's buffered TLS records, in bytes.
 const RECORDS_BYTES_MAX: usize = 256 * 1024;
 
-/// A socket with TLS on it.
+/// A TLS-encrypted socket.
 pub type TlsSocket = TlsStream<Below>;
 
-/// Settings with what rustls has made of them, which follows the files.
+/// TLS settings and the rustls config built from them, which is rebuilt when the files change.
 struct Current<C> {
     settings: TlsSettings,
     make: fn(&TlsSettings) -> Result<C, ConfigError>,
     config: ArcSwap<C>,
-    /// The files as they were when they were read last.
+    /// The state of the files when they were last read.
     seen: Mutex<Vec<FileState>>,
 }
 
-/// A file's path, size, and the time when it was changed; `None` when it is not there.
+/// A file's path with its size and modification time, or `None` if it is missing.
 type FileState = (PathBuf, Option<(u64, SystemTime)>);
 
 impl<C> fmt::Debug for Current<C> {
@@ -60,7 +59,7 @@ impl<C> Current<C> {
         Ok(Self { settings, make, config, seen })
     }
 
-    /// Reads the files again when one has changed.
+    /// Reloads the files if any has changed.
     fn refresh(&self) {
         let now = states(&self.settings);
         let mut seen = self.seen.lock();
@@ -76,7 +75,7 @@ impl<C> Current<C> {
                 tracing::error!(files = %shown(&now), %why, "failed to reload TLS files; keeping the previous ones")
             }
         }
-        // One that is half-written now changes again.
+        // A file that is only partly written now will change again and trigger another reload.
         *seen = now;
     }
 }
@@ -93,38 +92,40 @@ fn shown(files: &[FileState]) -> String {
     files.iter().map(|(path, _)| path.display().to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// TLS of a listener.
+/// The TLS configuration of a listener.
 #[derive(Debug)]
 pub struct TlsServer(ArcSwap<Current<settings::Server>>);
 
 impl TlsServer {
-    /// Reads the files.
+    /// Loads the keystore and truststore.
     ///
     /// # Errors
-    /// The config that is wrong, its file, and why.
+    ///
+    /// Fails if a config or its file is invalid. The message names both and the reason.
     pub fn new(settings: TlsSettings) -> Result<Arc<Self>, ConfigError> {
         Current::new(settings, settings::server).map(|current| Arc::new(Self(ArcSwap::from_pointee(current))))
     }
 
-    /// Reads the files again when one has changed.
+    /// Reloads the files if any has changed.
     pub fn refresh(&self) {
         self.0.load().refresh();
     }
 
-    /// New connections are made as those of another one would be.
+    /// Adopts the configuration of `other` for new connections.
     pub fn become_like(&self, other: &TlsServer) {
         self.0.store(other.0.load_full());
     }
 
-    /// Shakes hands with a client.
+    /// Runs the server side of the TLS handshake.
     ///
     /// # Errors
-    /// When it does not speak TLS as the settings have it, or takes too long.
+    ///
+    /// Fails if the handshake is incompatible with the settings or times out.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsSocket> {
         self.shake_hands(Below::new(stream)).await.map(TlsStream::Server)
     }
 
-    /// As [`TlsServer::accept`]. Then the kernel takes over, if the settings ask for that and it can.
+    /// Runs [`TlsServer::accept`], and then switches to kernel TLS if that is enabled and available.
     pub(crate) async fn accept_transport(&self, stream: TcpStream) -> io::Result<Transport> {
         if !self.0.load().settings.prefers_kernel {
             return self.accept(stream).await.map(|stream| Transport::Tls(Box::new(stream)));
@@ -154,33 +155,35 @@ impl TlsServer {
     }
 }
 
-/// The certificate that the other side has shown.
+/// Returns the certificate that the peer presented.
 pub(crate) fn certificate_of(connection: &CommonState) -> Option<Arc<[u8]>> {
     connection.peer_certificates()?.first().map(|certificate| Arc::from(certificate.as_ref()))
 }
 
-/// TLS of a client's connections.
+/// The TLS configuration of a client.
 #[derive(Debug)]
 pub struct TlsClient(Current<ClientConfig>);
 
 impl TlsClient {
-    /// Reads the files.
+    /// Loads the keystore and truststore.
     ///
     /// # Errors
-    /// The config that is wrong, its file, and why.
+    ///
+    /// Fails if a config or its file is invalid. The message names both and the reason.
     pub fn new(settings: TlsSettings) -> Result<Self, ConfigError> {
         Current::new(settings, settings::client).map(Self)
     }
 
-    /// Reads the files again when one has changed.
+    /// Reloads the files if any has changed.
     pub fn refresh(&self) {
         self.0.refresh();
     }
 
-    /// Shakes hands with the server that is to be `host`.
+    /// Runs the client side of the TLS handshake, expecting the server to be `host`.
     ///
     /// # Errors
-    /// When it is not, or does not speak TLS as the settings have it.
+    ///
+    /// Fails if the server's certificate is rejected or the handshake is incompatible with the settings.
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<Below>> {
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;

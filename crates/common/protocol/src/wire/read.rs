@@ -5,22 +5,23 @@ use std::borrow::Cow;
 use std::fmt;
 use types::Uuid;
 
-/// The most elements one array may have, as in Kafka 4.4 (CVE-2026-111108).
+/// The maximum number of elements in an array, as in Kafka 4.4 (CVE-2026-111108).
 pub const ARRAY_ELEMENTS_MAX: usize = 1_000_000;
-/// The most tagged fields one structure may have, as in Kafka 4.4 (CVE-2026-111115).
+/// The maximum number of tagged fields in a structure, as in Kafka 4.4 (CVE-2026-111115).
 pub const TAGGED_FIELDS_MAX: u32 = 10_000;
-/// The longest string in bytes, compact or not, as in Kafka.
+/// The maximum string length in bytes, compact or not, as in Kafka.
 const STRING_BYTES_MAX: usize = 0x7fff;
-/// Decoding may allocate this many bytes for each byte received, which names of three letters need ...
+/// Allocation budget per received byte, for the start of a frame. It is enough for arrays of three-letter names.
 const BUDGET_PER_BYTE: usize = 16;
-/// ... of so many bytes, 1 MiB; beyond them ...
+/// Number of bytes at the start of a frame that get the higher per-byte budget (1 MiB).
 const DENSE_BYTES_MAX: usize = 1 << 20;
-/// ... this many for each: nothing that is that large is made of names of three letters (S07) ...
+/// Allocation budget per byte beyond the first MiB. No legitimate frame that large consists of three-letter names
+/// (S07).
 const BUDGET_PER_FURTHER_BYTE: usize = 4;
-/// ... and this many on top, so that small messages never meet the limit.
+/// Additional fixed allocation budget, so that small messages never reach the limit.
 const BUDGET_BASE: usize = 64 * 1024;
 
-/// Why bytes are not the message that they should be.
+/// The reason why a message cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
     /// More bytes are needed than are left.
@@ -36,19 +37,19 @@ pub enum DecodeError {
     TooManyElements(usize),
     /// More tagged fields than [`TAGGED_FIELDS_MAX`].
     TooManyTags(u32),
-    /// A tag that does not follow its predecessor in ascending order.
+    /// A tag is not in ascending order.
     UnorderedTag(u32),
-    /// A tagged field whose bytes are more than its value.
+    /// A tagged field has extra bytes after its value.
     TrailingBytes(usize),
-    /// A variable-length integer of more bytes than its type has.
+    /// A varint is too long for its type.
     InvalidVarint,
     /// A string that is not UTF-8.
     InvalidUtf8,
-    /// The message would need much more memory than the bytes it came in.
+    /// Decoding would allocate far more memory than the frame's size.
     OverBudget,
     /// The message has no such version.
     UnsupportedVersion(i16),
-    /// A record of this type, or in this frame version, is unknown.
+    /// The record type or frame version is unknown.
     UnknownRecord(i64),
 }
 
@@ -99,7 +100,7 @@ macro_rules! fixed {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader over `bytes`, whose length sets the budget for allocations.
+    /// Creates a reader over `bytes`, whose length determines the allocation budget.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         let dense = bytes.len().min(DENSE_BYTES_MAX);
@@ -107,13 +108,13 @@ impl<'a> Reader<'a> {
         Self { rest: bytes, budget: dense * BUDGET_PER_BYTE + further + BUDGET_BASE }
     }
 
-    /// The bytes not read yet.
+    /// Returns the unread bytes.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// How many bytes are not read yet.
+    /// Returns the number of unread bytes.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.rest.len()
@@ -164,9 +165,10 @@ impl<'a> Reader<'a> {
         Ok(self.i8()? != 0)
     }
 
-    /// Reads 16 bytes of id.
+    /// Reads a 16-byte UUID.
     ///
     /// # Errors
+    ///
     /// [`DecodeError::Truncated`].
     #[inline]
     pub fn uuid(&mut self) -> Result<Uuid, DecodeError> {
@@ -193,7 +195,7 @@ impl<'a> Reader<'a> {
         Err(DecodeError::InvalidVarint)
     }
 
-    /// A length as it stands before bytes and arrays: -1 is null.
+    /// Reads the length prefix of bytes or an array. Returns `None` for null.
     #[inline]
     fn length(&mut self, compact: bool) -> Result<Option<usize>, DecodeError> {
         if compact {
@@ -207,10 +209,11 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a string that may be null.
+    /// Reads a nullable string.
     ///
     /// # Errors
-    /// Length, truncation and UTF-8 errors.
+    ///
+    /// Fails if the length is invalid, the input is truncated, or the string is not UTF-8.
     #[inline]
     pub fn nullable_string(&mut self, compact: bool) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let len = if compact {
@@ -230,19 +233,21 @@ impl<'a> Reader<'a> {
         Ok(Some(Cow::Borrowed(text)))
     }
 
-    /// Reads a string that may not be null.
+    /// Reads a non-null string.
     ///
     /// # Errors
-    /// As [`Reader::nullable_string`]; null is [`DecodeError::InvalidLength`].
+    ///
+    /// See [`Reader::nullable_string`]. A null yields [`DecodeError::InvalidLength`].
     #[inline]
     pub fn string(&mut self, compact: bool) -> Result<Cow<'a, str>, DecodeError> {
         self.nullable_string(compact)?.ok_or(DecodeError::InvalidLength(-1))
     }
 
-    /// Reads bytes that may be null.
+    /// Reads nullable bytes.
     ///
     /// # Errors
-    /// Length and truncation errors.
+    ///
+    /// Fails if the length is invalid or the input is truncated.
     #[inline]
     pub fn nullable_bytes(&mut self, compact: bool) -> Result<Option<Cow<'a, [u8]>>, DecodeError> {
         match self.length(compact)? {
@@ -251,19 +256,21 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads bytes that may not be null.
+    /// Reads non-null bytes.
     ///
     /// # Errors
-    /// As [`Reader::nullable_bytes`]; null is [`DecodeError::InvalidLength`].
+    ///
+    /// See [`Reader::nullable_bytes`]. A null yields [`DecodeError::InvalidLength`].
     #[inline]
     pub fn bytes(&mut self, compact: bool) -> Result<Cow<'a, [u8]>, DecodeError> {
         self.nullable_bytes(compact)?.ok_or(DecodeError::InvalidLength(-1))
     }
 
-    /// Reads an array that may be null, with `element` for each element.
+    /// Reads a nullable array, calling `element` for each element.
     ///
     /// # Errors
-    /// Length errors, those of `element`, [`DecodeError::TooManyElements`] and [`DecodeError::OverBudget`].
+    ///
+    /// Returns length errors, errors from `element`, [`DecodeError::TooManyElements`] and [`DecodeError::OverBudget`].
     #[inline]
     pub fn nullable_array<T>(
         &mut self,
@@ -272,11 +279,11 @@ impl<'a> Reader<'a> {
     ) -> Result<Option<Vec<T>>, DecodeError> {
         let Some(count) = self.length(compact)? else { return Ok(None) };
         self.charge(count, size_of::<T>())?;
-        // As in Kafka: an element has one byte at least, so this many cannot be there.
+        // As in Kafka: every element takes at least one byte, so this count is impossible.
         if count > self.remaining() {
             return Err(DecodeError::Truncated { needed: count, left: self.remaining() });
         }
-        // All of it at once: growing would hold up to three times as much for a moment, and the budget has it already.
+        // Allocate once. The budget already covers it, and growing would briefly use up to three times as much.
         let mut elements = Vec::with_capacity(count);
         for _ in 0..count {
             elements.push(element(self)?);
@@ -284,10 +291,11 @@ impl<'a> Reader<'a> {
         Ok(Some(elements))
     }
 
-    /// Reads an array that may not be null.
+    /// Reads a non-null array.
     ///
     /// # Errors
-    /// As [`Reader::nullable_array`]; null is [`DecodeError::InvalidLength`].
+    ///
+    /// See [`Reader::nullable_array`]. A null yields [`DecodeError::InvalidLength`].
     #[inline]
     pub fn array<T>(
         &mut self,
@@ -307,11 +315,12 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads a tagged-field section (KIP-482). `known` reads the value of a tag that it knows and says so; the bytes of
-    /// other tags are kept in `unknown`.
+    /// Reads a tagged field section (KIP-482). `known` decodes the value of a tag that it recognizes and returns
+    /// `true`. The bytes of other tags are stored in `unknown`.
     ///
     /// # Errors
-    /// Those of `known`, and tags that are too many, out of order, or not as long as they say.
+    ///
+    /// Fails if `known` does, or if the tags are too many, out of order, or not of their declared size.
     pub fn tagged(
         &mut self,
         unknown: &mut UnknownTags,
@@ -323,7 +332,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Apart, and with a pointer to `known`, because every message would have a copy of it: tags are rare.
+    /// Reads a non-empty tagged field section. Tags are rare, so this is a separate, non-generic function that is not
+    /// duplicated for every message.
     fn some_tagged(
         &mut self,
         count: u32,

@@ -5,18 +5,18 @@ use std::borrow::Cow;
 /// Record batches inside a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Records<'a> {
-    /// No records field.
+    /// A null value.
     #[default]
     Null,
     /// The batches' bytes.
     Bytes(Cow<'a, [u8]>),
-    /// This many bytes, which the sender takes from a file: only the length is written, and a
-    /// [`Splice`](crate::wire::Splice) marks the place. Never the result of decoding.
+    /// A number of bytes that the sender reads from a file. Only the length is written, and a
+    /// [`Splice`](crate::wire::Splice) marks the position. Decoding never produces this variant.
     Spliced(usize),
 }
 
 impl Records<'_> {
-    /// The length of the batches; 0 for null.
+    /// Returns the size of the batches in bytes, or 0 for null.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -26,13 +26,13 @@ impl Records<'_> {
         }
     }
 
-    /// Whether there are no bytes.
+    /// Returns whether there are no bytes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The same with bytes of its own.
+    /// Converts to a value that owns its bytes.
     #[must_use]
     pub fn into_owned(self) -> Records<'static> {
         match self {

@@ -3,15 +3,13 @@
 /// A tag and its value's bytes.
 type Field = (u32, Vec<u8>);
 
-/// Unknown tagged fields of one structure, kept so that a message passes through unchanged. Takes one word when there
-/// are none.
+/// The unknown tagged fields of one structure, kept so that a message round-trips unchanged. Takes one word when empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::box_collection, reason = "one word in every structure instead of three; fields here are rare")]
 pub struct UnknownTags(Option<Box<Vec<Field>>>);
 
 impl UnknownTags {
-    /// One field that no schema knows: an extension that both sides have agreed on by its tag, and others skip
-    /// (KIP-482).
+    /// Creates a set with one field, for an extension that both sides know by its tag and others skip (KIP-482).
     #[must_use]
     pub fn with(tag: u32, value: Vec<u8>) -> Self {
         let mut tags = Self::default();
@@ -19,29 +17,29 @@ impl UnknownTags {
         tags
     }
 
-    /// The value of a tag.
+    /// Returns the value of a tag.
     #[must_use]
     pub fn get(&self, tag: u32) -> Option<&[u8]> {
         self.iter().find(|(known, _)| *known == tag).map(|(_, value)| value)
     }
 
-    /// Adds a field; tags must come in ascending order.
+    /// Adds a field. Tags must be added in ascending order.
     pub fn push(&mut self, tag: u32, value: Vec<u8>) {
         self.0.get_or_insert_default().push((tag, value));
     }
 
-    /// The fields in ascending order of their tags.
+    /// Iterates over the fields in ascending tag order.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
         self.0.iter().flat_map(|fields| fields.iter().map(|(tag, value)| (*tag, value.as_slice())))
     }
 
-    /// How many fields there are.
+    /// Returns the number of fields.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |fields| fields.len())
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no fields.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

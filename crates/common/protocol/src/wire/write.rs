@@ -5,24 +5,24 @@ use std::fmt;
 use std::ops::RangeBounds;
 use types::Uuid;
 
-/// Why a message cannot be written in a version.
+/// The reason why a message cannot be encoded in a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EncodeError {
-    /// A field holds a value, but the version has no such field and the field may not be dropped.
+    /// A field is set, but the version lacks it and it is not ignorable.
     UnsupportedField {
         /// `Message.field`.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A field is null in a version that allows no null there.
+    /// A field is null in a version in which it is not nullable.
     NotNullable {
         /// `Message.field`.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A string, bytes or array is longer than its length field can say.
+    /// A string, byte sequence or array is too long for its length prefix.
     TooLong(usize),
     /// The message has no such version.
     UnsupportedVersion(i16),
@@ -43,11 +43,11 @@ impl fmt::Display for EncodeError {
 
 impl std::error::Error for EncodeError {}
 
-/// Where bytes go: into a buffer, or only into a count.
+/// A destination for encoded bytes: a buffer or a length counter.
 pub trait Sink {
-    /// Takes these bytes.
+    /// Appends `bytes`.
     fn put(&mut self, bytes: &[u8]);
-    /// Takes a mark for this many bytes that come from elsewhere.
+    /// Marks the position of `len` bytes that are sent from elsewhere.
     fn splice(&mut self, len: usize);
 
     /// Writes a boolean.
@@ -70,7 +70,8 @@ pub trait Sink {
     fn i32(&mut self, value: i32) {
         self.put(&value.to_be_bytes());
     }
-    /// Writes how long a quota keeps the client waiting, ms (KIP-219). That is known only when the answer is written.
+    /// Writes the quota throttle time in milliseconds (KIP-219). Its final value is known only after the response is
+    /// encoded.
     #[inline]
     fn throttle_time_ms(&mut self, ms: i32) {
         self.i32(ms);
@@ -95,7 +96,7 @@ pub trait Sink {
     fn f64(&mut self, value: f64) {
         self.put(&value.to_be_bytes());
     }
-    /// Writes 16 bytes of id.
+    /// Writes a 16-byte UUID.
     #[inline]
     fn uuid(&mut self, value: Uuid) {
         self.put(&value.to_bytes());
@@ -160,9 +161,10 @@ pub trait Sink {
         self.put(bytes.unwrap_or_default());
         Ok(())
     }
-    /// Writes records, or their length and a mark.
+    /// Writes records, or just their length and a splice mark.
     ///
     /// # Errors
+    ///
     /// [`EncodeError::TooLong`].
     #[inline]
     fn records(&mut self, compact: bool, records: &Records<'_>) -> Result<(), EncodeError> {
@@ -176,10 +178,11 @@ pub trait Sink {
             }
         }
     }
-    /// Writes one tagged field: its tag, its size, and what `value` writes.
+    /// Writes the tag and size of a tagged field. The caller then writes the value.
     ///
     /// # Errors
-    /// Those of the value.
+    ///
+    /// Fails if `size` does not fit in 32 bits.
     fn tag(&mut self, tag: u32, size: usize) -> Result<(), EncodeError> {
         self.uvarint(tag);
         self.uvarint(u32::try_from(size).map_err(|_| EncodeError::TooLong(size))?);
@@ -207,12 +210,12 @@ pub trait Sink {
     }
 }
 
-/// Counts bytes instead of keeping them.
+/// A sink that counts bytes instead of storing them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LengthSink(usize);
 
 impl LengthSink {
-    /// The bytes counted, spliced ones included.
+    /// Returns the number of bytes counted, including spliced ones.
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "a count, not a container")]
     pub fn len(self) -> usize {
@@ -231,28 +234,28 @@ impl Sink for LengthSink {
     }
 }
 
-/// A place in a [`Writer`]'s buffer where bytes from elsewhere belong.
+/// A position in a [`Writer`]'s buffer at which external bytes are inserted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Splice {
-    /// Bytes of the buffer that come before.
+    /// The offset in the buffer.
     pub at: usize,
-    /// Bytes that belong here.
+    /// The number of bytes to insert.
     pub len: usize,
 }
 
-/// A buffer that messages are written into, and the places where file bytes belong.
+/// A buffer for encoded messages, with the positions at which file bytes are inserted.
 #[derive(Clone, Debug, Default)]
 pub struct Writer {
     /// The bytes written.
     pub buf: Vec<u8>,
-    /// Where file bytes belong, in ascending order.
+    /// The positions at which file bytes are inserted, in ascending order.
     pub splices: Vec<Splice>,
-    /// Where the throttle time stands in the buffer, if the message has one.
+    /// The offset of the throttle time field in the buffer, if the message has one.
     pub throttle_time_at: Option<usize>,
 }
 
 impl Writer {
-    /// Bytes that will be on the wire: the buffer's and the spliced ones.
+    /// Returns the size on the wire: the buffer plus the spliced bytes.
     #[must_use]
     pub fn wire_len(&self) -> usize {
         self.buf.len() + self.splices.iter().map(|splice| splice.len).sum::<usize>()

@@ -1,4 +1,5 @@
-//! Bytes that Kafka 4.4.0's own message classes wrote, for every message and every version: see `vectors/README.md`.
+//! Tests against bytes written by Kafka 4.4.0's own message classes for every message and version. See
+//! `vectors/README.md`.
 
 use super::values::{canonical, fnv1a};
 use codec_table::{CODECS, Codec};
@@ -7,7 +8,7 @@ use std::ops::RangeInclusive;
 use thalweg_protocol::metadata_record::MetadataRecord;
 use thalweg_protocol::wire::{EncodeError, Sink, Writer};
 
-/// The vectors by the files that hold them.
+/// The contents of the vector files.
 const FILES: &[&str] = &[
     include_str!("../../vectors/requests.txt"),
     include_str!("../../vectors/responses.txt"),
@@ -17,13 +18,13 @@ const FILES: &[&str] = &[
 /// The values that Kafka reads from the filled vector of the newest version of each message.
 const VALUES: &str = include_str!("../../vectors/values.txt");
 
-/// The bytes that Kafka writes for one message in a range of versions, all the same.
+/// The bytes that Kafka writes for one message, identical across a range of versions.
 pub(super) struct Vector {
     pub(super) message: &'static str,
     /// `default`, `filled`, `nulls` or `older`.
     pub(super) kind: &'static str,
     pub(super) versions: RangeInclusive<i16>,
-    /// Empty where these versions cannot carry the message.
+    /// The encoded message. Empty if these versions cannot represent it.
     pub(super) bytes: Vec<u8>,
     /// Whether Kafka refuses to write the message in these versions.
     pub(super) refused: bool,
@@ -42,7 +43,7 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).expect("hex")).collect()
 }
 
-/// All vectors, and the versions that Kafka gives each message.
+/// Returns all vectors, and Kafka's version range for each message.
 pub(super) fn vectors() -> (Vec<Vector>, BTreeMap<&'static str, RangeInclusive<i16>>) {
     let (mut vectors, mut versions, mut message) = (Vec::new(), BTreeMap::new(), "");
     for line in FILES.iter().flat_map(|file| file.lines()) {
@@ -70,10 +71,9 @@ pub(super) fn codec(name: &str) -> &'static Codec {
     CODECS.iter().find(|codec| codec.name == name).unwrap_or_else(|| panic!("Kafka has a message {name}, we do not"))
 }
 
-/// Kafka's messages and versions are ours, and each version of each has its vectors: nothing is left out on either
-/// side.
+/// Thalweg has the same messages and versions as Kafka, and every version of every message has vectors.
 #[test]
-fn every_message_and_version_has_its_vectors() {
+fn every_message_and_version_has_vectors() {
     let (vectors, kafka) = vectors();
     let ours: BTreeMap<_, _> = CODECS.iter().map(|codec| (codec.name, codec.min_version..=codec.max_version)).collect();
     assert_eq!(ours, kafka);
@@ -93,7 +93,7 @@ fn every_message_and_version_has_its_vectors() {
     }
 }
 
-/// Every vector with bytes in every version that it stands for; all differences are reported together.
+/// Runs `check` on every encodable vector in each of its versions, and reports all differences together.
 fn each(mut check: impl FnMut(&Vector, i16, &Codec) -> Result<(), String>) {
     let mut wrong = Vec::new();
     for vector in vectors().0.into_iter().filter(|vector| !vector.refused) {
@@ -110,9 +110,9 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Kafka's bytes are read, and written again the same to the byte; the length announced is the length written.
+/// Decoding and re-encoding Kafka's bytes reproduces them exactly, and the computed length equals the written length.
 #[test]
-fn kafkas_bytes_come_back_unchanged() {
+fn kafka_vectors_round_trip() {
     each(|vector, version, codec| {
         let written = (codec.round_trip)(&vector.bytes, version).map_err(|error| error.to_string())?;
         if written == vector.bytes {
@@ -122,21 +122,21 @@ fn kafkas_bytes_come_back_unchanged() {
     });
 }
 
-/// Each field holds the value that Kafka's class holds after reading the same bytes, by the field's name. Two fields
-/// that reading and writing both confuse, or a wrong default for a field that a version lacks, come back unchanged and
-/// are caught only here.
+/// Each field, by name, has the value that Kafka's class has after decoding the same bytes. Only this test catches two
+/// fields swapped in both directions, or a wrong default for a field that a version lacks, since those round-trip
+/// unchanged.
 #[test]
-fn every_field_holds_what_kafka_reads_there() {
+fn decoded_field_values_match_kafka() {
     each(|vector, version, codec| {
         let values = canonical(&(codec.describe)(&vector.bytes, version).map_err(|error| error.to_string())?);
         if fnv1a(&values) == vector.values { Ok(()) } else { Err(format!("Kafka reads other values than {values}")) }
     });
 }
 
-/// A message in which everything is set, written in each version that it has: what the version lacks is dropped or
-/// refused as Kafka drops or refuses it.
+/// A fully populated message is encoded in each of its versions. Fields that a version lacks are dropped or rejected,
+/// as in Kafka.
 #[test]
-fn older_versions_drop_or_refuse_what_kafka_does() {
+fn older_versions_drop_or_reject_fields_like_kafka() {
     let (vectors, kafka) = vectors();
     let older = || vectors.iter().filter(|vector| vector.kind == "older");
     let newest = older().filter(|vector| vector.versions.contains(kafka[vector.message].end()));
@@ -163,10 +163,10 @@ fn older_versions_drop_or_refuse_what_kafka_does() {
     assert!(refused > 100, "only {refused} are refused");
 }
 
-/// As the test of all fields, for the newest version of each message with Kafka's values in full, so that a difference
-/// can be read.
+/// Compares the newest version of each message with Kafka's full values rather than a hash, so that a difference is
+/// readable.
 #[test]
-fn the_newest_version_holds_kafkas_values() {
+fn newest_version_values_match_kafka() {
     let vectors = vectors().0;
     let mut seen = BTreeSet::new();
     for line in VALUES.lines() {
@@ -182,10 +182,10 @@ fn the_newest_version_holds_kafkas_values() {
     assert_eq!(seen, CODECS.iter().map(|codec| codec.name).collect());
 }
 
-/// Kafka's metadata records in their frame (frame version, type, version) are read as that record and written again the
-/// same.
+/// Kafka's metadata records, framed with frame version, type and version, decode as the right record and re-encode
+/// identically.
 #[test]
-fn metadata_records_keep_their_bytes_in_the_frame() {
+fn framed_metadata_records_round_trip() {
     let (vectors, _) = vectors();
     let mut types = BTreeSet::new();
     for id in 0..64_u32 {

@@ -1,4 +1,4 @@
-//! The codec against Kafka's bytes, against another codec, and against lengths that lie.
+//! Tests the codec against Kafka's bytes, another codec, and malicious lengths.
 
 mod kafka_vectors;
 mod other_codec;

@@ -1,5 +1,5 @@
-//! Against the `kafka-protocol` crate, another codec generated from Kafka's schemas: what it writes is read here and
-//! written again the same, over Kafka's vectors and over mutations of them, so that the values are many.
+//! Differential tests against the `kafka-protocol` crate, another codec generated from Kafka's schemas. Its output must
+//! round-trip through this codec unchanged, for Kafka's vectors and for mutations of them that cover more values.
 
 use super::kafka_vectors::{Vector, codec, vectors};
 use bytes::{Bytes, BytesMut};
@@ -12,18 +12,18 @@ use types::SeededRng;
 /// Mutations tried for each vector and version.
 const MUTATIONS: usize = 24;
 
-/// Where the other codec is wrong by Kafka 4.4, whose own classes made the vectors.
+/// Ways in which the other codec deviates from Kafka 4.4, whose classes generated the vectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Differs {
-    /// Its table of APIs names the version, for its response has it, but its request refuses it as too new: there the
-    /// last version is left out as long as Kafka calls it unstable.
+    /// Its API table lists the version because the response has it, but its request rejects the version as too new. It
+    /// omits a request's latest version while Kafka marks that as unstable.
     RequestLacksVersion,
-    /// It takes a nullable struct for null unless the byte before it is 1; Kafka's classes, and we, only when it is
+    /// It treats a nullable struct as null unless the presence byte is 1. Kafka and Thalweg do so only if the byte is
     /// negative.
     PresenceByte,
 }
 
-/// Every known difference; [`each_known_difference_is_still_there`].
+/// All known differences, verified by [`each_known_difference_is_still_there`].
 const KNOWN: &[(&str, i16, Differs)] = &[
     ("InitProducerIdRequest", 6, Differs::RequestLacksVersion), // KIP-939: prepared transactions
     ("OffsetCommitRequest", 10, Differs::RequestLacksVersion),  // topic ids instead of names
@@ -39,7 +39,7 @@ fn known(message: &str, version: i16) -> Option<Differs> {
     KNOWN.iter().find(|known| (known.0, known.1) == (message, version)).map(|known| known.2)
 }
 
-/// The API of a request or response that both know in this version.
+/// Returns the API key and whether the message is a request, if both codecs support this version.
 fn shared_api(message: &str, version: i16) -> Option<(TheirKey, bool)> {
     let (api, is_request) = match message.strip_suffix("Request") {
         Some(api) => (api, true),
@@ -51,7 +51,7 @@ fn shared_api(message: &str, version: i16) -> Option<(TheirKey, bool)> {
     (versions.min..=versions.max).contains(&version).then_some((theirs, is_request))
 }
 
-/// Decoded and encoded again by the other codec.
+/// Decodes and re-encodes `bytes` with the other codec.
 fn theirs(api: (TheirKey, bool), bytes: &[u8], version: i16) -> Result<Vec<u8>, String> {
     let (mut read, mut written) = (Bytes::copy_from_slice(bytes), BytesMut::new());
     let done = match api {
@@ -62,7 +62,7 @@ fn theirs(api: (TheirKey, bool), bytes: &[u8], version: i16) -> Result<Vec<u8>, 
     if read.is_empty() { Ok(written.to_vec()) } else { Err(format!("{} bytes left", read.len())) }
 }
 
-/// Vectors of the messages and versions that both codecs have.
+/// Runs `check` on the vectors of all messages and versions that both codecs support.
 fn each_shared(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, bool)) -> Result<(), String>) {
     let mut wrong = Vec::new();
     let mut seen = BTreeSet::new();
@@ -80,7 +80,7 @@ fn each_shared(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, bool)) -> 
 }
 
 #[test]
-fn what_the_other_codec_writes_is_read_and_written_the_same() {
+fn other_codec_output_round_trips() {
     each_shared(|vector, version, codec, api| {
         if known(vector.message, version) == Some(Differs::RequestLacksVersion) {
             return Ok(());
@@ -94,7 +94,7 @@ fn what_the_other_codec_writes_is_read_and_written_the_same() {
 }
 
 #[test]
-fn mutated_values_are_written_the_same_by_both() {
+fn both_codecs_encode_mutated_vectors_identically() {
     let mut rng = SeededRng::new(18);
     let mut compared = 0;
     each_shared(|vector, version, codec, api| {
@@ -108,13 +108,13 @@ fn mutated_values_are_written_the_same_by_both() {
                 let at = rng.below(bytes.len().max(1) as u64) as usize;
                 bytes[at..].iter_mut().take(1).for_each(|byte| *byte = rng.next_u64() as u8);
             }
-            // The other codec believes every length, so only what we accept is shown to it.
+            // The other codec trusts every length, so it gets only input that ours accepts.
             if (codec.describe)(&bytes, version).is_err() {
                 continue;
             }
             let ours = (codec.round_trip)(&bytes, version).unwrap();
             if known == Some(Differs::PresenceByte) {
-                // Our bytes have the byte that both read alike.
+                // Our encoding uses a presence byte that both codecs interpret alike.
                 bytes.clone_from(&ours);
             }
             let written = theirs(api, &bytes, version).map_err(|why| format!("{why}: {bytes:02x?}"))?;
@@ -139,7 +139,7 @@ fn each_known_difference_is_still_there() {
         let gone = match differs {
             Differs::RequestLacksVersion => filled.any(|one| theirs(api, &one.bytes, version).is_ok()),
             Differs::PresenceByte => !filled.any(|one| {
-                // A byte that may be 2 as well as 1 for us: theirs reads something else then.
+                // Find a byte for which our codec treats 2 like 1, but theirs does not.
                 let changed = (0..one.bytes.len()).filter(|&at| one.bytes[at] == 1).map(|at| {
                     let mut bytes = one.bytes.clone();
                     bytes[at] = 2;
@@ -155,7 +155,7 @@ fn each_known_difference_is_still_there() {
 }
 
 #[test]
-fn both_give_requests_and_responses_the_same_headers() {
+fn both_codecs_agree_on_header_versions() {
     let mut compared = 0;
     for theirs in (0..1_000).filter_map(|code| TheirKey::try_from(code).ok()) {
         let ours = ApiKey::from_code(theirs as i16).unwrap_or_else(|| panic!("we lack {theirs:?}"));

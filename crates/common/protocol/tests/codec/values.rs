@@ -1,8 +1,8 @@
-//! Brings the `Debug` text of a decoded message into the form in which the vectors' generator prints Kafka's objects:
-//! `{field=value,..}`, names without case and underscores, null for what is absent, unknown tagged fields as
-//! `tagN=[bytes]`.
+//! Converts a decoded message's `Debug` text to the format in which the vector generator prints Kafka's objects:
+//! `{field=value,..}`, with lowercase names without underscores, `null` for absent values, and `tagN=[bytes]` for
+//! unknown tagged fields.
 
-/// The canonical form of `debug`.
+/// Returns the canonical form of `debug`.
 pub(super) fn canonical(debug: &str) -> String {
     let mut parser = Parser { rest: debug, out: String::new() };
     parser.value();
@@ -10,7 +10,7 @@ pub(super) fn canonical(debug: &str) -> String {
     parser.out
 }
 
-/// FNV-1a with 64 bits, as the generator hashes.
+/// Computes the 64-bit FNV-1a hash, as the generator does.
 pub(super) fn fnv1a(text: &str) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
@@ -34,7 +34,7 @@ impl<'a> Parser<'a> {
         assert!(self.eat(token), "`{token}` is expected before `{:.60}`", self.rest);
     }
 
-    /// Everything up to the first character that `ends` takes.
+    /// Consumes the input up to the first character for which `ends` returns `true`.
     fn until(&mut self, ends: impl Fn(char) -> bool) -> &'a str {
         let (taken, rest) = self.rest.split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
         self.rest = rest;
@@ -71,7 +71,7 @@ impl<'a> Parser<'a> {
         self.out.push(']');
     }
 
-    /// A structure, a variant with something in it, or a word.
+    /// Parses a struct, a tuple variant or a bare identifier.
     fn named(&mut self) {
         let name = self.until(|c| !c.is_ascii_alphanumeric() && c != '_');
         if self.eat(" { ") {
@@ -134,7 +134,7 @@ impl<'a> Parser<'a> {
 }
 
 #[test]
-fn the_debug_form_becomes_the_generators_form() {
+fn debug_text_converts_to_generator_format() {
     let debug = "A { group_id: Some(\"é\"), type_: None, list: [B { x: -1, ok: true }, B], id: Uuid(AAAAAAAAAAAAAAAAAAAAAA), \
                  records: Bytes([1, 2]), unknown_tags: UnknownTags(Some([(7, [1]), (9, [])])) }";
     let wanted =

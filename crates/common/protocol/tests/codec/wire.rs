@@ -1,4 +1,4 @@
-//! The primitive types: the bytes that they refuse, and the memory that reading may allocate.
+//! Tests of the primitive types: the input that they reject, and how much memory decoding may allocate.
 
 use codec_table::CODECS;
 use thalweg_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
@@ -10,7 +10,7 @@ use thalweg_protocol::wire::{
 use thalweg_protocol::wire::{Decode, Encode};
 use types::{SeededRng, Uuid};
 
-/// A buffer of one request: `head`, then `tail` bytes of `fill`.
+/// Builds a request buffer: `head`, followed by `tail` bytes of `fill`.
 fn filled(head: &[u8], fill: u8, tail: usize) -> Vec<u8> {
     let mut bytes = head.to_vec();
     bytes.resize(head.len() + tail, fill);
@@ -18,7 +18,7 @@ fn filled(head: &[u8], fill: u8, tail: usize) -> Vec<u8> {
 }
 
 #[test]
-fn s04_lengths_beyond_the_frame_are_refused_before_anything_is_allocated() {
+fn s04_lengths_beyond_frame_are_rejected_before_allocation() {
     let huge = i32::MAX.to_be_bytes();
     assert_eq!(Reader::new(&huge).array(false, |r| r.i8()), Err(DecodeError::TooManyElements(i32::MAX as usize)));
     assert!(matches!(Reader::new(&huge).bytes(false), Err(DecodeError::Truncated { .. })));
@@ -28,10 +28,10 @@ fn s04_lengths_beyond_the_frame_are_refused_before_anything_is_allocated() {
 }
 
 #[test]
-fn s07_a_large_frame_may_take_four_times_itself_and_not_sixteen() {
+fn s07_large_frame_has_allocation_budget_of_4x_not_16x() {
     let element = |r: &mut Reader<'_>| r.i8().map(|_| [0_u8; 24]);
     let frame = |count: usize, further: usize| filled(&(count as i32).to_be_bytes(), 0, count + further);
-    // 24 bytes for each byte are too many, unless enough others come along.
+    // 24 bytes per input byte exceeds the budget, unless the frame has enough other bytes.
     assert_eq!(Reader::new(&frame(900_000, 0)).array(false, element), Err(DecodeError::OverBudget));
     assert!(Reader::new(&frame(900_000, 2 << 20)).array(false, element).is_ok());
     assert_eq!(Reader::new(&frame(1_000_000, 1 << 20)).array(false, element), Err(DecodeError::OverBudget));
@@ -39,7 +39,7 @@ fn s07_a_large_frame_may_take_four_times_itself_and_not_sixteen() {
 }
 
 #[test]
-fn s04_an_array_of_more_elements_than_bytes_is_refused_at_once() {
+fn s04_array_with_more_elements_than_bytes_is_rejected_early() {
     let mut read = 0;
     let result = Reader::new(&[0, 0, 0, 5, 1, 2, 3, 4]).array(false, |r| {
         read += 1;
@@ -49,7 +49,7 @@ fn s04_an_array_of_more_elements_than_bytes_is_refused_at_once() {
 }
 
 #[test]
-fn s04_a_compact_string_is_no_longer_than_a_plain_one_may_be() {
+fn s04_compact_string_has_same_length_limit_as_plain_string() {
     let text = |len: usize| {
         let mut writer = Writer::default();
         writer.uvarint(len as u32 + 1);
@@ -60,7 +60,7 @@ fn s04_a_compact_string_is_no_longer_than_a_plain_one_may_be() {
 }
 
 #[test]
-fn s04_null_where_there_may_be_none_and_other_negative_lengths_are_refused() {
+fn s04_unexpected_null_and_negative_lengths_are_rejected() {
     assert_eq!(Reader::new(&[0xff, 0xff]).string(false), Err(DecodeError::InvalidLength(-1)));
     assert_eq!(Reader::new(&[0xff, 0xfe]).nullable_string(false), Err(DecodeError::InvalidLength(-2)));
     assert_eq!(Reader::new(&[0xff; 4]).array(false, |r| r.i8()), Err(DecodeError::InvalidLength(-1)));
@@ -70,7 +70,7 @@ fn s04_null_where_there_may_be_none_and_other_negative_lengths_are_refused() {
 }
 
 #[test]
-fn s05_varints_that_are_too_long_are_refused() {
+fn s05_overlong_varints_are_rejected() {
     assert_eq!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x0f]).uvarint(), Ok(u32::MAX));
     assert_eq!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x1f]).uvarint(), Err(DecodeError::InvalidVarint));
     assert_eq!(Reader::new(&[0x80; 10]).uvarint(), Err(DecodeError::InvalidVarint));
@@ -84,7 +84,7 @@ fn tags(bytes: &[u8]) -> Result<UnknownTags, DecodeError> {
 }
 
 #[test]
-fn s06_tagged_fields_are_bounded_and_in_order() {
+fn s06_tagged_fields_are_bounded_and_ordered() {
     assert_eq!(tags(&[2, 1, 1, 7, 3, 0]).unwrap().iter().collect::<Vec<_>>(), [(1, &[7_u8][..]), (3, &[])]);
     assert_eq!(tags(&[2, 3, 0, 3, 0]), Err(DecodeError::UnorderedTag(3)));
     assert_eq!(tags(&[2, 3, 0, 1, 0]), Err(DecodeError::UnorderedTag(1)));
@@ -98,20 +98,20 @@ fn s06_tagged_fields_are_bounded_and_in_order() {
 }
 
 #[test]
-fn s07_s08_an_array_of_tiny_elements_meets_the_budget() {
-    // A million empty topic names of one byte each: 48 MB out of 1 MB.
+fn s07_s08_array_of_tiny_elements_exceeds_budget() {
+    // A million empty topic names of one byte each would allocate 48 MB from 1 MB of input.
     let bytes = filled(&[0xc0, 0x84, 0x3d], 1, 1 << 20);
     assert_eq!(MetadataRequest::decode(&mut Reader::new(&bytes), 9), Err(DecodeError::OverBudget));
 }
 
 #[test]
-fn s05_an_eight_byte_request_cannot_end_the_process() {
+fn s05_eight_byte_request_cannot_crash_process() {
     let bytes = [0xff, 0xff, 0xff, 0xff, 0x07, 0, 0, 0];
     assert!(MetadataRequest::decode(&mut Reader::new(&bytes), 9).is_err());
 }
 
 #[test]
-fn spliced_records_count_into_the_length_and_leave_a_mark() {
+fn spliced_records_count_toward_length_and_record_a_splice() {
     let partition = PartitionData { records: Records::Spliced(1_000), ..PartitionData::default() };
     let topic = FetchableTopicResponse { partitions: vec![partition], ..FetchableTopicResponse::default() };
     let response = FetchResponse { responses: vec![topic], ..FetchResponse::default() };
@@ -126,7 +126,7 @@ fn spliced_records_count_into_the_length_and_leave_a_mark() {
 }
 
 #[test]
-fn lengths_are_counted_as_they_are_written() {
+fn counted_length_matches_written_length() {
     for value in [0, 1, 127, 128, 16_383, 16_384, u32::MAX] {
         let (mut counted, mut written) = (LengthSink::default(), Writer::default());
         counted.uvarint(value);
@@ -138,7 +138,7 @@ fn lengths_are_counted_as_they_are_written() {
 
 /// PartitionChangeRecord has tag 8 since version 1 and tags 6 and 7 since version 2 (found by fuzzing).
 #[test]
-fn kept_tags_stand_where_their_numbers_say() {
+fn unknown_tags_are_written_in_tag_order() {
     for (version, kept) in [(1, 6), (1, 7), (1, 9), (1, 100), (0, 6), (0, 8), (0, 9)] {
         let record = PartitionChangeRecord {
             leader: 3,
@@ -154,10 +154,10 @@ fn kept_tags_stand_where_their_numbers_say() {
     }
 }
 
-/// Every message and version: what random bytes decode to can be encoded, and decodes to the same again. Nothing
+/// For every message and version, random bytes that decode can be re-encoded and then round-trip unchanged. Nothing
 /// panics.
 #[test]
-fn every_message_in_every_version_takes_any_bytes() {
+fn random_bytes_round_trip_or_fail_for_every_message() {
     let mut rng = SeededRng::new(4);
     let mut decoded = 0;
     for codec in CODECS {
@@ -187,7 +187,7 @@ fn every_message_in_every_version_takes_any_bytes() {
 }
 
 #[test]
-fn a_response_has_an_error_wherever_in_it_one_is() {
+fn has_error_finds_top_level_and_nested_errors() {
     use thalweg_protocol::messages::describe_configs_response::{DescribeConfigsResponse, DescribeConfigsResult};
     use thalweg_protocol::wire::Response;
     let partition = |error_code| PartitionData { error_code, ..PartitionData::default() };
@@ -209,7 +209,7 @@ fn a_response_has_an_error_wherever_in_it_one_is() {
 }
 
 #[test]
-fn a_refusal_stands_where_the_version_has_a_place_for_it() {
+fn error_response_uses_top_level_field_if_version_has_one() {
     use thalweg_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
     use thalweg_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
     use thalweg_protocol::wire::Request;

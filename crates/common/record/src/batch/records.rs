@@ -1,6 +1,6 @@
-//! The records of a batch over decompressed bytes, without allocation.
+//! Allocation-free access to the records of a batch, over decompressed bytes.
 //!
-//! A record: length varint, attributes i8, timestamp delta varlong, offset delta varint, key, value, headers.
+//! Record format: length varint, attributes i8, timestamp delta varlong, offset delta varint, key, value, headers.
 
 mod rewrite;
 
@@ -16,32 +16,32 @@ use types::{Offset, Timestamp};
 /// One record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp; the batch's append time under LogAppendTime.
+    /// The record's timestamp, or the batch's append time with LogAppendTime.
     pub timestamp: Timestamp,
-    /// Its key, if any.
+    /// The key, if any.
     pub key: Option<&'a [u8]>,
-    /// Its value; none is a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<&'a [u8]>,
     headers: &'a [u8],
     header_count: i32,
 }
 
 impl<'a> RecordView<'a> {
-    /// Its headers, in order; keys may repeat.
+    /// Returns the headers in order. Keys may repeat.
     #[must_use]
     pub fn headers(&self) -> HeaderIter<'a> {
         HeaderIter { rest: Fields(self.headers), left: self.header_count }
     }
 
-    /// Bytes of its key, value and headers.
+    /// Returns the total size of the key, value and headers in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.key.map_or(0, <[u8]>::len) + self.value.map_or(0, <[u8]>::len) + self.headers.len()
     }
 
-    /// Reads the record whose bytes, its length not included, `body` is.
+    /// Parses a record from `body`, which excludes the length prefix.
     #[inline]
     fn read(header: &BatchHeader, body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
         let mut fields = Fields(body);
@@ -58,8 +58,8 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// The headers of a record: already checked, so there is no error. A key that is not UTF-8 comes with its bad bytes
-/// replaced, as in Java; no broker refuses one.
+/// An iterator over a record's headers. They are already validated, so it cannot fail. As in Java, invalid UTF-8 in a
+/// key is replaced; no broker rejects such keys.
 #[derive(Clone, Debug)]
 pub struct HeaderIter<'a> {
     rest: Fields<'a>,
@@ -79,7 +79,7 @@ impl<'a> Iterator for HeaderIter<'a> {
     }
 }
 
-/// The records of one batch; ends at the first error.
+/// An iterator over the records of one batch. It ends after the first error.
 #[derive(Clone, Debug)]
 pub struct RecordIter<'a> {
     header: BatchHeader,
@@ -92,7 +92,7 @@ impl<'a> RecordIter<'a> {
         Self { header: *header, rest: Fields(payload), index: 0 }
     }
 
-    /// Bytes that are not read yet.
+    /// Returns the number of unread bytes.
     fn left(&self) -> usize {
         self.rest.0.len()
     }
@@ -157,9 +157,9 @@ pub(crate) fn visit(
     Ok(())
 }
 
-/// Visits timestamp and offset of the records until `visit` breaks. Of a compressed batch nothing is held but the
-/// window, so that a look-up by time costs no memory whatever a record decompresses to (S16); its keys, values and
-/// headers are not looked at.
+/// Calls `visit` with each record's timestamp and offset, until it breaks. For a compressed batch, only the
+/// decompression window is held, so a lookup by timestamp uses constant memory regardless of record size (S16). Its
+/// keys, values and headers are skipped.
 pub(crate) fn visit_times(
     header: &BatchHeader,
     codec: Codec,
@@ -190,7 +190,7 @@ pub(crate) fn visit_times(
     Ok(())
 }
 
-/// A record's timestamp and offset from its deltas.
+/// Computes a record's timestamp and offset from its deltas.
 #[inline(always)]
 fn place(header: &BatchHeader, timestamp_delta: i64, offset_delta: i32) -> (Timestamp, Offset) {
     let timestamp = match header.timestamp_type() {
@@ -200,10 +200,10 @@ fn place(header: &BatchHeader, timestamp_delta: i64, offset_delta: i32) -> (Time
     (timestamp, Offset(header.base_offset.0.saturating_add(i64::from(offset_delta))))
 }
 
-/// Bytes of the longest head of a record: its length, attributes, timestamp delta and offset delta.
+/// Maximum size of a record's leading fields: length, attributes, timestamp delta and offset delta.
 const HEAD_BYTES_MAX: usize = 5 + 1 + 10 + 5;
 
-/// A window over decompressed bytes that grows, with what has arrived, until a whole record is in it.
+/// A window over decompressed bytes. It grows with the data read until it holds a complete record.
 struct Stream<'a, 'w> {
     source: Reader<'a>,
     window: &'w mut Vec<u8>,
@@ -228,7 +228,7 @@ impl Stream<'_, '_> {
         Ok(Ok(&self.window[start..self.from]))
     }
 
-    /// The deltas of the next record, which is passed over.
+    /// Returns the deltas of the next record and skips the rest of it.
     fn next_head(&mut self, record_bytes_max: usize) -> Result<Result<(i64, i32), &'static str>, CompressError> {
         self.hold(HEAD_BYTES_MAX)?;
         let window = &self.window[self.from..self.to];
@@ -245,7 +245,7 @@ impl Stream<'_, '_> {
         Ok(deltas)
     }
 
-    /// Passes over `len` bytes without holding them; false when the stream ends before.
+    /// Skips `len` bytes without buffering them. Returns `false` if the stream ends first.
     fn pass(&mut self, mut len: usize) -> Result<bool, CompressError> {
         loop {
             let here = len.min(self.to - self.from);
@@ -260,7 +260,7 @@ impl Stream<'_, '_> {
         }
     }
 
-    /// Brings `len` bytes into the window; false when the stream ends before.
+    /// Fills the window with at least `len` bytes. Returns `false` if the stream ends first.
     fn hold(&mut self, len: usize) -> Result<bool, CompressError> {
         const WINDOW: usize = 16 * 1024;
         while self.to - self.from < len {
@@ -311,7 +311,7 @@ impl<'a> Fields<'a> {
         Ok(taken)
     }
 
-    /// Bytes with their length; `None` for null.
+    /// Reads length-prefixed bytes. Returns `None` for null.
     #[inline(always)]
     pub(crate) fn bytes(&mut self) -> Result<Option<&'a [u8]>, &'static str> {
         match self.int()? {
@@ -320,11 +320,12 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Walks over `count` headers, after which nothing may be left.
+    /// Validates `count` headers and checks that no bytes remain.
     #[inline]
     pub(crate) fn check_headers(&mut self, count: i32) -> Result<(), &'static str> {
         if count != 0 {
-            // A header takes at least two bytes: a count beyond the bytes is refused before it is looped over (S23).
+            // A header takes at least two bytes, so reject a count above the remaining bytes before looping over it
+            // (S23).
             if usize::try_from(count).map_or(true, |count| count > self.0.len()) {
                 return Err("invalid header count");
             }

@@ -15,7 +15,7 @@ fn batch(values: &[&str]) -> Vec<u8> {
 }
 
 #[test]
-fn a_buffer_is_walked_batch_by_batch() {
+fn iterates_over_batches_in_buffer() {
     let mut buffer = batch(&["a", "b"]);
     buffer.extend(batch(&["c"]));
     let counts: Vec<_> = Batches::new(&buffer).map(|batch| batch.unwrap().header.record_count).collect();
@@ -35,7 +35,7 @@ fn headers_round_trip() {
 }
 
 #[test]
-fn bad_headers_are_refused() {
+fn invalid_batch_headers_are_rejected() {
     let good = batch(&["x"]);
     assert!(matches!(BatchHeader::parse(&good[..60]), Err(BatchError::Truncated { .. })));
     for magic in [0, 1, 3, 255] {

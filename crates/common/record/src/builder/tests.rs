@@ -2,7 +2,7 @@ use super::{BatchBuilder, BatchOptions, NewRecord};
 use types::Timestamp;
 
 #[test]
-fn the_announced_size_is_the_built_one() {
+fn predicted_size_matches_built_size() {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for i in 0..200_i64 {
         let value = vec![7_u8; usize::try_from(i * 3).unwrap()];

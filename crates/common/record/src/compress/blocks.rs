@@ -1,9 +1,9 @@
-//! The pieces that the codecs cut bytes into.
+//! Block and chunk helpers shared by the codecs.
 
-/// Bytes that go from a decompressor to its consumer at a time.
+/// Number of bytes passed from a decompressor to its caller at a time.
 pub(super) const CHUNK: usize = 16 * 1024;
 
-/// Moves as many bytes as fit from the front of `from`.
+/// Copies as many bytes as fit into `out`, advances `from` and returns the count.
 pub(super) fn copy(from: &mut &[u8], out: &mut [u8]) -> usize {
     let n = from.len().min(out.len());
     let (taken, rest) = from.split_at(n);
@@ -12,7 +12,7 @@ pub(super) fn copy(from: &mut &[u8], out: &mut [u8]) -> usize {
     n
 }
 
-/// Cuts what is written into blocks of a fixed size, of which only the last is shorter.
+/// Splits written data into fixed-size blocks. Only the last block may be shorter.
 pub(super) struct Blocks<'a> {
     size: usize,
     pending: &'a mut Vec<u8>,
@@ -26,7 +26,7 @@ impl<'a> Blocks<'a> {
 
     pub(super) fn write(&mut self, mut input: &[u8], mut each: impl FnMut(&[u8])) {
         while !input.is_empty() {
-            // A whole block goes by without being copied.
+            // Pass a full block through without copying it.
             if self.pending.is_empty() && input.len() >= self.size {
                 let (block, rest) = input.split_at(self.size);
                 each(block);

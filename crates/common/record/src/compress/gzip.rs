@@ -1,5 +1,5 @@
-//! gzip (RFC 1952) around raw deflate: the framing is done here so that the deflate contexts, 40 KiB and 260 KiB, are
-//! reused.
+//! gzip (RFC 1952) framing around raw deflate. The framing is implemented here so that the inflate and deflate contexts
+//! (40 KiB and 260 KiB) can be reused.
 
 use super::CompressError;
 use super::blocks::CHUNK;
@@ -42,7 +42,7 @@ impl Contexts {
     }
 }
 
-/// The checksum and size that end a member.
+/// The checksum and size in a gzip member's trailer.
 struct Sum {
     crc: Digest,
     size: u32,
@@ -67,7 +67,7 @@ impl Sum {
     }
 }
 
-/// One member after another; each is checked against its trailer.
+/// Reads concatenated gzip members and verifies each against its trailer.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     inflate: &'a mut Decompress,

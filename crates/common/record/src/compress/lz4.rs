@@ -1,16 +1,18 @@
-//! lz4 frames as Kafka writes and reads them: version 1, independent blocks, no dictionary, one frame (KIP-57).
+//! LZ4 frames as Kafka writes and reads them: version 1, independent blocks, no dictionary, a single frame (KIP-57).
 //!
-//! Framed here and not by a library because a broker must refuse what its consumers cannot read, such as dependent
-//! blocks, and because the block buffers are reused.
+//! The framing is implemented here rather than by a library for two reasons: the broker must reject what consumers
+//! cannot read, such as dependent blocks, and the block buffers are reused.
 
 use super::CompressError;
 use super::blocks::{Blocks, copy};
 use twox_hash::XxHash32;
 
-/// Kafka's default: the fast compressor. Every other level is high compression, whose search gets longer up to 12.
+/// Kafka's default level, which selects the fast compressor. All other levels use high compression, with search effort
+/// increasing up to level 12.
 pub(super) const LEVEL_DEFAULT: i32 = 9;
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
-/// Magic; version 1 and independent blocks; blocks of 64 KiB; the second byte of the xxHash32 of these two.
+/// Frame header: magic, flags (version 1, independent blocks), block size (64 KiB), and the second byte of the xxHash32
+/// of the flags and block size.
 const HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const BLOCK: usize = 64 * 1024;
 const STORED: u32 = 0x8000_0000;
@@ -47,7 +49,7 @@ impl<'a> Writer<'a> {
 }
 
 fn put_block(level: i32, block: &[u8], packed: &mut [u8], out: &mut Vec<u8>) {
-    // A block that does not shrink is stored; the same answer serves for a compressor that finds no room.
+    // Store the block uncompressed if it does not shrink or the compressor runs out of buffer space.
     let len = if level == LEVEL_DEFAULT {
         lz4_flex::block::compress_into(block, packed).ok()
     } else {
@@ -67,7 +69,7 @@ pub(crate) struct Reader<'a> {
     flags: u8,
     block_max: usize,
     block: &'a mut Vec<u8>,
-    /// The rest of a block that is stored, or of the decompressed one in `block`.
+    /// Unread part of an uncompressed block. A compressed block is read from `block[from..to]` instead.
     stored: &'a [u8],
     from: usize,
     to: usize,
@@ -101,7 +103,7 @@ impl<'a> Reader<'a> {
         let mark = u32::from_le_bytes(*self.take_chunk()?);
         if mark == 0 {
             if self.flags & FLAG_CONTENT_CHECKSUM != 0 {
-                // Kafka does not look at it either: the batch has its own checksum.
+                // Kafka does not verify the content checksum either: the batch has its own CRC.
                 let _content_checksum: &[u8; 4] = self.take_chunk()?;
             }
             self.finished = true;
@@ -122,8 +124,8 @@ impl<'a> Reader<'a> {
             self.stored = bytes;
             return Some(());
         }
-        // A byte of lz4 stands for 255 at most, so memory follows the bytes received, not the block size that is
-        // claimed.
+        // One LZ4 byte expands to at most 255 bytes, so the allocation is bounded by the bytes received, not by the
+        // declared block size.
         let room = self.block_max.min(len.saturating_mul(255).saturating_add(64));
         if self.block.len() < room {
             self.block.resize(room, 0);
@@ -140,7 +142,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The flags, the largest block and what follows the header.
+/// Parses the frame header. Returns the flags, the maximum block size and the remaining input.
 fn header(input: &[u8]) -> Option<(u8, usize, &[u8])> {
     let descriptor = input.strip_prefix(&MAGIC)?;
     let (&[flags, block], _) = descriptor.split_first_chunk::<2>()?;

@@ -1,25 +1,24 @@
-//! One reader and one writer over all codecs, and the contexts that they reuse from batch to batch.
+//! A common reader and writer for all codecs, and the contexts that they reuse across batches.
 
 use super::blocks::{CHUNK, copy};
 use super::{Codec, CompressError, Compression, gzip, lz4, xerial, zstandard};
 use std::fmt;
 
-/// A buffer or context that one batch made larger than this is let go after it, so that a single odd batch costs no
-/// memory for good.
+/// Buffers that grow beyond this size are freed after the batch, so that one outlier does not hold memory permanently.
 const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Likewise for a zstd context: levels up to 19 have windows of up to 8 MiB.
+/// Maximum size of a retained zstd context. Levels up to 19 use windows of up to 8 MiB.
 const KEPT_ZSTD_BYTES_MAX: usize = 10 * 1024 * 1024;
 
-/// Codec contexts and buffers that are reused from batch to batch: keep one per thread. Making them anew costs more
-/// than most batches do.
+/// Codec contexts and buffers that are reused across batches. Keep one per thread: creating them costs more than
+/// processing most batches.
 #[derive(Default)]
 pub struct Scratch {
     pub(crate) contexts: Contexts,
-    /// For recompression into another codec, which goes on while the batch is decompressed.
+    /// Contexts for the target codec during recompression, which runs while the batch is being decompressed.
     pub(crate) target: Contexts,
     pub(crate) window: Vec<u8>,
     pub(crate) records: Vec<u8>,
-    /// Bytes that validation has decompressed since it was asked last.
+    /// Bytes decompressed by validation since the last `take_decompressed` call.
     pub(crate) decompressed: usize,
 }
 
@@ -30,13 +29,13 @@ impl fmt::Debug for Scratch {
 }
 
 impl Scratch {
-    /// Bytes that [`validate`](crate::validate()) has decompressed since the last call, whatever came of it: what it
-    /// cost.
+    /// Returns and resets the number of bytes that [`validate`](crate::validate()) has decompressed, including rejected
+    /// batches. This measures the cost of validation.
     pub fn take_decompressed(&mut self) -> usize {
         std::mem::take(&mut self.decompressed)
     }
 
-    /// Appends the compressed form of `input` to `out`.
+    /// Compresses `input` and appends the result to `out`.
     pub fn compress(&mut self, compression: Compression, input: &[u8], out: &mut Vec<u8>) {
         let mut writer = self.contexts.writer(compression, Some(input.len()), out);
         writer.write(input, out);
@@ -44,10 +43,11 @@ impl Scratch {
         self.trim();
     }
 
-    /// Appends the decompressed form of `input` to `out`, which takes at most `bytes_max` bytes.
+    /// Decompresses `input` and appends at most `bytes_max` bytes to `out`.
     ///
     /// # Errors
-    /// When the bytes are damaged or more than `bytes_max` would come out.
+    ///
+    /// Fails if the input is corrupt or decompresses to more than `bytes_max` bytes.
     pub fn decompress(
         &mut self,
         codec: Codec,
@@ -60,14 +60,14 @@ impl Scratch {
         done
     }
 
-    /// Bytes that its buffers and zstd contexts hold.
+    /// Returns the bytes held by the buffers and zstd contexts.
     #[cfg(test)]
     pub(crate) fn retained(&self) -> usize {
         let contexts = self.contexts.retained() + self.target.retained();
         contexts + self.window.capacity() + self.records.capacity()
     }
 
-    /// Lets go of what an unusually large batch left behind.
+    /// Frees buffers and contexts that an unusually large batch has grown.
     pub(crate) fn trim(&mut self) {
         self.contexts.trim();
         self.target.trim();
@@ -84,7 +84,7 @@ fn drain(mut source: Reader<'_>, bytes_max: usize, out: &mut Vec<u8>) -> Result<
     let mut chunk = CHUNK;
     loop {
         let at = out.len();
-        // Grows with what has come out, so a small batch costs little and a large one few steps.
+        // The chunk size grows with the output, so small batches stay cheap and large ones need few iterations.
         out.resize(at + chunk, 0);
         let read = source.read(&mut out[at..]);
         out.truncate(at + *read.as_ref().unwrap_or(&0));
@@ -98,7 +98,7 @@ fn drain(mut source: Reader<'_>, bytes_max: usize, out: &mut Vec<u8>) -> Result<
     }
 }
 
-/// The contexts of all codecs, made when first needed.
+/// Contexts for all codecs, created on first use.
 #[derive(Default)]
 pub(crate) struct Contexts {
     /// A block before compression or after decompression.
@@ -111,8 +111,8 @@ pub(crate) struct Contexts {
 }
 
 impl Contexts {
-    /// A stream of the decompressed bytes of `input`. A block that claims more than `bytes_max` bytes is refused before
-    /// memory is taken; counting the whole stream is its consumer's business.
+    /// Returns a reader of the decompressed bytes of `input`. A block that declares more than `bytes_max` bytes is
+    /// rejected before allocating. The caller must bound the total size of the stream.
     pub(crate) fn reader<'a>(
         &'a mut self,
         codec: Codec,
@@ -128,8 +128,8 @@ impl Contexts {
         })
     }
 
-    /// A compressing writer; `size`, where it is known, is exactly what will be written. The stream's head goes to
-    /// `out` at once.
+    /// Returns a compressing writer and immediately writes the stream header to `out`. If given, `size` must be exactly
+    /// the number of bytes that will be written.
     pub(crate) fn writer(&mut self, compression: Compression, size: Option<usize>, out: &mut Vec<u8>) -> Writer<'_> {
         match compression.codec {
             Codec::None => Writer::None,
@@ -171,7 +171,7 @@ pub(crate) enum Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads into `out`, which is not empty; 0 at the end of a stream that ended as it should.
+    /// Reads into `out`, which must not be empty. Returns 0 at the end of a well-formed stream.
     pub(crate) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
         match self {
             Reader::None(input) => Ok(copy(input, out)),
@@ -183,7 +183,7 @@ impl Reader<'_> {
     }
 }
 
-/// A compressing writer. It appends to the buffer that each call is given, which must be the same one every time.
+/// A compressing writer. Every call must be given the same output buffer.
 pub(crate) enum Writer<'a> {
     None,
     Gzip(gzip::Writer<'a>),

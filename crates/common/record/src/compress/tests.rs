@@ -17,7 +17,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_input_is_an_error_or_other_bytes(input in proptest::collection::vec(any::<u8>(), 0..2_000)) {
+    fn corrupt_input_never_exceeds_output_limit(input in proptest::collection::vec(any::<u8>(), 0..2_000)) {
         for &codec in Codec::ALL {
             let mut out = Vec::new();
             let _ = decompress(codec, &input, 1 << 20, &mut out);
@@ -27,7 +27,7 @@ proptest! {
 }
 
 #[test]
-fn levels_are_honoured() {
+fn compression_levels_take_effect() {
     let mut rng = types::SeededRng::new(3);
     let input: Vec<u8> = (0..30_000).flat_map(|_| format!("zone {} ", rng.below(500)).into_bytes()).collect();
     let size = |codec, level| {
@@ -41,14 +41,14 @@ fn levels_are_honoured() {
     assert!(size(Codec::Lz4, 12) < size(Codec::Lz4, 1));
     assert!(size(Codec::Lz4, 3) < size(Codec::Lz4, 9), "9 is the fast compressor, as in Kafka");
     assert_eq!(size(Codec::Gzip, -1), size(Codec::Gzip, 6), "-1 is gzip's default");
-    // Out of range is the nearest in range.
+    // Out-of-range levels are clamped.
     assert_eq!(size(Codec::Gzip, 99), size(Codec::Gzip, 9));
     assert_eq!(size(Codec::Lz4, 99), size(Codec::Lz4, 17));
     assert_eq!(size(Codec::Zstd, 99), size(Codec::Zstd, 22));
 }
 
 #[test]
-fn contexts_serve_one_codec_after_another() {
+fn contexts_are_reusable_across_codecs() {
     let mut scratch = Scratch::default();
     for round in 0..3_u8 {
         for &codec in Codec::ALL {
@@ -56,7 +56,7 @@ fn contexts_serve_one_codec_after_another() {
                 let input = vec![round; 100_000 + usize::from(round) * 7];
                 let (mut packed, mut out) = (b"before".to_vec(), b"kept".to_vec());
                 scratch.compress(Compression { codec, level }, &input, &mut packed);
-                // A stream that a reader abandons half-way must leave no trace for the next one.
+                // An abandoned stream must not affect the next one.
                 let _ = scratch.decompress(codec, &packed[6..packed.len() - 3], 1 << 20, &mut Vec::new());
                 let _ = scratch.decompress(codec, &packed[6..], 1_000, &mut Vec::new());
                 scratch.decompress(codec, &packed[6..], 1 << 20, &mut out).unwrap();
@@ -68,7 +68,7 @@ fn contexts_serve_one_codec_after_another() {
 }
 
 #[test]
-fn every_cut_of_a_stream_is_an_error() {
+fn truncated_stream_is_an_error() {
     let input: Vec<u8> = (0..70_000_u32).map(|i| (i % 251) as u8).collect();
     for &codec in &Codec::ALL[1..] {
         let mut packed = Vec::new();
@@ -76,15 +76,15 @@ fn every_cut_of_a_stream_is_an_error() {
         for cut in (0..200.min(packed.len())).chain(packed.len() - 200..packed.len()) {
             let mut out = Vec::new();
             let done = decompress(codec, &packed[..cut], 1 << 20, &mut out);
-            // A frame of snappy has no end mark: between two blocks it is whole.
+            // A Snappy frame has no end marker, so truncation at a block boundary leaves a valid stream.
             assert!(done.is_err() || codec == Codec::Snappy && out.len() % (32 * 1024) == 0, "{codec:?} {cut}");
         }
     }
 }
 
-/// gzip members and zstd frames may follow each other, as Java's readers allow.
+/// gzip members and zstd frames may be concatenated, as Java's readers allow.
 #[test]
-fn streams_that_follow_each_other_are_one() {
+fn concatenated_streams_decompress_as_one() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Zstd] {
         let (mut packed, mut out) = (Vec::new(), Vec::new());
         compress(Compression::of(codec), b"first,", &mut packed);
@@ -115,7 +115,7 @@ fn gzip_headers_with_every_field_are_read() {
     assert!(decompress(Codec::Gzip, &packed, 100, &mut out).is_err(), "the size at the end is checked");
 }
 
-/// A frame of one stored block, with these flags and extra descriptor bytes.
+/// Builds a frame with one uncompressed block and the given flags and extra descriptor bytes.
 fn lz4_frame(flags: u8, block: u8, extra: &[u8], after_block: &[u8], end: &[u8]) -> Vec<u8> {
     let mut descriptor = vec![flags, block];
     descriptor.extend_from_slice(extra);
@@ -131,7 +131,7 @@ fn lz4_frame(flags: u8, block: u8, extra: &[u8], after_block: &[u8], end: &[u8])
     frame
 }
 
-/// KIP-57: what Kafka's consumers cannot read is refused here already.
+/// KIP-57: the broker rejects frames that Kafka's consumers cannot read.
 #[test]
 fn lz4_frames_are_read_as_kafka_reads_them() {
     let sum = twox_hash::XxHash32::oneshot(0, b"hello").to_le_bytes();
@@ -164,7 +164,7 @@ fn lz4_frames_are_read_as_kafka_reads_them() {
 }
 
 #[test]
-fn s16_a_bomb_stops_at_the_bound() {
+fn s16_decompression_bomb_stops_at_limit() {
     let zeros = vec![0_u8; 64 << 20];
     for &codec in &[Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let (mut packed, mut out) = (Vec::new(), Vec::new());

@@ -1,5 +1,5 @@
-//! The framing that snappy-java puts around raw snappy blocks: a 16-byte header, then blocks of int32 length and bytes.
-//! A frame may follow a frame.
+//! The framing that snappy-java adds to raw Snappy blocks: a 16-byte header, then blocks prefixed with an int32 length.
+//! Frames may be concatenated.
 
 use super::CompressError;
 use super::blocks::{Blocks, copy};
@@ -7,9 +7,10 @@ use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
-/// Uncompressed bytes of a block, as snappy-java's default and Kafka's.
+/// Uncompressed block size in bytes, matching the default of snappy-java and Kafka.
 const BLOCK: usize = 32 * 1024;
-/// Snappy cannot shrink by more than about 1 to 21, so a larger claim is a lie and memory follows the bytes received.
+/// Maximum accepted compression ratio. Snappy cannot exceed about 21:1, so a larger declared size is invalid. This
+/// bounds memory use by the bytes received.
 const RATIO_MAX: usize = 32;
 const CORRUPT: CompressError = CompressError::Corrupt("snappy");
 
@@ -47,7 +48,7 @@ fn put_block(encoder: &mut Encoder, block: &[u8], packed: &mut [u8], out: &mut V
     out.extend_from_slice(&packed[..len]);
 }
 
-/// A stream over framed or raw snappy.
+/// A reader for framed or raw Snappy.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     bytes_max: usize,
@@ -73,7 +74,7 @@ impl<'a> Reader<'a> {
             if self.rest.is_empty() {
                 return Ok(0);
             }
-            // Four bytes of the magic are no possible length, so a further frame cannot be taken for a block.
+            // The first four magic bytes are not a valid length, so a new frame cannot be mistaken for a block.
             if self.rest.starts_with(MAGIC) {
                 self.rest = self.rest.get(HEADER.len()..).ok_or(CORRUPT)?;
                 continue;

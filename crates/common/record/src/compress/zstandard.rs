@@ -1,11 +1,11 @@
-//! zstd frames, one or several.
+//! Reads and writes zstd frames, including concatenated ones.
 
 use super::CompressError;
 use super::blocks::CHUNK;
 use zstd::zstd_safe::{CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get_error_name};
 
 pub(super) const LEVEL_DEFAULT: i32 = zstd::DEFAULT_COMPRESSION_LEVEL;
-/// A frame's window may take this many bits: what Kafka's own decoder allows, and what level 22 makes.
+/// Maximum window size, as a power of two. Matches the limit of Kafka's decoder and the window of level 22.
 const WINDOW_LOG_MAX: u32 = 27;
 const CORRUPT: CompressError = CompressError::Corrupt("zstd");
 
@@ -27,7 +27,7 @@ impl Contexts {
         let context = self.pack.get_or_insert_with(CCtx::create);
         sound(context.reset(ResetDirective::SessionAndParameters));
         sound(context.set_parameter(CParameter::CompressionLevel(level)));
-        // Without the size, level 22 would take 700 MiB for a batch of any size.
+        // Without the source size, level 22 would allocate 700 MiB regardless of the batch size.
         sound(context.set_pledged_src_size(size.map(|size| size as u64)));
         Writer { context }
     }
@@ -37,7 +37,7 @@ impl Contexts {
         self.unpack.as_ref().map_or(0, DCtx::sizeof) + self.pack.as_ref().map_or(0, CCtx::sizeof)
     }
 
-    /// Lets contexts go that have grown beyond what the lower levels need.
+    /// Frees contexts that have grown beyond what the lower levels need.
     pub(super) fn trim(&mut self, bytes_max: usize) {
         self.unpack.take_if(|context| context.sizeof() > bytes_max);
         self.pack.take_if(|context| context.sizeof() > bytes_max);
@@ -96,7 +96,7 @@ impl Writer<'_> {
     }
 }
 
-/// The result of a call that only memory running out, or a size other than the one pledged, makes fail.
+/// Unwraps the result of a call that fails only if memory runs out or the input size differs from the pledged size.
 fn sound(result: Result<usize, usize>) -> usize {
     result.unwrap_or_else(|code| panic!("zstd compression failed: {}", get_error_name(code)))
 }

@@ -4,7 +4,7 @@ use super::{
 use types::{NodeId, Timestamp, Uuid};
 
 #[test]
-fn values_round_trip_and_cut_values_are_refused() {
+fn values_round_trip_and_truncated_values_are_rejected() {
     let voter =
         |version| LeaderVoter { node: NodeId(3), directory_id: if version > 0 { Uuid(77) } else { Uuid::ZERO } };
     for version in 0..=1 {
@@ -40,7 +40,7 @@ fn values_round_trip_and_cut_values_are_refused() {
 }
 
 #[test]
-fn keys_name_their_types() {
+fn control_type_round_trips_through_key() {
     for kind in [ControlType::Abort, ControlType::Commit, ControlType::LeaderChange, ControlType::KRaftVoters] {
         assert_eq!(ControlType::from_key(&kind.key()), Some(kind));
     }

@@ -1,4 +1,4 @@
-//! Every batch that is accepted can be read by every reader, and one that cannot be read is refused.
+//! Property tests: every reader can read every accepted batch, and unreadable batches are rejected.
 
 use crate::{
     BATCH_OVERHEAD, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchView, Batches, Codec, Compression,
@@ -81,7 +81,7 @@ fn policy(compression: Option<Compression>) -> ProducePolicy {
     }
 }
 
-/// The records, or the first error, as a reader gets them.
+/// Returns all records of the batch, or the first error.
 fn read_whole(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<Owned>, BatchError> {
     let (batch, _) = BatchView::parse(bytes)?;
     batch.records_in(scratch, 64 << 20)?.map(|record| record.map(|record| Owned::of(&record))).collect()
@@ -96,7 +96,7 @@ fn read_one_by_one(bytes: &[u8], scratch: &mut Scratch) -> Result<Vec<Owned>, Ba
     Ok(records)
 }
 
-/// `bytes` with a length and checksum that fit, so that only the records can be at fault.
+/// Fixes up the length and checksum of `bytes`, so that only the records can be invalid.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let mut header = BatchHeader::parse(&bytes).unwrap();
     header.size = bytes.len();
@@ -106,7 +106,8 @@ fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Every reader reads a batch that validation accepts, and finds as many records as it says.
+/// Checks that if validation accepts the batch, every reader can read it and finds the declared record count. Returns
+/// whether it was accepted.
 fn accepted_is_readable(bytes: &[u8], scratch: &mut Scratch) -> Result<bool, TestCaseError> {
     let Ok(valid) = validate(bytes, &policy(None), scratch) else {
         return Ok(false);
@@ -125,7 +126,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn what_is_built_is_read_validated_and_recompressed(
+    fn built_batch_can_be_read_validated_and_recompressed(
         records in proptest::collection::vec(record(), 1..12),
         from in compression(),
         to in compression(),
@@ -145,19 +146,19 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_batch_is_refused(records in proptest::collection::vec(record(), 1..4), compression in compression(), at in any::<prop::sample::Index>()) {
+    fn truncated_batch_is_rejected(records in proptest::collection::vec(record(), 1..4), compression in compression(), at in any::<prop::sample::Index>()) {
         let bytes = build(compression, &records);
         let cut = &bytes[..at.index(bytes.len())];
         prop_assert!(validate(cut, &policy(None), &mut Scratch::default()).is_err());
         prop_assert!(BatchView::parse(cut).is_err());
-        // Records are cut off, after a header and a checksum that fit.
+        // Truncated records with a matching length and checksum.
         if cut.len() >= BATCH_OVERHEAD {
             prop_assert!(validate(&sealed(cut.to_vec()), &policy(None), &mut Scratch::default()).is_err());
         }
     }
 
     #[test]
-    fn s17_changed_records_behind_a_fitting_checksum_are_refused_or_readable(
+    fn s17_mutated_records_with_valid_crc_are_rejected_or_readable(
         records in proptest::collection::vec(record(), 1..6),
         compression in compression(),
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
@@ -166,7 +167,7 @@ proptest! {
         let mut scratch = Scratch::default();
         let mut bytes = build(compression, &records);
         if inside {
-            // The records are changed, then compressed: the codec is sound, what is in it is not.
+            // Mutate the records before compressing, so the compressed stream is valid but its content is not.
             let mut plain = Vec::new();
             decompress(compression.codec, &bytes[BATCH_OVERHEAD..], 8 << 20, &mut plain).unwrap();
             for (at, byte) in &changes {
@@ -182,7 +183,7 @@ proptest! {
             }
         }
         accepted_is_readable(&sealed(bytes), &mut scratch)?;
-        // The contexts are as good as new after any batch.
+        // The contexts remain usable after any batch.
         prop_assert!(accepted_is_readable(&build(compression, &records), &mut scratch)?);
     }
 
@@ -195,9 +196,9 @@ proptest! {
     }
 }
 
-/// A header key that is not UTF-8 is no broker's to refuse: a consumer gets it as Java does.
+/// The broker must not reject a header key that is not UTF-8. Consumers decode it lossily, as Java does.
 #[test]
-fn a_header_key_of_other_bytes_does_not_poison_the_partition() {
+fn non_utf8_header_key_does_not_poison_the_partition() {
     let record = Owned { timestamp: 1, key: None, value: None, headers: vec![("ab".into(), None)] };
     let mut bytes = build(Compression::NONE, &[record]);
     let at = bytes.len() - 3;
@@ -209,9 +210,9 @@ fn a_header_key_of_other_bytes_does_not_poison_the_partition() {
     assert_eq!(read_whole(&bytes, &mut scratch).unwrap()[0].headers[0].0, "\u{fffd}b");
 }
 
-/// A length in more bytes than Kafka reads would be read here and break a Java consumer.
+/// A length varint with more bytes than Kafka reads would break Java consumers if it were accepted.
 #[test]
-fn s17_an_overlong_length_is_refused() {
+fn s17_overlong_length_varint_is_rejected() {
     let record = Owned { timestamp: 1, key: None, value: Some(b"v".to_vec()), headers: vec![] };
     for &codec in Codec::ALL {
         let mut bytes = build(Compression::of(codec), std::slice::from_ref(&record));

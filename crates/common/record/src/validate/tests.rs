@@ -36,7 +36,7 @@ fn options(codec: Codec) -> BatchOptions {
     BatchOptions { compression: Compression::of(codec), ..BatchOptions::default() }
 }
 
-/// The batch with `change` made to its header and a checksum that fits.
+/// Returns the batch with `change` applied to its header and the checksum recomputed.
 fn changed(bytes: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     let mut header = BatchHeader::parse(bytes).unwrap();
     change(&mut header);
@@ -52,7 +52,7 @@ fn refused(bytes: &[u8], policy: &ProducePolicy) -> ErrorCode {
 }
 
 #[test]
-fn a_sound_batch_keeps_its_bytes() {
+fn valid_batch_keeps_its_bytes() {
     for &codec in Codec::ALL {
         let bytes = batch(options(codec), 3);
         let mut scratch = Scratch::default();
@@ -67,7 +67,7 @@ fn a_sound_batch_keeps_its_bytes() {
 }
 
 #[test]
-fn s17_counts_and_deltas_that_lie_are_refused() {
+fn s17_wrong_counts_and_deltas_are_rejected() {
     let good = batch(BatchOptions::default(), 3);
     let lies: [fn(&mut BatchHeader); 7] = [
         |h| h.last_offset_delta = 1,
@@ -84,7 +84,7 @@ fn s17_counts_and_deltas_that_lie_are_refused() {
 }
 
 #[test]
-fn a_wrong_max_timestamp_is_put_right() {
+fn wrong_max_timestamp_is_corrected() {
     let bytes = changed(&batch(BatchOptions::default(), 3), |h| h.max_timestamp = Timestamp(5));
     let mut scratch = Scratch::default();
     let valid = validate(&bytes, &policy(), &mut scratch).unwrap();
@@ -95,14 +95,14 @@ fn a_wrong_max_timestamp_is_put_right() {
 }
 
 #[test]
-fn s18_damage_is_a_corrupt_message() {
+fn s18_bad_checksum_is_corrupt_message() {
     let mut bytes = batch(BatchOptions::default(), 3);
     *bytes.last_mut().unwrap() ^= 0x40;
     assert_eq!(refused(&bytes, &policy()), ErrorCode::CorruptMessage);
 }
 
 #[test]
-fn s19_control_and_loose_transactional_batches_are_refused() {
+fn s19_control_batches_and_bad_producer_fields_are_rejected() {
     let control = BatchOptions { control: true, ..BatchOptions::default() };
     assert_eq!(refused(&batch(control, 1), &policy()), ErrorCode::InvalidRecord);
     let transactional = BatchOptions { transactional: true, ..BatchOptions::default() };
@@ -113,14 +113,14 @@ fn s19_control_and_loose_transactional_batches_are_refused() {
 }
 
 #[test]
-fn s20_two_batches_are_refused() {
+fn s20_two_batches_are_rejected() {
     let mut bytes = batch(BatchOptions::default(), 1);
     bytes.extend(batch(BatchOptions::default(), 1));
     assert_eq!(refused(&bytes, &policy()), ErrorCode::InvalidRecord);
 }
 
 #[test]
-fn s21_timestamps_out_of_range_are_named() {
+fn s21_out_of_range_timestamps_are_reported_per_record() {
     let bytes = batch(BatchOptions::default(), 3);
     let early = ProducePolicy { now: NOW.plus_millis(-3_600_001), ..policy() };
     let rejection = validate(&bytes, &early, &mut Scratch::default()).unwrap_err();
@@ -137,7 +137,7 @@ fn s21_timestamps_out_of_range_are_named() {
 }
 
 #[test]
-fn s22_a_compacted_topic_needs_keys() {
+fn s22_compacted_topic_requires_keys() {
     let compacted = ProducePolicy { compacted: true, ..policy() };
     let rejection = validate(&batch(BatchOptions::default(), 3), &compacted, &mut Scratch::default()).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidRecord);
@@ -145,7 +145,7 @@ fn s22_a_compacted_topic_needs_keys() {
     assert_eq!(rejection.record_errors[0].0, 1);
 }
 
-/// A record's bytes, its length included, from its fields as numbers and a value; `end` follows the value.
+/// Encodes a length-prefixed record from raw field values. `end` is appended after the value.
 fn raw_record(delta: i64, key: i64, value: &[u8], value_len: i64, end: &[u8]) -> Vec<u8> {
     let mut body = vec![0, 0];
     put_i64(&mut body, delta);
@@ -159,7 +159,7 @@ fn raw_record(delta: i64, key: i64, value: &[u8], value_len: i64, end: &[u8]) ->
     record
 }
 
-/// A batch of `count` records that says it holds `payload`.
+/// Builds a batch that contains `payload` and declares `count` records.
 fn raw_batch(codec: Codec, count: i32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = batch(options(codec), 1);
     bytes.truncate(61);
@@ -168,9 +168,9 @@ fn raw_batch(codec: Codec, count: i32, payload: &[u8]) -> Vec<u8> {
     changed(&bytes, |h| (h.size, h.record_count, h.last_offset_delta) = (size, count, count - 1))
 }
 
-/// Every lie a record can tell, in records that fit the window of the walk and in one that does not.
+/// Covers every kind of malformed record, at sizes below and above the scan window.
 #[test]
-fn s17_s23_malformed_records_are_refused() {
+fn s17_s23_malformed_records_are_rejected() {
     for size in [3, 40_000] {
         let value = vec![b'v'; size];
         let len = size as i64;
@@ -210,9 +210,9 @@ fn s17_s23_malformed_records_are_refused() {
     }
 }
 
-/// One bad timestamp decides the code of the batch, and a record without a key has no second error (KIP-467).
+/// One invalid timestamp determines the batch's error code, and a record without a key gets no second error (KIP-467).
 #[test]
-fn s22_keys_and_timestamps_at_once() {
+fn s22_missing_key_and_invalid_timestamp_in_one_batch() {
     let both = ProducePolicy { compacted: true, timestamp_after_ms_max: 1, ..policy() };
     let rejection = validate(&batch(BatchOptions::default(), 3), &both, &mut Scratch::default()).unwrap_err();
     assert_eq!(rejection.code, ErrorCode::InvalidTimestamp);
@@ -221,7 +221,7 @@ fn s22_keys_and_timestamps_at_once() {
 }
 
 #[test]
-fn s21_no_timestamp_is_in_range_and_earlier_ones_do_not_count() {
+fn s21_no_timestamp_is_accepted_and_lower_ones_are_not_the_max() {
     let strict = ProducePolicy { timestamp_before_ms_max: 0, timestamp_after_ms_max: 0, ..policy() };
     let none = |timestamp| {
         let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -239,7 +239,7 @@ fn s21_no_timestamp_is_in_range_and_earlier_ones_do_not_count() {
 }
 
 #[test]
-fn refusals_have_kafkas_codes() {
+fn rejections_use_kafka_error_codes() {
     let good = batch(BatchOptions::default(), 3);
     let with = |at: usize, byte: u8| {
         let mut bytes = good.clone();
@@ -265,9 +265,9 @@ fn refusals_have_kafkas_codes() {
     }
 }
 
-/// The walk over a bomb keeps one small window, whatever comes out of it.
+/// Scanning a decompression bomb uses one small window, regardless of the decompressed size.
 #[test]
-fn s16_a_bomb_is_walked_in_constant_memory() {
+fn s16_decompression_bomb_is_scanned_in_constant_memory() {
     let value = vec![0_u8; 8 << 20];
     for &codec in &Codec::ALL[1..] {
         let mut builder = BatchBuilder::new(options(codec));
@@ -279,7 +279,7 @@ fn s16_a_bomb_is_walked_in_constant_memory() {
         let roomy = ProducePolicy { batch_bytes_max: 1 << 30, ..policy() };
         validate(&bytes, &roomy, &mut scratch).unwrap();
         assert!(scratch.retained() < 3 << 20, "{codec:?} keeps {}", scratch.retained());
-        // Nor does a look-up by time, which a reader of whole records would not survive.
+        // A timestamp lookup also uses constant memory, which it could not if it buffered entire records.
         let (view, _) = BatchView::parse(&bytes).unwrap();
         assert_eq!(view.offset_of_max_timestamp(&mut scratch, i32::MAX as usize), Ok(Some(Offset(0))));
         assert!(scratch.retained() < 3 << 20, "{codec:?} keeps {} after a look-up", scratch.retained());
@@ -289,7 +289,7 @@ fn s16_a_bomb_is_walked_in_constant_memory() {
 }
 
 #[test]
-fn recompression_stops_at_the_limit() {
+fn recompression_stops_at_the_size_limit() {
     let mut rng = types::SeededRng::new(7);
     let noise: Vec<u8> = (0..400_000).map(|_| rng.next_u64() as u8).collect();
     let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -303,7 +303,7 @@ fn recompression_stops_at_the_limit() {
 }
 
 #[test]
-fn sizes_are_bounded() {
+fn oversized_batch_is_rejected() {
     let bytes = batch(BatchOptions::default(), 100);
     let small = ProducePolicy { batch_bytes_max: bytes.len() - 1, ..policy() };
     assert_eq!(refused(&bytes, &small), ErrorCode::MessageTooLarge);
@@ -311,7 +311,7 @@ fn sizes_are_bounded() {
 
 /// Kafka's `max.decompressed.message.bytes` bounds each record of a compressed batch, not the batch.
 #[test]
-fn s16_a_record_that_decompresses_to_too_much_is_refused() {
+fn s16_record_over_decompressed_limit_is_rejected() {
     let value = vec![0_u8; 100_000];
     for &codec in &Codec::ALL[1..] {
         let mut builder = BatchBuilder::new(options(codec));
@@ -328,9 +328,9 @@ fn s16_a_record_that_decompresses_to_too_much_is_refused() {
     }
 }
 
-/// A request has one bound for all of its batches: what each took is told, also when it is refused.
+/// All batches of a request share one limit. The bytes decompressed are reported even for a rejected batch.
 #[test]
-fn s16_a_batch_that_decompresses_to_more_than_is_left_is_refused() {
+fn s16_batch_over_remaining_request_budget_is_rejected() {
     for &codec in &Codec::ALL[1..] {
         let mut builder = BatchBuilder::new(options(codec));
         for _ in 0..3 {
@@ -351,7 +351,7 @@ fn s16_a_batch_that_decompresses_to_more_than_is_left_is_refused() {
 }
 
 #[test]
-fn log_append_time_is_stamped_with_a_fitting_checksum() {
+fn log_append_time_is_set_with_valid_checksum() {
     let stamped = ProducePolicy { timestamp_type: TimestampType::LogAppendTime, ..policy() };
     let bytes = batch(BatchOptions::default(), 3);
     let mut scratch = Scratch::default();
@@ -364,7 +364,7 @@ fn log_append_time_is_stamped_with_a_fitting_checksum() {
 }
 
 #[test]
-fn another_codec_is_recompressed() {
+fn batch_is_recompressed_to_the_topic_codec() {
     for &from in Codec::ALL {
         for &to in Codec::ALL {
             let target = ProducePolicy { compression: Some(Compression::of(to)), ..policy() };
@@ -388,9 +388,9 @@ fn another_codec_is_recompressed() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// A flipped bit outside of the leader epoch is found; nothing panics.
+    /// Any flipped bit outside the leader epoch is detected, and nothing panics.
     #[test]
-    fn any_flipped_bit_is_found(codec in 0_usize..5, at in any::<prop::sample::Index>(), bit in 0_u8..8) {
+    fn any_flipped_bit_is_detected(codec in 0_usize..5, at in any::<prop::sample::Index>(), bit in 0_u8..8) {
         let mut bytes = batch(BatchOptions { compression: Compression::of(Codec::ALL[codec]), ..BatchOptions::default() }, 5);
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << bit;
@@ -398,7 +398,7 @@ proptest! {
         prop_assert_eq!(accepted, (12..16).contains(&at));
     }
 
-    /// Hostile records with a fitting checksum are refused or sound, never a panic.
+    /// Malicious records with a valid checksum are either rejected or well-formed, and never cause a panic.
     #[test]
     fn s23_hostile_payloads_do_not_panic(payload in proptest::collection::vec(any::<u8>(), 0..300), codec in 0_i16..8, count in any::<i32>()) {
         let mut bytes = batch(BatchOptions::default(), 1);

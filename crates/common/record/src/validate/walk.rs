@@ -1,15 +1,15 @@
-//! Walking records without keeping them: over a slice, or over a decompressed stream through a small window.
+//! Scans records without retaining them, either in a slice or in a decompressed stream through a small window.
 
 use crate::batch::records::Fields;
 use crate::compress::{CompressError, Reader};
 use crate::varint::{get_i32, get_i64};
 
-/// The window over a stream; the longest varint always fits.
+/// Size of the stream window in bytes. The longest varint always fits.
 pub(super) const WINDOW: usize = 16 * 1024;
-/// Bytes of the longest varint.
+/// Maximum length of a varint in bytes.
 const VARINT_MAX: usize = 10;
 
-/// The facts about each record that the walk passes on.
+/// The fields of a record that the scan reports.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Walk {
     pub(super) index: i32,
@@ -17,14 +17,14 @@ pub(super) struct Walk {
     pub(super) has_key: bool,
 }
 
-/// Why a walk stopped. Small, because it is the error of every step.
+/// The error that stopped a scan. Kept small because every step returns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// A record, or what follows the last one, is not what it should be.
+    /// A record is malformed, or bytes follow the last record.
     Malformed(&'static str),
-    /// The records cannot be decompressed, or to too much.
+    /// The records cannot be decompressed or exceed the decompressed size limit.
     Compression(CompressError),
-    /// A record of this many bytes is over the limit for one.
+    /// A record of this many bytes exceeds the per-record limit.
     RecordTooLarge(usize),
 }
 
@@ -44,12 +44,12 @@ const DELTA: &str = "its offset delta is not consecutive";
 const AFTER_LAST: &str = "bytes after the last record";
 const NEGATIVE: &str = "a negative length";
 
-/// Walks `count` records that fill `payload` exactly. The index of the record at fault comes with the fault.
+/// Scans `count` records that must fill `payload` exactly. An error includes the index of the invalid record.
 pub(super) fn slice(payload: &[u8], count: i32, mut each: impl FnMut(Walk)) -> Result<(), (i32, Fault)> {
     let mut rest = payload;
     for index in 0..count {
-        // `each` is called in two places, so that the common case never goes through memory. That would cost three
-        // times as much as reading the record.
+        // `each` is called in two places so that the common case stays in registers. Going through memory would cost
+        // three times as much as reading the record.
         if let Some((walk, after)) = common(rest, index) {
             each(walk);
             rest = after;
@@ -62,11 +62,11 @@ pub(super) fn slice(payload: &[u8], count: i32, mut each: impl FnMut(Walk)) -> R
     if rest.is_empty() { Ok(()) } else { Err((count, Fault::Malformed(AFTER_LAST))) }
 }
 
-/// Reads the record at the start of `bytes` if it is like most: no headers, and no number over 3 bytes. Returns the
-/// bytes after it, too. `None` for any other record, sound or not, which [`any`] then tells apart.
+/// Fast path: reads the record at the start of `bytes` if it has no headers and no varint longer than 3 bytes, and also
+/// returns the remaining bytes. Returns `None` for any other record, valid or not; [`any`] handles those.
 ///
-/// The numbers are read from arrays, which need no bounds checks. An array may reach into the next record, but fields
-/// that do so fail the last comparison.
+/// Varints are read from fixed-size arrays, which need no bounds checks. An array may extend into the next record, but
+/// fields that do so fail the final comparison.
 #[inline(always)]
 fn common(bytes: &[u8], index: i32) -> Option<(Walk, &[u8])> {
     let head: &[u8; 16] = bytes.first_chunk()?;
@@ -85,22 +85,22 @@ fn common(bytes: &[u8], index: i32) -> Option<(Walk, &[u8])> {
     Some((Walk { index, timestamp_delta, has_key: key != ZIGZAG_NULL }, after))
 }
 
-/// -1 in zigzag.
+/// The zigzag encoding of -1.
 const ZIGZAG_NULL: u32 = 1;
 
-/// A length in zigzag as a number of bytes; `None` when it is negative.
+/// Decodes a zigzag length. Returns `None` if it is negative.
 #[inline(always)]
 fn len_of(zigzag: u32) -> Option<usize> {
     (zigzag & 1 == 0).then_some(zigzag as usize >> 1)
 }
 
-/// As [`len_of`], where -1 stands for null and takes no bytes.
+/// Like [`len_of`], but accepts -1 (null) as zero bytes.
 #[inline(always)]
 fn nullable_len_of(zigzag: u32) -> Option<usize> {
     (zigzag & 1 == 0 || zigzag == ZIGZAG_NULL).then_some(zigzag as usize >> 1)
 }
 
-/// A varint of at most 3 bytes, still in zigzag, and where it ends.
+/// Reads a varint of at most 3 bytes. Returns its zigzag-encoded value and end position.
 #[inline(always)]
 fn short<const N: usize>(bytes: &[u8; N], at: usize) -> Option<(u32, usize)> {
     let first = u32::from(*bytes.get(at)?);
@@ -115,7 +115,7 @@ fn short<const N: usize>(bytes: &[u8; N], at: usize) -> Option<(u32, usize)> {
     (third < 0x80).then_some((first & 0x7f | (second & 0x7f) << 7 | third << 14, at + 3))
 }
 
-/// Reads the record at the start of `bytes`, of any kind. Returns the bytes after it, too.
+/// Slow path: reads any record at the start of `bytes`, and also returns the remaining bytes.
 #[inline(never)]
 fn any_with_length(bytes: &[u8], index: i32) -> Result<(Walk, &[u8]), &'static str> {
     let mut fields = Fields(bytes);
@@ -124,7 +124,7 @@ fn any_with_length(bytes: &[u8], index: i32) -> Result<(Walk, &[u8]), &'static s
     Ok((any(body, index)?, fields.0))
 }
 
-/// Reads a record without its length.
+/// Reads a record body, without the length prefix.
 fn any(body: &[u8], index: i32) -> Result<Walk, &'static str> {
     let mut fields = Fields(body);
     fields.take(1)?;
@@ -146,8 +146,8 @@ pub(super) struct Limits {
     pub(super) total: usize,
 }
 
-/// Walks `count` records that fill the decompressed stream exactly. Gives the bytes that were decompressed, also where
-/// they are wrong.
+/// Scans `count` records that must fill the decompressed stream exactly. Returns the number of bytes decompressed, even
+/// on error.
 pub(super) fn stream(
     source: Reader<'_>,
     limits: Limits,
@@ -168,7 +168,7 @@ struct Stream<'a, 'w> {
     window: &'w mut [u8],
     from: usize,
     to: usize,
-    /// Bytes left of the record that is being walked.
+    /// Bytes remaining in the current record.
     left: usize,
 }
 
@@ -198,7 +198,7 @@ impl Stream<'_, '_> {
         if length > self.limits.record {
             return Err(Fault::RecordTooLarge(length));
         }
-        // Most records are whole in the window: those are walked as a slice is.
+        // Most records fit entirely in the window and can be parsed as a slice.
         if let Some(body) = self.window[self.from..self.to].get(..length) {
             each(any(body, index)?);
             self.from += length;
@@ -251,7 +251,7 @@ impl Stream<'_, '_> {
         Ok(())
     }
 
-    /// Skips bytes with their length; false for null.
+    /// Skips a length-prefixed byte array. Returns false if it is null.
     fn skip_bytes(&mut self) -> Result<bool, Fault> {
         match self.int()? {
             -1 => Ok(false),
@@ -277,14 +277,14 @@ impl Stream<'_, '_> {
         }
     }
 
-    /// Brings a whole varint into the window, or all that is left.
+    /// Fills the window until it holds a complete varint or the rest of the stream.
     #[inline]
     fn need_varint(&mut self) -> Result<(), Fault> {
         while self.to - self.from < VARINT_MAX && self.fill()? {}
         Ok(())
     }
 
-    /// Reads more after the bytes that are left in the window; false at the end of the stream.
+    /// Reads more data after the bytes remaining in the window. Returns false at the end of the stream.
     fn fill(&mut self) -> Result<bool, Fault> {
         self.window.copy_within(self.from..self.to, 0);
         (self.from, self.to) = (0, self.to - self.from);
@@ -311,7 +311,7 @@ mod tests {
     use crate::varint::put_i32;
     use proptest::prelude::*;
 
-    /// A record without headers, followed by bytes that belong to others. A length of -1 stands for null.
+    /// Encodes a record without headers, followed by unrelated bytes. A length of -1 means null.
     fn record(timestamp_delta: i32, index: i32, lengths: [i32; 2], following: &[u8]) -> Vec<u8> {
         let (mut body, mut bytes) = (vec![0], Vec::new());
         put_i32(&mut body, timestamp_delta);
@@ -327,7 +327,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn s17_the_short_way_reads_only_sound_records_and_reads_them_as_the_long_way(
+        fn s17_fast_path_accepts_only_valid_records_and_matches_slow_path(
             timestamp_delta in -20_000..20_000,
             index in 0..20_000,
             lengths in proptest::array::uniform2(prop_oneof![-1..4, 0..20_000]),

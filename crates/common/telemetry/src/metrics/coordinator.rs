@@ -1,4 +1,4 @@
-//! Metrics that every coordinator has of its partitions.
+//! Partition metrics common to all coordinators.
 
 use super::{Gauge, Gauges, Histogram, line};
 use crate::catalog::MetricRow;
@@ -8,18 +8,18 @@ use crate::catalog::MetricRow;
 pub struct CoordinatorMetrics {
     /// Partitions by state.
     pub partitions: Gauges,
-    /// Requests that are not answered yet.
+    /// Requests that are waiting for a response.
     pub waiting_requests: Gauge,
     /// Time to load a partition.
     pub load_seconds: Histogram,
     /// Time to append a batch.
     pub append_seconds: Histogram,
-    /// Time from a batch's append until its replies may leave.
+    /// Time from a batch's append until its responses can be sent.
     pub commit_seconds: Histogram,
 }
 
 impl CoordinatorMetrics {
-    /// Writes a row of the catalog, if it is one of these under `prefix`. Whether it is.
+    /// Renders `row` if it is one of these metrics under `prefix`. Returns whether it was.
     pub(super) fn render_row(&self, out: &mut String, row: &MetricRow, prefix: &str) -> bool {
         match row.name.strip_prefix(prefix) {
             Some("partitions") => self.partitions.render(out, row.name, row.label.unwrap_or_default()),
@@ -32,7 +32,7 @@ impl CoordinatorMetrics {
         true
     }
 
-    /// Moves each of them, so that a test sees it shown.
+    /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
     pub(super) fn move_all(&self) {
         self.partitions.set("active", 7);

@@ -1,5 +1,6 @@
-//! The group coordinator's metrics. The names follow Kafka's group-coordinator-metrics. Kafka's metrics of its event
-//! queue have no counterpart, for a request is decided on the thread that read it, within `thalweg_request_seconds`.
+//! Group coordinator metrics. The names follow Kafka's `group-coordinator-metrics`. Kafka's event queue metrics have no
+//! equivalent, because a request is handled on the thread that read it; that time is included in
+//! `thalweg_request_seconds`.
 
 use super::coordinator::CoordinatorMetrics;
 use super::{Counter, Gauge, Gauges, line};
@@ -8,7 +9,7 @@ use crate::catalog::MetricRow;
 /// The group coordinator's metrics.
 #[derive(Debug, Default)]
 pub struct GroupMetrics {
-    /// Its partitions.
+    /// Metrics of the coordinator's partitions.
     pub coordinator: CoordinatorMetrics,
     /// Classic groups by state.
     pub classic_groups: Gauges,
@@ -20,24 +21,24 @@ pub struct GroupMetrics {
     pub share_groups: Gauges,
     /// Committed offsets.
     pub offsets: Gauge,
-    /// Generations of classic groups that a leader has assigned.
+    /// Completed classic group rebalances (generations that the leader has assigned).
     pub classic_rebalances: Counter,
-    /// Epochs that consumer groups have begun.
+    /// Consumer group epoch bumps.
     pub consumer_rebalances: Counter,
-    /// Epochs that streams groups have begun.
+    /// Streams group epoch bumps.
     pub streams_rebalances: Counter,
-    /// Epochs that share groups have begun.
+    /// Share group epoch bumps.
     pub share_rebalances: Counter,
     /// Offsets that groups have committed.
     pub offset_commits: Counter,
-    /// Offsets removed when their retention was over.
+    /// Offsets removed because their retention period expired.
     pub offset_expirations: Counter,
     /// Offsets deleted.
     pub offset_deletions: Counter,
 }
 
 impl GroupMetrics {
-    /// Writes a row of the catalog, if it is one of these. Whether it is.
+    /// Renders `row` if it is one of these metrics. Returns whether it was.
     pub(super) fn render_row(&self, out: &mut String, row: &MetricRow) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {
@@ -64,7 +65,7 @@ impl GroupMetrics {
         true
     }
 
-    /// Moves each of them, so that a test sees it shown.
+    /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
     pub(super) fn move_all(&self) {
         for gauges in [&self.classic_groups, &self.consumer_groups, &self.streams_groups, &self.share_groups] {

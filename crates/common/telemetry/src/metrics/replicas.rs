@@ -2,33 +2,33 @@
 
 use super::{Counter, Gauge};
 
-/// The state of a node's replicas, and of the cluster where the active controller is.
+/// Metrics of this node's replicas and, on the active controller, of the cluster.
 #[derive(Debug, Default)]
 pub struct ReplicaMetrics {
     /// Partitions that this node leads.
     pub led: Gauge,
-    /// Those of them that lack a replica in sync.
+    /// Under-replicated partitions that this node leads.
     pub under_replicated: Gauge,
-    /// Those of them that take no acks=all.
+    /// Partitions that this node leads and that are below min ISR, so they reject `acks=all`.
     pub under_min_isr: Gauge,
-    /// Records that the slowest follower lacks.
+    /// Lag of the slowest follower, in records.
     pub lag_records: Gauge,
-    /// Replicas that came into sync.
+    /// Replicas added to an ISR.
     pub expansions: Counter,
-    /// Replicas that fell out of sync.
+    /// Replicas removed from an ISR.
     pub shrinks: Counter,
-    /// How often this node was made a leader.
+    /// Number of times this node became a partition leader.
     pub elections: Counter,
-    /// 1 where the active controller is.
+    /// 1 if this node is the active controller.
     pub active_controller: Gauge,
-    /// Brokers that do not serve.
+    /// Fenced brokers.
     pub fenced_brokers: Gauge,
     /// Partitions without a leader.
     pub offline_partitions: Gauge,
 }
 
 impl ReplicaMetrics {
-    /// The value of one of these metrics, by its name.
+    /// Returns the value of the metric `name`, if it is one of these.
     pub(super) fn value(&self, name: &str) -> Option<i64> {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         Some(match name {

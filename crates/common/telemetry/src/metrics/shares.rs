@@ -1,4 +1,4 @@
-//! Metrics of share groups: what their members take from this node, and the share coordinator.
+//! Share group metrics: deliveries from this node, and the share coordinator.
 
 use super::coordinator::CoordinatorMetrics;
 use super::{Counter, Gauge, line};
@@ -11,20 +11,20 @@ pub struct ShareMetrics {
     pub coordinator: CoordinatorMetrics,
     /// Members that fetch from this node.
     pub sessions: Gauge,
-    /// Records given to members.
+    /// Records delivered to members.
     pub deliveries: Counter,
-    /// Records that members have said something of.
+    /// Records acknowledged by members.
     pub acknowledgements: Counter,
-    /// Records that members held for too long.
+    /// Records whose acquisition lock expired.
     pub expired_locks: Counter,
-    /// Records that were given up on and kept.
+    /// Records written to a dead-letter topic.
     pub dead_letters_written: Counter,
-    /// Records that were given up on and could not be kept.
+    /// Records that could not be written to their dead-letter topic.
     pub dead_letters_lost: Counter,
 }
 
 impl ShareMetrics {
-    /// Writes a row of the catalog, if it is one of these. Whether it is.
+    /// Renders `row` if it is one of these metrics. Returns whether it was.
     pub(super) fn render_row(&self, out: &mut String, row: &MetricRow) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {
@@ -42,7 +42,7 @@ impl ShareMetrics {
         true
     }
 
-    /// Moves each of them, so that a test sees it shown.
+    /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
     pub(super) fn move_all(&self) {
         self.coordinator.move_all();

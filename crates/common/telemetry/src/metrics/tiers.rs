@@ -2,29 +2,29 @@
 
 use super::{Counter, Gauge};
 
-/// Counts of a node's copies in tiered storage, and of its reads.
+/// A node's tiered storage upload, deletion and read metrics.
 #[derive(Debug, Default)]
 pub struct TierMetrics {
-    /// Segments copied.
+    /// Segments uploaded.
     pub copied_segments: Counter,
-    /// Their bytes.
+    /// Bytes uploaded.
     pub copied_bytes: Counter,
-    /// Copies deleted.
+    /// Remote segments deleted.
     pub deleted_segments: Counter,
-    /// Copies and deletions that failed and are tried again.
+    /// Uploads and deletions that failed and will be retried.
     pub failures: Counter,
     /// Bytes of batches read for consumers.
     pub read_bytes: Counter,
     /// Reads that failed.
     pub read_failures: Counter,
-    /// Bytes of the copies of partitions that this node leads.
+    /// Bytes in remote storage for the partitions that this node leads.
     pub bytes: Gauge,
-    /// Bytes of closed segments of such partitions that are not copied yet.
+    /// Bytes of closed segments not yet uploaded, for the partitions that this node leads.
     pub waiting_bytes: Gauge,
 }
 
 impl TierMetrics {
-    /// The value of a row of the catalog, if it is one of these.
+    /// Returns the value of the metric `name`, if it is one of these.
     pub(crate) fn value(&self, name: &str) -> Option<i64> {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);
         Some(match name {
@@ -40,7 +40,7 @@ impl TierMetrics {
         })
     }
 
-    /// Moves every metric, so that a test can see that each is shown.
+    /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
     pub(crate) fn move_all(&self) {
         let Self { copied_segments, copied_bytes, deleted_segments, failures, read_bytes, read_failures, .. } = self;

@@ -7,7 +7,7 @@ use crate::catalog::MetricRow;
 /// The transaction coordinator's metrics.
 #[derive(Debug, Default)]
 pub struct TransactionMetrics {
-    /// Its partitions.
+    /// Metrics of the coordinator's partitions.
     pub coordinator: CoordinatorMetrics,
     /// Transactional ids by state.
     pub ids: Gauges,
@@ -15,12 +15,12 @@ pub struct TransactionMetrics {
     pub commits: Counter,
     /// Transactions aborted.
     pub aborts: Counter,
-    /// Transactions aborted because they were open for too long.
+    /// Transactions aborted because they timed out.
     pub timeouts: Counter,
 }
 
 impl TransactionMetrics {
-    /// Writes a row of the catalog, if it is one of these. Whether it is.
+    /// Renders `row` if it is one of these metrics. Returns whether it was.
     pub(super) fn render_row(&self, out: &mut String, row: &MetricRow) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {
@@ -36,7 +36,7 @@ impl TransactionMetrics {
         true
     }
 
-    /// Moves each of them, so that a test sees it shown.
+    /// Sets every metric to a nonzero value, so that a test can check that it is rendered.
     #[cfg(test)]
     pub(super) fn move_all(&self) {
         self.coordinator.move_all();

@@ -1,7 +1,7 @@
 use super::SeededRng;
 
 #[test]
-fn one_seed_is_one_sequence() {
+fn same_seed_gives_same_sequence() {
     let (mut a, mut b, mut c) = (SeededRng::new(1), SeededRng::new(1), SeededRng::new(2));
     let first: Vec<u64> = (0..32).map(|_| a.next_u64()).collect();
     assert_eq!(first, (0..32).map(|_| b.next_u64()).collect::<Vec<_>>());
@@ -9,7 +9,7 @@ fn one_seed_is_one_sequence() {
 }
 
 #[test]
-fn below_stays_below_and_reaches_all() {
+fn below_stays_in_range_and_covers_it() {
     let mut rng = SeededRng::new(3);
     let mut seen = [false; 7];
     for _ in 0..1_000 {

@@ -2,10 +2,10 @@ use super::Uuid;
 use crate::SeededRng;
 
 #[test]
-fn text_form_is_kafkas() {
+fn text_form_matches_kafka() {
     assert_eq!(Uuid::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
     assert_eq!(Uuid::METADATA_TOPIC.to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
-    // The id of KafkaDocs' own example cluster.
+    // The example cluster ID from Kafka's documentation.
     let id: Uuid = "MkU3OEVBNTcwNTJENDM2Qg".parse().unwrap();
     assert_eq!(id.to_bytes(), *b"2E78EA57052D436B");
     assert_eq!("MkU3OEVBNTcwNTJENDM2Qg==".parse(), Ok(id));
@@ -23,7 +23,7 @@ fn random_ids_round_trip() {
 }
 
 #[test]
-fn bad_text_is_refused() {
+fn invalid_text_is_rejected() {
     for text in ["", "short", "MkU3OEVBNTcwNTJENDM2Q!", "MkU3OEVBNTcwNTJENDM2QgXX", "ééééééééééé"] {
         assert!(text.parse::<Uuid>().is_err(), "{text}");
     }

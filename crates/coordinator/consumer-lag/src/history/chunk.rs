@@ -1,7 +1,8 @@
-//! A few minutes or hours of a group's lag, as one record.
+//! A few minutes or hours of a group's lag history, stored as one record.
 //!
-//! Key: `KIND/SLOT/GROUP`. Value: a version, the first minute or hour, and for each topic its name and the levels of
-//! its rows, records first. Equal levels take next to nothing, as those of partitions that are read to their end.
+//! The key is `KIND/SLOT/GROUP`. The value holds a version, the first minute or hour, and for each topic its name and
+//! the quantized levels of its rows, record lag first. Runs of equal levels, as for fully consumed partitions, take
+//! almost no space.
 
 use super::{MINUTE_MS, Record};
 use crate::level;
@@ -10,21 +11,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::Timestamp;
 
-/// The first byte of a value. A chunk of another version is passed over.
+/// Format version, the first byte of a value. Chunks with another version are skipped.
 const VERSION: u8 = 0;
-/// Samples that a chunk may claim to have: its bytes may be anybody's.
+/// Maximum number of samples that a chunk may declare, because its bytes are untrusted.
 const CELLS_MAX: usize = 1 << 20;
-/// The clock's unit, in ms: long enough for two bytes to be enough.
+/// Resolution of time lag in ms, coarse enough for a sample to fit in two bytes.
 const WAITING_UNIT_MS: u64 = 100;
 
-/// The samples that a chunk holds, and for how long.
+/// The resolution and period of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Ten minutes by partition.
+    /// Ten minutes of per-minute samples by partition.
     PartitionMinutes,
-    /// An hour of minutes by topic.
+    /// One hour of per-minute samples by topic.
     TopicMinutes,
-    /// A day of hours by topic and by partition. An hour has its highest minute.
+    /// One day of hourly samples by topic and by partition. Each hour holds the maximum of its minutes.
     Hours,
 }
 
@@ -40,18 +41,18 @@ impl Kind {
         }
     }
 
-    /// Minutes of one sample.
+    /// Returns the minutes per sample.
     fn step(self) -> i64 {
         if self == Kind::Hours { 60 } else { 1 }
     }
 
-    /// Milliseconds of one sample.
+    /// Returns the milliseconds per sample.
     #[must_use]
     pub fn step_ms(self) -> i64 {
         self.step() * MINUTE_MS
     }
 
-    /// Samples of a chunk.
+    /// Returns the number of samples per row of a chunk.
     fn length(self) -> usize {
         match self {
             Kind::PartitionMinutes => 10,
@@ -60,7 +61,7 @@ impl Kind {
         }
     }
 
-    /// How many chunks the log keeps: an hour, a day, and 31 days, each beside the one that is being filled.
+    /// Returns the number of chunks that the log retains: enough for an hour, a day or 31 days, plus the open chunk.
     pub(super) fn slots(self) -> i64 {
         match self {
             Kind::PartitionMinutes => 7,
@@ -74,7 +75,7 @@ impl Kind {
     }
 }
 
-/// Levels of the rows of a topic, each row as long as its chunk.
+/// The quantized samples of one topic, row by row. Each row spans the chunk's period.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Cells {
     records: Vec<u16>,
@@ -85,25 +86,25 @@ struct Cells {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     kind: Kind,
-    /// In chunks of this kind since 1970.
+    /// Sequence number among chunks of this kind since the Unix epoch.
     number: i64,
     topics: BTreeMap<Arc<str>, Cells>,
 }
 
 impl Chunk {
-    /// The chunk that a minute is in, without samples.
+    /// Creates the empty chunk that contains `minute`.
     pub(super) fn begin(kind: Kind, minute: i64) -> Chunk {
         let number = minute.div_euclid(kind.step() * kind.length() as i64);
         Chunk { kind, number, topics: BTreeMap::new() }
     }
 
-    /// Its kind.
+    /// Returns the chunk's kind.
     #[must_use]
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Its first sample, in steps since 1970.
+    /// Returns the time of the first sample, in steps since the Unix epoch.
     pub(super) fn first(&self) -> i64 {
         self.number * self.kind.length() as i64
     }
@@ -112,7 +113,7 @@ impl Chunk {
         Chunk::begin(self.kind, minute).number == self.number
     }
 
-    /// Whether its time is not over, or was in the last hours: what a coordinator goes on with.
+    /// Returns whether this is the current or previous chunk of its kind. A new coordinator resumes from these.
     #[must_use]
     pub fn is_recent(&self, now: Timestamp) -> bool {
         self.number >= Chunk::begin(self.kind, now.0.div_euclid(MINUTE_MS)).number - 1
@@ -122,7 +123,7 @@ impl Chunk {
         (self.kind, self.number) == (other.kind, other.number)
     }
 
-    /// The row of a topic as a whole.
+    /// Returns the row that holds the topic total, if this kind has one.
     fn topic_row(&self) -> Option<usize> {
         (self.kind != Kind::PartitionMinutes).then_some(0)
     }
@@ -143,7 +144,7 @@ impl Chunk {
         self.put(minute, topic, self.partition_row(partition), measure);
     }
 
-    /// Of several measures of one step the highest numbers stay.
+    /// Stores a sample. If a step is sampled several times, the maximum is kept.
     fn put(&mut self, minute: i64, topic: &Arc<str>, row: Option<usize>, measure: Measure) {
         let Some(row) = row else { return };
         let length = self.kind.length();
@@ -166,7 +167,7 @@ impl Chunk {
         }
     }
 
-    /// Takes the samples of another chunk of the same time in.
+    /// Merges the samples of another chunk for the same period.
     pub(super) fn merge(&mut self, other: &Chunk) {
         for (topic, from) in &other.topics {
             let to = self.topics.entry(Arc::clone(topic)).or_default();
@@ -177,7 +178,7 @@ impl Chunk {
         }
     }
 
-    /// Each topic's samples as a whole: minute and measure.
+    /// Returns the samples of each topic's total as (minute, lag) pairs.
     pub(super) fn topic_minutes(&self) -> impl Iterator<Item = (i64, Measure)> {
         let (first, length) = (self.first(), self.kind.length());
         self.topics.values().flat_map(move |cells| {
@@ -188,7 +189,7 @@ impl Chunk {
         })
     }
 
-    /// Each row: its topic, its partition or `None` for the topic as a whole, and its measures with their places.
+    /// Returns each row: its topic, its partition (`None` for the topic total) and its samples with their step numbers.
     pub(super) fn rows(
         &self,
     ) -> impl Iterator<Item = (&Arc<str>, Option<usize>, impl Iterator<Item = (i64, Measure)>)> {
@@ -203,7 +204,7 @@ impl Chunk {
         })
     }
 
-    /// The record that keeps it.
+    /// Encodes the chunk as a record.
     #[must_use]
     pub fn record(&self, group: &str) -> Record {
         let mut value = vec![VERSION];
@@ -217,8 +218,8 @@ impl Chunk {
         Record { key: self.kind.key(self.number.rem_euclid(self.kind.slots()), group), value: Some(value) }
     }
 
-    /// The group and the chunk of a record. `None` for one that is of another version, damaged, or not a chunk's; a
-    /// chunk is `None` when the group is forgotten.
+    /// Decodes a record into its group and chunk. Returns `None` if the record is corrupt, has another version or is
+    /// not a chunk. The chunk is `None` for a tombstone.
     #[must_use]
     pub fn read<'k>(key: &'k [u8], value: Option<&[u8]>) -> Option<(&'k str, Option<Chunk>)> {
         let mut parts = std::str::from_utf8(key).ok()?.splitn(3, '/');
@@ -245,7 +246,7 @@ impl Chunk {
             let waiting = levels.split_off(cells);
             topics.insert(std::str::from_utf8(topic).ok()?.into(), Cells { records: levels, waiting });
         }
-        // A step times its length must stay a number.
+        // Bound the chunk number so that multiplying it by the period cannot overflow.
         (number < i64::from(u32::MAX)).then_some((group, Some(Chunk { kind, number, topics })))
     }
 }

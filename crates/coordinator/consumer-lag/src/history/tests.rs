@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Timestamp;
 
-/// The beginning of a day.
+/// The start of a day, in ms since the Unix epoch.
 const DAY: i64 = 1_766_448_000_000;
 const HOUR: i64 = 60 * MINUTE_MS;
 
-/// So many records left, the first of them written so many ms ago.
+/// Returns a lag of `records` unread records, the first of them written `waiting_ms` ago.
 fn behind(records: i64, waiting_ms: i64, now: i64) -> Count {
     let log = Log { start: 0, stable_end: records, end: records };
     let oldest = Some(Timestamp(now - waiting_ms));
@@ -46,7 +46,7 @@ impl Topic {
 }
 
 #[test]
-fn a_history_reaches_back_by_minutes_and_by_hours() {
+fn history_has_minute_and_hour_resolution() {
     let (mut history, mut log) = (GroupHistory::default(), Topic::default());
     let minutes = 3 * 24 * 60 + 30;
     for minute in 0..minutes {
@@ -78,9 +78,9 @@ fn a_history_reaches_back_by_minutes_and_by_hours() {
     assert!(all[0].measures.iter().all(|measure| measure.waiting_ms == Some(5_000)), "{all:?}");
 }
 
-/// Slots are used again: the log has a bound, and so has what two coordinators have written.
+/// Slots are reused, so the log size is bounded even if two coordinators write to it.
 #[test]
-fn a_log_holds_a_month_and_no_more() {
+fn log_retains_at_most_one_month() {
     let (mut history, mut log, mut sizes) = (GroupHistory::default(), Topic::default(), BTreeSet::new());
     for hour in 0..80 * 24 {
         let now = DAY + hour * HOUR;
@@ -96,14 +96,14 @@ fn a_log_holds_a_month_and_no_more() {
 }
 
 #[test]
-fn a_new_coordinator_goes_on_where_the_last_one_stopped() {
+fn new_coordinator_resumes_history() {
     let (mut first, mut log) = (GroupHistory::default(), Topic::default());
     let at = |minute: i64| DAY + minute * MINUTE_MS;
     let sample = |minute: i64| topics(&[("rides", vec![behind(100 + minute, 1_000, at(minute))])]);
     for minute in 0..34 {
         log.write(first.sample(Timestamp(at(minute)), &sample(minute)).iter().map(|chunk| chunk.record("g")));
     }
-    // An orderly end writes what is there.
+    // A clean shutdown writes the open chunks.
     log.write(first.open().iter().map(|chunk| chunk.record("g")));
     let mut second = GroupHistory::default();
     second.resume(&log.chunks("g"), Timestamp(at(36)));
@@ -117,13 +117,13 @@ fn a_new_coordinator_goes_on_where_the_last_one_stopped() {
     assert_eq!((found.len(), found[0].measures.len()), (1, 72));
     let missing: Vec<usize> = (0..72).filter(|at| found[0].measures[*at] == Measure::default()).collect();
     assert_eq!(missing, [34, 35], "while nobody looked");
-    // Without the resume the second one's chunks would have taken the place of the first one's.
+    // Without resuming, the second coordinator's chunks would have overwritten the first one's.
     let kept = log.chunks("g").into_iter().filter(|chunk| chunk.kind() == Kind::TopicMinutes);
     assert_eq!(kept.map(|chunk| chunk.topic_minutes().count()).sum::<usize>(), 58 + 10);
 }
 
 #[test]
-fn what_is_no_chunk_is_passed_over() {
+fn invalid_chunk_records_are_skipped() {
     let chunk = {
         let mut history = GroupHistory::default();
         history.sample(Timestamp(DAY), &topics(&[("rides", vec![behind(3, 100, DAY)])]));
@@ -135,23 +135,23 @@ fn what_is_no_chunk_is_passed_over() {
     assert_eq!(Chunk::read(&key, None), Some(("a/b", None)));
     assert_eq!(Chunk::read(b"other/1/g", None), None);
     for end in 0..value.len() {
-        // A shorter value may still be whole: with fewer topics.
+        // A truncated value can still be valid, with fewer topics.
         let found = Chunk::read(&key, Some(&value[..end]));
         assert!(found.is_none() || end < 6, "{end}");
     }
-    // Claims to have a hundred million rows.
+    // Declares a hundred million rows.
     let huge = [&[0, 1, 1, b't'][..], &[0x80, 0xc2, 0xd7, 0x2f], &[0, 0xff, 0xff, 0x7f]].concat();
     assert_eq!(Chunk::read(&key, Some(&huge)), None);
 }
 
-/// 100 partitions in 10 topics for a month. Half are read to their end, the others have a lag that changes by up to a
-/// fifth each minute.
+/// 100 partitions in 10 topics for a month. Half are fully consumed; the lag of the others changes by up to 20% per
+/// minute.
 #[test]
-fn a_sample_takes_two_bytes_at_most() {
+fn sample_takes_at_most_two_bytes() {
     let (mut history, mut log, mut rng) = (GroupHistory::default(), Topic::default(), types::SeededRng::new(7));
     let names: Vec<Arc<str>> = (0..10).map(|at| format!("topic-number-{at}").into()).collect();
     let mut lags = [1_000_i64; 100];
-    // Hours have one minute each but for the last day, which is all that minutes are kept of.
+    // Sample once an hour, except on the last day, the only one retained at minute resolution.
     let (days, last) = (32 * 24 * 60, 31 * 24 * 60);
     for minute in (0..last).step_by(60).chain(last..days) {
         let now = DAY + minute * MINUTE_MS;

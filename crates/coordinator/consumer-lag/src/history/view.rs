@@ -1,4 +1,4 @@
-//! Series out of chunks, for people and programs that look at a history.
+//! Converts chunks into time series for lag history queries.
 
 use super::{Chunk, Kind, MINUTE_MS};
 use crate::trend::Measure;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
-/// Further back there is nothing.
+/// The retention period of the history.
 const MONTH_MS: i64 = 31 * DAY_MS;
 
 /// The lag of a topic or a partition over time.
@@ -15,9 +15,9 @@ const MONTH_MS: i64 = 31 * DAY_MS;
 pub struct Series {
     /// The topic.
     pub topic: Arc<str>,
-    /// The partition; `None` for the topic as a whole.
+    /// The partition, or `None` for the topic total.
     pub partition: Option<usize>,
-    /// When its first sample begins, ms since 1970.
+    /// Start time of the first sample, in ms since the Unix epoch.
     pub from_ms: i64,
     /// Milliseconds from one sample to the next.
     pub step_ms: i64,
@@ -28,8 +28,8 @@ pub struct Series {
 /// A topic, or one of its partitions.
 type Row<'a> = (&'a Arc<str>, Option<usize>);
 
-/// The last `since_ms` of each topic, and of each partition of `topic`. The samples are minutes where they reach back
-/// far enough, and else hours.
+/// Returns the last `since_ms` of history for each topic and for each partition of `topic`. Uses minute resolution if
+/// it reaches back far enough, and hour resolution otherwise.
 #[must_use]
 pub fn series(chunks: &[Chunk], now_ms: i64, since_ms: i64, topic: Option<&str>) -> Vec<Series> {
     let since_ms = since_ms.clamp(0, MONTH_MS);
@@ -46,7 +46,7 @@ pub fn series(chunks: &[Chunk], now_ms: i64, since_ms: i64, topic: Option<&str>)
             let known = measures.filter(|(step, measure)| range.contains(step) && *measure != Measure::default());
             for (step, measure) in known {
                 let (_, steps) = found.entry((of, partition)).or_insert_with(|| (kind, BTreeMap::new()));
-                // A chunk may be there twice: as it was written, and as it is.
+                // A chunk can appear twice: once from the log and once from memory.
                 let before = steps.entry(step).or_default();
                 before.records = before.records.max(measure.records);
                 before.waiting_ms = before.waiting_ms.max(measure.waiting_ms);

@@ -3,8 +3,8 @@ use record::control::{ControlRecord, EndTxnMarker};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// A batch of records of a producer's transaction; of none when its id is below 0. Each record is written 10 ms after
-/// the one before it, the first at its offset.
+/// Builds a transactional batch, or a non-transactional one if `producer` is negative. The first timestamp equals
+/// `base`, and records are 10 ms apart.
 fn batch(base: i64, producer: i64, records: usize) -> Vec<u8> {
     let (producer_id, transactional) = (ProducerId(producer), producer >= 0);
     let mut builder = BatchBuilder::new(BatchOptions { producer_id, transactional, ..BatchOptions::default() });
@@ -20,7 +20,7 @@ fn abort(base: i64, producer: i64) -> Vec<u8> {
     at(base, record::control::end_txn_batch(ProducerId(producer), ProducerEpoch(0), Timestamp(0), &marker))
 }
 
-/// The checksum does not cover the offset.
+/// Sets the base offset, which the checksum does not cover.
 fn at(base: i64, mut batch: Vec<u8>) -> Vec<u8> {
     batch[..8].copy_from_slice(&Offset(base).0.to_be_bytes());
     batch
@@ -34,8 +34,8 @@ fn readable(bytes: &[u8], aborted: &[(i64, i64)], from: i64, end: i64) -> Readab
 }
 
 #[test]
-fn markers_and_aborted_records_are_nothing_to_read() {
-    // A group that has read everything stands before the marker.
+fn markers_and_aborted_records_are_not_counted() {
+    // A group that has read everything is positioned at the marker.
     assert_eq!(readable(&abort(10, 7), &[], 10, 11), Readable::default());
     let log = [batch(0, -1, 4), batch(4, 7, 30), batch(34, 8, 2), abort(34 + 2, 7), batch(37, 7, 1)].concat();
     assert_eq!(readable(&log, &[(7, 4)], 0, 38).records, 4 + 2 + 1);
@@ -45,7 +45,7 @@ fn markers_and_aborted_records_are_nothing_to_read() {
 }
 
 #[test]
-fn what_is_not_seen_counts_as_offsets() {
+fn unscanned_range_is_counted_by_offsets() {
     let log = [batch(0, -1, 4), batch(4, -1, 4)].concat();
     let whole = Readable { records: 8, at_most: false, oldest: Some(Timestamp(0)) };
     assert_eq!(readable(&log, &[], 0, 8), whole);
@@ -56,27 +56,27 @@ fn what_is_not_seen_counts_as_offsets() {
 }
 
 #[test]
-fn a_reader_in_the_middle_of_a_batch_waits_for_its_next_record() {
+fn position_inside_batch_uses_next_record_timestamp() {
     let log = batch(100, -1, 5);
     let expected = Readable { records: 2, at_most: false, oldest: Some(Timestamp(130)) };
     assert_eq!(readable(&log, &[], 103, 105), expected);
     assert_eq!(readable(&log[..61], &[], 103, 105), expected, "by its header it is the same here");
 }
 
-/// Of 1,002 records of one key two are left: the compacted batch says so.
+/// Compaction left two of 1,002 records with the same key, as the batch header shows.
 #[test]
-fn compacted_records_are_nothing_to_read() {
+fn compacted_records_are_not_counted() {
     let mut left = batch(0, -1, 1);
     // `last_offset_delta`: the batch had a thousand records.
     left[23..27].copy_from_slice(&999_i32.to_be_bytes());
     let log = [left, batch(1_001, -1, 1)].concat();
     assert_eq!(readable(&log, &[], 0, 1_002).records, 2);
-    // The record at offset 0 is read.
+    // The record at offset 0 has already been consumed.
     assert_eq!(readable(&log, &[], 500, 1_002).records, 1);
 }
 
 #[test]
-fn a_cut_batch_is_passed_over_as_a_whole() {
+fn truncated_batch_is_counted_and_skipped_in_full() {
     let (first, second) = (batch(0, -1, 50), batch(50, -1, 5));
     let mut walk = Walk::new(0, 55);
     assert_eq!(walk.look(&first[..100]), first.len());

@@ -1,15 +1,15 @@
-//! A machine that counts, and the rules of when it may speak.
+//! Tests of batching and response release, using a simple counter machine.
 
 use super::{Hold, Shard};
 use crate::testing::{Script, play};
 use crate::{BatchKind, Effects, Machine, Now, Origin, Outcome, Ticket, TransactionEnd};
 use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, SeededRng, Timestamp};
 
-/// Adds numbers up; a timer adds one.
+/// Sums its records. A timer adds one.
 #[derive(Default)]
 struct Counter {
     sum: u64,
-    /// A bug for the negative control: the sum is changed beside the records.
+    /// Deliberate bug for the negative control: changes the sum without writing a record.
     cheats: bool,
 }
 
@@ -60,7 +60,7 @@ fn open() -> Shard<Counter> {
 }
 
 #[test]
-fn a_reply_waits_until_its_records_are_committed() {
+fn response_waits_until_its_records_are_committed() {
     let mut shard = open();
     add(&mut shard, 1, 7);
     assert_eq!(released(&mut shard), [], "staged is not said");
@@ -72,7 +72,7 @@ fn a_reply_waits_until_its_records_are_committed() {
 }
 
 #[test]
-fn a_reply_without_records_waits_for_what_it_has_seen() {
+fn read_only_response_waits_for_uncommitted_state() {
     let mut shard = open();
     ask(&mut shard, 1);
     assert_eq!(released(&mut shard), [(1, 0)], "everything is committed");
@@ -88,7 +88,7 @@ fn a_reply_without_records_waits_for_what_it_has_seen() {
 }
 
 #[test]
-fn requests_that_come_while_a_batch_is_on_its_way_share_the_next() {
+fn requests_during_in_flight_batch_share_the_next_batch() {
     let mut shard = open();
     add(&mut shard, 1, 1);
     assert_eq!(shard.take_batch().expect("an idle shard waits for nothing").records, [1]);
@@ -107,7 +107,7 @@ fn requests_that_come_while_a_batch_is_on_its_way_share_the_next() {
 }
 
 #[test]
-fn a_full_batch_goes_out_at_once_and_a_large_record_goes_alone() {
+fn full_batch_does_not_wait_and_large_record_gets_own_batch() {
     let mut shard = open();
     add(&mut shard, 1, 1);
     assert!(shard.take_batch().is_some());
@@ -126,10 +126,10 @@ fn a_full_batch_goes_out_at_once_and_a_large_record_goes_alone() {
     assert_eq!(shard.take_batch().expect("it is larger than a batch").records, [10_000_000]);
 }
 
-/// A crash between two batches took half a decision: a member was out, and the epoch that gives its partitions on was
-/// not in the log.
+/// Regression test: a crash between two batches split a decision. A member was removed, but the epoch bump that
+/// reassigns its partitions was not in the log.
 #[test]
-fn a_decision_is_in_one_batch_with_all_of_its_records() {
+fn decision_is_written_in_one_batch() {
     let mut shard = open();
     add(&mut shard, 1, 300_000);
     shard.decide(|_, effects| (0..3).for_each(|_| effects.append(200_000)));
@@ -143,7 +143,7 @@ fn a_decision_is_in_one_batch_with_all_of_its_records() {
 }
 
 #[test]
-fn a_decision_of_parts_fills_batches() {
+fn decision_with_parts_can_span_batches() {
     let mut shard = open();
     shard.decide(|_, effects| {
         for number in [200_000, 200_001, 200_002] {
@@ -157,9 +157,9 @@ fn a_decision_of_parts_fills_batches() {
     assert_eq!(shard.take_batch().expect("the rest").records, [200_002]);
 }
 
-/// The partition is asked whether a transaction is over, so it is told at once.
+/// The partition is queried for whether a transaction has ended, so transactional batches are appended immediately.
 #[test]
-fn a_transaction_has_batches_of_its_own_that_wait_for_no_commit() {
+fn transactional_batches_are_separate_and_do_not_wait() {
     let mut shard = open();
     let transaction = (ProducerId(7), ProducerEpoch(0));
     let end = TransactionEnd { transaction, outcome: Outcome::Commit, coordinator_epoch: 3 };
@@ -185,7 +185,7 @@ fn a_transaction_has_batches_of_its_own_that_wait_for_no_commit() {
 }
 
 #[test]
-fn an_errand_waits_until_its_decision_is_committed() {
+fn post_commit_action_waits_for_commit() {
     let mut shard = open();
     shard.decide(|_, effects| effects.once_committed("nothing to wait for"));
     assert_eq!(shard.take_errands(), ["nothing to wait for"]);
@@ -201,7 +201,7 @@ fn an_errand_waits_until_its_decision_is_committed() {
 }
 
 #[test]
-fn the_high_watermark_does_not_go_back() {
+fn high_watermark_never_decreases() {
     let mut shard = open();
     add(&mut shard, 1, 1);
     assert!(shard.take_batch().is_some());
@@ -267,16 +267,16 @@ impl Script for Counting {
 }
 
 #[test]
-fn a_machine_that_keeps_the_rules_passes() {
+fn correct_machine_passes_the_harness() {
     for seed in 0..50 {
         play(&mut Counting { cheats: false }, seed, 500);
     }
 }
 
-/// Negative control: state beside the records is caught.
+/// Negative control: the harness detects state changes that bypass the records.
 #[test]
 #[should_panic(expected = "the log tells another state")]
-fn a_machine_that_changes_state_beside_its_records_is_caught() {
+fn state_change_without_record_is_detected() {
     for seed in 0..50 {
         play(&mut Counting { cheats: true }, seed, 500);
     }

@@ -1,32 +1,32 @@
-//! Tells which of a topic's subscribers is next to get a partition, and which is next to give one up.
+//! Selects which of a topic's subscribers should next receive a partition, and which should next give one up.
 //!
-//! Subscribers are sorted by load once. A range at the low end is filled round by round, level by level, and takes in
-//! the members that have the level that it has reached; a range at the high end is emptied in the same way. So a step
-//! costs no search, and the order in which members take turns is Kafka's.
+//! Subscribers are sorted by load once. A range at the low end is filled round by round, one level at a time, and grows
+//! to include members at the level it has reached. A range at the high end is drained in the same way. Each step
+//! therefore needs no search, and members are chosen in the same order as in Kafka.
 
 /// The number of partitions of each member, by its index.
 pub(super) type Loads = [usize];
 
 pub(super) struct Levels {
-    /// Members by load, then by index; within the high range they change places.
+    /// Members sorted by load, then by index. Members within the high range may be swapped.
     sorted: Vec<usize>,
-    /// Members in the low range.
+    /// Number of members in the low range.
     low_end: usize,
     /// The next member of the low range.
     low_next: usize,
-    /// The load of the low range's members before the round that goes on.
+    /// The load of the low range's members before the current round.
     low_level: i64,
     high_start: usize,
-    /// The members from here on have nothing that they could give up.
+    /// Members from this index on have no partition to give up.
     high_end: usize,
-    /// The next member of the high range is the one before this; it goes down to `high_start`.
+    /// One past the next member of the high range. Decreases to `high_start`.
     high_next: usize,
-    /// The load of the high range's members before the round that goes on.
+    /// The load of the high range's members before the current round.
     high_level: i64,
 }
 
 impl Levels {
-    /// Nothing where there is no member.
+    /// Sorts `members` by load. Returns `None` if there are none.
     pub(super) fn new(members: &[usize], loads: &Loads) -> Option<Self> {
         let mut sorted = members.to_vec();
         sorted.sort_unstable_by_key(|member| (loads[*member], *member));
@@ -43,12 +43,12 @@ impl Levels {
         })
     }
 
-    /// Whether moving a partition from the high to the low range would even nothing out.
+    /// Returns whether moving a partition from the high range to the low range would not improve the balance.
     pub(super) fn is_balanced(&self) -> bool {
         self.high_level - self.low_level <= 1
     }
 
-    /// The least loaded member; it is taken to have one more from now on.
+    /// Returns the least loaded member and assumes that it receives one partition.
     pub(super) fn next_low(&mut self, loads: &Loads) -> usize {
         if self.low_next >= self.low_end {
             self.low_level += 1;
@@ -62,12 +62,12 @@ impl Levels {
         member
     }
 
-    /// The most loaded member that is not excluded; it is taken to have one less from now on.
+    /// Returns the most loaded member that is not excluded and assumes that it gives up one partition.
     pub(super) fn next_high(&mut self, loads: &Loads) -> Option<usize> {
         if self.high_next <= self.high_start {
             let is_empty = self.high_end <= self.high_start;
             match self.high_start.checked_sub(1) {
-                // All were excluded: begin with the level of the next one, however far below it is.
+                // The entire range was excluded: continue at the next member's level, however much lower it is.
                 Some(below) if is_empty => self.high_level = level(loads[self.sorted[below]]),
                 _ => self.high_level -= 1,
             }
@@ -80,7 +80,7 @@ impl Levels {
         Some(self.sorted[self.high_next])
     }
 
-    /// Excludes the member that [`Levels::next_high`] has just given: it has nothing to give up.
+    /// Excludes the member just returned by [`Levels::next_high`], because it has no partition to give up.
     pub(super) fn exclude(&mut self) {
         self.high_end -= 1;
         self.sorted.swap(self.high_next, self.high_end);

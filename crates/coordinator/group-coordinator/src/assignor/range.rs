@@ -1,17 +1,17 @@
-//! Ranges: each topic's partitions in order are dealt to its subscribers in order, static members first.
+//! Range assignor: assigns each topic's partitions in order to its subscribers in order, static members first.
 //!
-//! Members with the same subscriptions get the same partitions of every topic of the same size, which joins by
-//! partition need.
+//! Members with the same subscription get the same partitions of all topics that have the same partition count, as
+//! joins on co-partitioned topics require.
 
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use types::Uuid;
 
-/// How far a topic is dealt out.
+/// Assignment progress for one topic.
 struct Deal {
     least: usize,
-    /// Members that still get one more than the least.
+    /// Number of members that still get one partition more than the minimum.
     extra: usize,
     next: i32,
 }
@@ -51,7 +51,8 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     dealt.collect()
 }
 
-/// Java compares texts by their UTF-16 units; that differs from ours beyond the basic plane.
+/// Compares strings by UTF-16 code units, as Java does. This differs from Rust's order outside the Basic Multilingual
+/// Plane.
 fn java_order(a: &str, b: &str) -> Ordering {
     a.encode_utf16().cmp(b.encode_utf16())
 }

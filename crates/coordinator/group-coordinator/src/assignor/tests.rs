@@ -1,4 +1,4 @@
-//! Balance, stickiness, completeness, on groups made at random.
+//! Tests of balance, stickiness and completeness on random groups.
 
 mod kafka;
 
@@ -48,7 +48,7 @@ impl World {
         }
     }
 
-    /// Every partition of a subscribed topic has exactly one owner, who subscribes to it.
+    /// Asserts that every partition of a subscribed topic has exactly one owner, and that the owner subscribes to it.
     fn check_complete(&self, assignment: &GroupAssignment, what: &str) {
         let mut seen: BTreeSet<(Uuid, i32)> = BTreeSet::new();
         for (id, topics) in assignment {
@@ -66,7 +66,7 @@ impl World {
         assert_eq!(i32::try_from(seen.len()), Ok(wanted), "{what}: partitions are left over");
     }
 
-    /// No partition could go to another subscriber of its topic and make both more even.
+    /// Asserts that moving a partition to another subscriber of its topic cannot improve the balance.
     fn check_no_move_helps(&self, assignment: &GroupAssignment, what: &str) {
         for (from, topics) in assignment {
             for topic in topics.keys() {
@@ -110,7 +110,7 @@ fn random_member(rng: &mut SeededRng, counts: &BTreeMap<Uuid, i32>, is_mixed: bo
     }
 }
 
-/// Something that happens to groups: a member leaves or comes, a topic grows.
+/// Applies a random change: a member leaves or joins, or a topic gains a partition.
 fn change(rng: &mut SeededRng, world: &mut World, is_mixed: bool) {
     match rng.below(3) {
         0 if world.members.len() > 1 => {
@@ -130,7 +130,7 @@ fn change(rng: &mut SeededRng, world: &mut World, is_mixed: bool) {
 }
 
 #[test]
-fn uniform_is_even_complete_and_sticky() {
+fn uniform_is_balanced_complete_and_sticky() {
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
         let mut world = random_world(&mut rng, false);
@@ -158,7 +158,7 @@ fn uniform_is_even_complete_and_sticky() {
 }
 
 #[test]
-fn uniform_with_different_subscriptions_is_complete_and_no_single_move_evens_it_out_further() {
+fn heterogeneous_uniform_is_complete_and_locally_balanced() {
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
         let mut world = random_world(&mut rng, true);
@@ -175,7 +175,7 @@ fn uniform_with_different_subscriptions_is_complete_and_no_single_move_evens_it_
 }
 
 #[test]
-fn range_is_complete_and_gives_equal_topics_equal_owners() {
+fn range_is_complete_and_copartitions_equal_topics() {
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
         let is_mixed = seed % 2 == 1;
@@ -197,7 +197,7 @@ fn range_is_complete_and_gives_equal_topics_equal_owners() {
 }
 
 #[test]
-fn range_deals_static_members_first_by_instance() {
+fn range_orders_static_members_first_by_instance_id() {
     let topic = Uuid(1);
     let member = |instance: Option<&str>| Member {
         instance: instance.map(str::to_owned),
@@ -218,7 +218,7 @@ fn range_deals_static_members_first_by_instance() {
 }
 
 #[test]
-fn a_topic_that_nobody_knows_is_an_error() {
+fn unknown_topic_is_an_error() {
     let topics = BTreeSet::from([Uuid(1)]);
     let member = MemberSpec { instance_id: None, topics: &topics, assigned: &BTreeMap::new() };
     let spec =
@@ -249,9 +249,9 @@ fn five_hundred_members_share_many_partitions_evenly() {
     assert_eq!(moved, 2, "only what the one that left had");
 }
 
-/// An upgraded classic group may bring such assignments: its leader assigned what it liked.
+/// An upgraded classic group can have such assignments, because its leader could assign anything.
 #[test]
-fn partitions_held_twice_or_not_there_end_with_one_owner() {
+fn duplicate_and_nonexistent_partitions_are_repaired() {
     for seed in 0..200 {
         let mut rng = SeededRng::new(seed);
         let is_mixed = seed % 2 == 1;

@@ -1,11 +1,11 @@
-//! Evenly, when all members subscribe to the same topics: nobody has two more than another, and everybody keeps as much
-//! as that allows.
+//! Uniform assignor for homogeneous subscriptions. Members' partition counts differ by at most one, and each member
+//! keeps as many of its partitions as that allows.
 
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
-/// A partition that somebody shall get.
+/// An unassigned partition.
 type Free = (Uuid, i32);
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
@@ -28,7 +28,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
         let quota = least + usize::from(may_have_extra);
         let (kept, left) = keep(index, member.assigned, quota, &holders, &mut free);
         members.push(kept);
-        // The extra one is left to others as long as enough of them follow.
+        // Leave the extra partition to a later member as long as enough members remain.
         let gives_extra_up = left > 0 && may_have_extra && count - index > extra;
         let left = left - usize::from(gives_extra_up);
         extra -= usize::from(may_have_extra && !gives_extra_up);
@@ -45,8 +45,8 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     group.members.keys().map(|id| (*id).to_owned()).zip(members).collect()
 }
 
-/// For each topic who holds each partition now, members by index. Of two the first: a classic group's leader may have
-/// assigned a partition twice before an upgrade.
+/// Returns the index of each partition's current owner, by topic. If two members hold a partition, the first wins: a
+/// classic group's leader may have assigned it twice before an upgrade.
 fn holders(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
     let topics = group.members.values().next().into_iter().flat_map(|member| member.topics);
     let mut holders: BTreeMap<Uuid, Vec<Option<usize>>> =
@@ -65,7 +65,8 @@ fn holders(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
     holders
 }
 
-/// The partitions that a member keeps, at most `quota`, and how much room is left; the others become free.
+/// Returns the partitions that a member keeps (at most `quota`) and its remaining quota. Its other partitions are added
+/// to `free`.
 fn keep(
     index: usize,
     assigned: &TopicPartitions,

@@ -1,9 +1,9 @@
-//! Evenly, when members subscribe to different topics: what is free goes to the least loaded subscribers of each topic,
-//! then topics are evened out one by one until no move helps.
+//! Uniform assignor for heterogeneous subscriptions. Unassigned partitions go to each topic's least loaded subscribers,
+//! then topics are rebalanced one by one until no move improves the balance.
 //!
-//! The hardest topics come first: those with the most partitions for each subscriber, of those the ones with the fewest
-//! subscribers. Where subscriptions overlap without being equal, chains of moves over several topics are not looked
-//! for, as in Kafka.
+//! The most constrained topics come first: those with the most partitions per subscriber, then those with the fewest
+//! subscribers. As in Kafka, chains of moves across several topics are not considered when subscriptions partly
+//! overlap.
 
 use super::levels::Levels;
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use types::Uuid;
 
-/// Rounds over all topics; Kafka's bound. Nearly always two are enough.
+/// Maximum number of balancing passes over all topics, as in Kafka. Two are almost always enough.
 const ROUNDS_MAX: usize = 16;
 
 struct Topic {
@@ -24,7 +24,7 @@ struct Topic {
 
 struct Builder<'a> {
     ids: Vec<&'a str>,
-    /// Partitions that a member has, by its index.
+    /// The number of partitions of each member, by index.
     loads: Vec<usize>,
     topics: Vec<Topic>,
 }
@@ -42,7 +42,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
 }
 
 impl<'a> Builder<'a> {
-    /// Topics come sorted by id.
+    /// Creates a builder with the topics sorted by ID.
     fn new(group: &GroupSpec<'a>) -> Self {
         let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         for (index, member) in group.members.values().enumerate() {
@@ -60,8 +60,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Everybody keeps what is of topics that it still subscribes to. Of two that have the same partition the first
-    /// keeps it: a classic group's leader may have assigned it twice before an upgrade.
+    /// Lets each member keep its partitions of topics that it still subscribes to. If two members hold a partition, the
+    /// first keeps it: a classic group's leader may have assigned it twice before an upgrade.
     fn keep(&mut self, group: &GroupSpec<'_>) {
         for (index, member) in group.members.values().enumerate() {
             for (topic, partitions) in member.assigned.iter().filter(|(topic, _)| member.topics.contains(*topic)) {
@@ -102,18 +102,18 @@ impl<'a> Builder<'a> {
 }
 
 fn hardest_first(a: &Topic, b: &Topic) -> Ordering {
-    // a's partitions for each of its subscribers against b's, without a division.
+    // Compare partitions per subscriber by cross-multiplying, to avoid a division.
     let (of_a, of_b) = (a.owners.len() * b.subscribers.len(), b.owners.len() * a.subscribers.len());
     of_b.cmp(&of_a).then(a.subscribers.len().cmp(&b.subscribers.len())).then(java_order(a.id).cmp(&java_order(b.id)))
 }
 
-/// Kafka compares ids as two signed numbers.
+/// Returns the sort key that matches Kafka, which compares IDs as two signed longs.
 fn java_order(id: Uuid) -> (i64, i64) {
     let [high, low] = [id.0 >> 64, id.0].map(|half| (half as u64).cast_signed());
     (high, low)
 }
 
-/// Gives the free partitions of a topic to its least loaded subscribers.
+/// Assigns a topic's unassigned partitions to its least loaded subscribers.
 fn assign_free(topic: &mut Topic, loads: &mut [usize]) {
     let Some(mut levels) = Levels::new(&topic.subscribers, loads) else { return };
     for owner in topic.owners.iter_mut().filter(|owner| owner.is_none()) {
@@ -123,7 +123,8 @@ fn assign_free(topic: &mut Topic, loads: &mut [usize]) {
     }
 }
 
-/// Moves partitions of a topic from its most to its least loaded subscribers while that evens them out; gives how many.
+/// Moves a topic's partitions from its most loaded to its least loaded subscribers while that improves the balance.
+/// Returns the number moved.
 fn balance_topic(topic: &mut Topic, loads: &mut [usize]) -> usize {
     let of_subscribers = || topic.subscribers.iter().map(|member| loads[*member]);
     let (Some(low), Some(high)) = (of_subscribers().min(), of_subscribers().max()) else { return 0 };
@@ -149,8 +150,8 @@ fn balance_topic(topic: &mut Topic, loads: &mut [usize]) -> usize {
     moved
 }
 
-/// The last partition of the most loaded subscriber that still has one of its first; what was moved to it in this pass
-/// stays.
+/// Returns the most loaded subscriber that still has one of its original partitions, and the last such partition.
+/// Partitions that were moved in this pass are not moved again.
 fn next_to_move(
     levels: &mut Levels,
     owned: &mut BTreeMap<usize, Vec<usize>>,

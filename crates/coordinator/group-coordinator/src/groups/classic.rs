@@ -1,10 +1,26 @@
-//! A classic group: members elect a leader, and the leader shares the partitions out (JoinGroup, SyncGroup, Heartbeat,
-//! LeaveGroup).
+//! The classic group protocol (JoinGroup, SyncGroup, Heartbeat, LeaveGroup), in which the group leader computes the
+//! assignment.
 //!
-//! Invariants: at most one request of a member waits for a join and one for a sync. A generation is counted up each
-//! time all members have joined. An assignment is in the log before SyncGroup hands it out. A static member's instance
-//! id belongs to one member at a time, and the older one is fenced (KIP-345). A wake-up at or before the earliest
-//! deadline is always set.
+//! State transitions:
+//!
+//! - `Empty` to `PreparingRebalance`: the first member joins.
+//! - `PreparingRebalance` to `CompletingRebalance`: all members have joined, or the rebalance timeout expires. A
+//!   previously empty group waits for the initial rebalance delay instead.
+//! - `PreparingRebalance` to `Empty`: the join phase ends with no members.
+//! - `CompletingRebalance` to `Stable`: the leader sends the assignment in SyncGroup.
+//! - `CompletingRebalance` or `Stable` to `PreparingRebalance`: a member joins, leaves, times out or changes its
+//!   protocols.
+//! - `CompletingRebalance` to `PreparingRebalance`: a static member is replaced, or the assignment is too large to
+//!   store.
+//! - `Stable` to `PreparingRebalance`: the leader rejoins, or the group is loaded with more members than allowed.
+//!
+//! Invariants:
+//!
+//! - A member has at most one pending JoinGroup and one pending SyncGroup.
+//! - The generation is incremented each time the join phase completes.
+//! - An assignment is in the log before SyncGroup returns it.
+//! - An instance ID belongs to one member at a time; the previous holder is fenced (KIP-345).
+//! - A timer is always set at or before the earliest deadline.
 
 mod convert;
 mod join;
@@ -41,16 +57,16 @@ use types::{ErrorCode, Monotonic, Refusal, SeededRng};
 /// The protocol type of consumers.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
-/// Where a group stands.
+/// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// No members; it may have offsets.
+    /// The group has no members, but may have committed offsets.
     Empty,
     /// Waiting for members to join.
     PreparingRebalance,
     /// Waiting for the leader's assignment.
     CompletingRebalance,
-    /// Everybody has an assignment.
+    /// Every member has an assignment.
     Stable,
 }
 
@@ -58,7 +74,7 @@ impl State {
     /// All states.
     pub const ALL: [State; 4] = [State::Empty, State::PreparingRebalance, State::CompletingRebalance, State::Stable];
 
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the state.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -70,13 +86,13 @@ impl State {
     }
 }
 
-/// The end of the wait for joins.
+/// The kind of deadline that ends the join phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum JoinWait {
-    /// Of a group that was empty: new members may draw it out (KIP-134). How long this wait was and what is left of the
-    /// whole, ms.
+    /// The initial rebalance delay of a previously empty group, which new members can extend (KIP-134). Holds the
+    /// length of the current delay and the remaining total, in ms.
     Initial { delay_ms: i32, remaining_ms: i32 },
-    /// Of a group with members: the rebalance timeout.
+    /// The rebalance timeout of a group that already had members.
     Rebalance,
 }
 
@@ -85,28 +101,28 @@ enum JoinWait {
 pub struct ClassicGroup {
     state: State,
     previous: State,
-    /// When `state` was entered, ms; -1 when the log does not tell.
+    /// When `state` was entered, in ms since the Unix epoch, or -1 if the log does not record it.
     state_timestamp: i64,
     generation: i32,
     protocol_type: Option<String>,
     protocol: Option<String>,
     leader: Option<String>,
     members: BTreeMap<String, Member>,
-    /// How many of them support each protocol.
+    /// The number of members that support each protocol.
     supported: Supported,
     /// Member ids by instance id.
     static_members: BTreeMap<String, String>,
-    /// Members that were given an id and have to come back with it, and until when (KIP-394).
+    /// Members that were assigned an ID and must rejoin with it, with their deadlines (KIP-394).
     pending_joins: BTreeMap<String, Monotonic>,
     pending_syncs: BTreeSet<String>,
     join_deadline: Option<(Monotonic, JoinWait)>,
     sync_deadline: Option<Monotonic>,
     new_member_added: bool,
-    /// The topics that members subscribe to, when they are consumers whose subscriptions can be read.
+    /// The subscribed topics, if the members are consumers and their subscriptions can be parsed.
     subscribed: Option<BTreeSet<String>>,
 }
 
-/// The things that a step needs besides the group.
+/// The context for an operation on a classic group.
 pub(crate) struct Step<'a> {
     pub(crate) id: GroupId,
     pub(crate) now: Now,
@@ -132,12 +148,12 @@ impl Step<'_> {
 }
 
 impl ClassicGroup {
-    /// A group of members' own, as the first JoinGroup makes it.
+    /// Creates an empty group for a first JoinGroup request.
     pub(crate) fn new(now: Now) -> Self {
         Self { state_timestamp: now.wall.0, ..Self::simple() }
     }
 
-    /// A group that only holds offsets: the clients that commit them share partitions out by other means.
+    /// Creates a simple group, which only holds offsets. Its clients assign partitions by other means.
     pub(crate) fn simple() -> Self {
         Self {
             state: State::Empty,
@@ -159,7 +175,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The group as the log has it.
+    /// Restores a group from its log record.
     pub(crate) fn loaded(value: &GroupMetadataValue<'_>) -> Self {
         let mut group = Self {
             state: if value.members.is_empty() { State::Empty } else { State::Stable },
@@ -191,7 +207,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes a member out; another one becomes leader when it led.
+    /// Removes a member. If it was the leader, another member becomes leader.
     fn take_out(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id);
         member.iter().for_each(|member| self.supported.remove(member));
@@ -228,7 +244,7 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(id)
     }
 
-    /// Whether a member with these protocols could take part.
+    /// Returns whether a member with these protocols is compatible with the group.
     fn supports(&self, protocol_type: &str, protocols: &[(String, Vec<u8>)]) -> bool {
         if self.state == State::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -241,7 +257,7 @@ impl ClassicGroup {
         self.supported.by(protocol) == self.members.len()
     }
 
-    /// The protocol that all members support and most of them prefer; of equals the first by name.
+    /// Selects the protocol that all members support and most prefer. Ties are broken by name.
     fn select_protocol(&self) -> Option<String> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -264,12 +280,12 @@ impl ClassicGroup {
         Some(topics)
     }
 
-    /// The topics that members read, when they are consumers whose subscriptions can be read.
+    /// Returns the subscribed topics, if the members are consumers and their subscriptions can be parsed.
     pub(crate) fn subscribed(&self) -> Option<&BTreeSet<String>> {
         self.subscribed.as_ref()
     }
 
-    /// The owner of each partition, when the members are consumers whose assignments can be read.
+    /// Returns the owner of each partition, if the members are consumers and their assignments can be parsed.
     pub(crate) fn owners(&self) -> Owners {
         let mut owners = Owners::new();
         for (id, member) in self.members.iter().filter(|_| self.is_consumers()) {
@@ -283,7 +299,7 @@ impl ClassicGroup {
         owners
     }
 
-    /// That the member exists and is not fenced by another one of its instance id.
+    /// Checks that the member exists and is not fenced by another member with the same instance ID.
     fn check_member(&self, id: &str, instance: Option<&str>) -> Result<(), Refusal> {
         if let Some(instance) = instance {
             match self.static_members.get(instance) {
@@ -295,7 +311,7 @@ impl ClassicGroup {
         if self.members.contains_key(id) { Ok(()) } else { Err(refuse(ErrorCode::UnknownMemberId)) }
     }
 
-    /// The group as a record.
+    /// Returns the group's metadata record.
     pub(crate) fn record(&self, id: &str) -> Record {
         let members = self.members.iter().map(|(id, member)| MemberMetadata {
             member_id: Cow::Owned(id.clone()),
@@ -322,12 +338,12 @@ impl ClassicGroup {
         Record::Classic(GroupMetadataKey { group: Cow::Owned(id.to_owned()) }, Some(value))
     }
 
-    /// Whether the group can be written down as it is.
+    /// Returns whether the group's record is within the size limit.
     fn fits_record(&self, id: &str) -> bool {
         self.record(id).encoded_len() <= RECORD_BYTES_MAX
     }
 
-    /// The record that a group begins with: it has no protocol, generation or member yet.
+    /// Returns a new group's initial record, without a protocol, generation or members.
     fn first_record(&self, id: &str) -> Record {
         let value = GroupMetadataValue {
             protocol: None,
@@ -338,63 +354,64 @@ impl ClassicGroup {
         Record::Classic(GroupMetadataKey { group: Cow::Owned(id.to_owned()) }, Some(value))
     }
 
-    /// The record that removes the group.
+    /// Returns the tombstone that deletes the group.
     pub(crate) fn tombstone(id: &str) -> Record {
         Record::Classic(GroupMetadataKey { group: Cow::Owned(id.to_owned()) }, None)
     }
 }
 
-/// The group as other modules see it.
+/// Accessors and checks used by other modules.
 impl ClassicGroup {
-    /// Where it stands.
+    /// Returns the group's state.
     #[must_use]
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// How often it has rebalanced.
+    /// Returns the generation ID, which each rebalance increments.
     #[must_use]
     pub fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// Such as `consumer`; none for a group that only holds offsets.
+    /// Returns the protocol type, such as `consumer`, or `None` for a group that only holds offsets.
     #[must_use]
     pub fn protocol_type(&self) -> Option<&str> {
         self.protocol_type.as_deref()
     }
 
-    /// The assignor that the members agreed on.
+    /// Returns the selected protocol (the assignor).
     #[must_use]
     pub fn protocol(&self) -> Option<&str> {
         self.protocol.as_deref()
     }
 
-    /// Its members by id.
+    /// Returns the members by ID.
     #[must_use]
     pub fn members(&self) -> &BTreeMap<String, Member> {
         &self.members
     }
 
-    /// Whether it has no members.
+    /// Returns whether the group is in the `Empty` state.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.state == State::Empty
     }
 
-    /// Whether its members are consumers.
+    /// Returns whether the protocol type is `consumer`.
     #[must_use]
     pub fn is_consumers(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
 
-    /// Whether members read `topic`. Consumers whose subscriptions cannot be read count as reading every topic.
+    /// Returns whether the group subscribes to `topic`. Consumers whose subscriptions cannot be parsed count as
+    /// subscribed to every topic.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.subscribed.as_ref().map_or(self.is_consumers(), |topics| topics.contains(topic))
     }
 
-    /// Since when an offset may expire: `None` when it may not, else the time that its age is counted from (KIP-211).
+    /// Returns the time from which an offset's retention is measured, or `None` if it cannot expire (KIP-211).
     #[must_use]
     pub fn offset_age_from(&self, commit_timestamp: i64) -> Option<i64> {
         if self.protocol_type.is_none() {
@@ -408,10 +425,11 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether an offset commit of this member and generation counts; it keeps the member's session alive.
+    /// Validates an offset commit from this member and generation, and renews the member's session.
     ///
     /// # Errors
-    /// UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS as Kafka gives them.
+    ///
+    /// Returns UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION or REBALANCE_IN_PROGRESS, as Kafka does.
     pub(crate) fn check_commit(
         &mut self,
         step: &mut Step<'_>,
@@ -437,10 +455,11 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether a member commits that is one, in the generation that it is.
+    /// Checks that the committer is a member of the current generation.
     ///
     /// # Errors
-    /// UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION.
+    ///
+    /// Returns UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID or ILLEGAL_GENERATION.
     pub(crate) fn check_committer(
         &self,
         member_id: &str,
@@ -454,12 +473,12 @@ impl ClassicGroup {
         if generation == self.generation { Ok(()) } else { Err(refuse(ErrorCode::IllegalGeneration)) }
     }
 
-    /// Whether the group may be deleted.
+    /// Checks that the group can be deleted.
     pub(crate) fn check_delete(&self) -> Result<(), Refusal> {
         if self.is_empty() { Ok(()) } else { Err(refuse(ErrorCode::NonEmptyGroup)) }
     }
 
-    /// Whether offsets of topics that nobody reads may be deleted.
+    /// Checks that offsets of unsubscribed topics can be deleted.
     pub(crate) fn check_delete_offsets(&self) -> Result<(), Refusal> {
         if self.is_empty() || self.is_consumers() { Ok(()) } else { Err(refuse(ErrorCode::NonEmptyGroup)) }
     }

@@ -1,14 +1,22 @@
-//! A consumer group of KIP-848: the coordinator assigns, members reconcile towards their targets by heartbeats alone.
+//! The consumer group protocol (KIP-848): the coordinator computes the assignment, and members reconcile toward their
+//! targets using only heartbeats.
 //!
-//! Three epochs: the group's counts changes of members, subscriptions and topics; the target's says for which group
-//! epoch it was computed; a member's says which target it has reached. A partition belongs to one member at a time: it
-//! is given on when its owner no longer reports it.
+//! There are three epochs. The group epoch is incremented when members, subscriptions or topics change. The target
+//! epoch is the group epoch for which the target assignment was computed. A member's epoch is the target epoch that it
+//! has reached. A partition has one owner at a time, and is reassigned only when its owner stops reporting it.
 //!
-//! [`ConsumerGroup`] is exactly what its records say. Sessions are beside it, in [`Sessions`], and begin anew when a
-//! shard loads.
+//! The group's state is derived from these epochs. It becomes:
 //!
-//! Of a heartbeat everything that can be refused is refused first ([`admit`]); after that each record is folded in as
-//! it is made, so that what follows sees what came before.
+//! - `Assigning` when the group epoch is bumped past the target epoch.
+//! - `Reconciling` when the target assignment is computed and some member has not reached it.
+//! - `Stable` when all members have reached the target.
+//! - `Empty` when the last member is removed.
+//!
+//! [`ConsumerGroup`] holds exactly the state in its records. Session timers are kept separately in [`Sessions`] and
+//! restart when a shard loads.
+//!
+//! A heartbeat is fully validated before anything changes ([`admit`]). After that, each record is applied as it is
+//! created, so later steps see earlier changes.
 
 mod admit;
 pub(crate) mod classic;
@@ -46,35 +54,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Uuid;
 
-/// The epoch of a member that leaves.
+/// The member epoch that signals leaving the group.
 pub(crate) const LEAVE: i32 = -1;
-/// The epoch of a static member that leaves for a while.
+/// The member epoch that signals a static member leaving temporarily.
 pub(crate) const LEAVE_STATIC: i32 = -2;
 
 /// A group of the consumer protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerGroup {
     epoch: i32,
-    /// Of the subscribed topics when `epoch` began (KIP-1101).
+    /// Hash of the subscribed topics' metadata at the start of `epoch` (KIP-1101).
     metadata_hash: i64,
     target_epoch: i32,
-    /// When the target was computed, ms; 0 when that does not matter.
+    /// When the target was computed, in ms since the Unix epoch, or 0 if irrelevant.
     target_timestamp: i64,
     members: BTreeMap<String, Member>,
     targets: BTreeMap<String, TopicPartitions>,
     regexes: BTreeMap<String, ResolvedRegex>,
-    /// The log still has what Kafka before 4.1 kept of the topics.
+    /// Whether the log still has the partition metadata record written by Kafka before 4.1.
     has_partition_metadata: bool,
     /// Member ids by instance id.
     static_members: BTreeMap<String, String>,
-    /// The epoch of the owner of each partition that has one.
+    /// The owner's member epoch for each owned partition.
     owners: BTreeMap<(Uuid, i32), i32>,
-    /// Expressions and how many members subscribe to each.
+    /// The number of members subscribed to each regular expression.
     regex_subscribers: BTreeMap<String, usize>,
 }
 
 impl Default for ConsumerGroup {
-    /// A group that no record tells of yet. As in Kafka it begins with epoch 1 and an empty target for it.
+    /// Creates a group without records. As in Kafka, it starts at epoch 1 with an empty target for that epoch.
     fn default() -> Self {
         Self {
             epoch: 1,
@@ -92,16 +100,16 @@ impl Default for ConsumerGroup {
     }
 }
 
-/// Where a group stands.
+/// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// No members.
     Empty,
-    /// The target is older than the group.
+    /// The target epoch is behind the group epoch.
     Assigning,
-    /// Members are on their way to the target.
+    /// Some members have not reached the target assignment.
     Reconciling,
-    /// All members have what they shall have.
+    /// All members have reached the target assignment.
     Stable,
 }
 
@@ -109,7 +117,7 @@ impl State {
     /// All states.
     pub const ALL: [State; 4] = [State::Empty, State::Assigning, State::Reconciling, State::Stable];
 
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the state.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -122,31 +130,31 @@ impl State {
 }
 
 impl ConsumerGroup {
-    /// Its epoch.
+    /// Returns the group epoch.
     #[must_use]
     pub fn epoch(&self) -> i32 {
         self.epoch
     }
 
-    /// The epoch of its target assignment.
+    /// Returns the epoch of the target assignment.
     #[must_use]
     pub fn target_epoch(&self) -> i32 {
         self.target_epoch
     }
 
-    /// Its members by id.
+    /// Returns the members by ID.
     #[must_use]
     pub fn members(&self) -> &BTreeMap<String, Member> {
         &self.members
     }
 
-    /// The partitions that a member shall have.
+    /// Returns a member's target assignment.
     #[must_use]
     pub fn target(&self, member: &str) -> Option<&TopicPartitions> {
         self.targets.get(member)
     }
 
-    /// Where it stands.
+    /// Returns the group's state.
     #[must_use]
     pub fn state(&self) -> State {
         if self.members.is_empty() {
@@ -160,33 +168,33 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether it has no members.
+    /// Returns whether the group has no members.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Whether members read `topic`.
+    /// Returns whether any member subscribes to `topic`.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.values().any(|member| member.topics.contains(topic))
             || self.regexes.values().any(|resolved| resolved.topics.contains(topic))
     }
 
-    /// The topics that members read by name or by expression.
+    /// Returns the topics that members subscribe to by name or by regular expression.
     pub(crate) fn subscribed_topics(&self) -> BTreeSet<&str> {
         let by_name = self.members.values().flat_map(|member| &member.topics);
         by_name.chain(self.regexes.values().flat_map(|resolved| &resolved.topics)).map(String::as_str).collect()
     }
 
-    /// The topics that a member reads by name or by expression.
+    /// Returns the topics that a member subscribes to by name or by regular expression.
     fn topics_of<'a>(&'a self, member: &'a Member) -> impl Iterator<Item = &'a str> {
         let resolved = member.regex().and_then(|regex| self.regexes.get(regex));
         let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
         member.topics.iter().chain(by_regex).map(String::as_str)
     }
 
-    /// Those of them that exist.
+    /// Returns the IDs of the member's subscribed topics that exist.
     fn topic_ids_of(&self, member: &Member, image: &MetadataImage) -> BTreeSet<Uuid> {
         self.topics_of(member).filter_map(|name| Some(image.topics().by_name(name)?.id())).collect()
     }
@@ -196,12 +204,12 @@ impl ConsumerGroup {
         self.members.get_key_value(id).map(|(id, member)| (id.as_str(), member))
     }
 
-    /// The epoch of a partition's owner, -1 when it has none.
+    /// Returns the epoch of a partition's owner, or -1 if it has none.
     fn owner_epoch(&self, topic: Uuid, partition: i32) -> i32 {
         self.owners.get(&(topic, partition)).copied().unwrap_or(-1)
     }
 
-    /// The assignor that most members ask for; of equals the first by name. None when nobody asks for one.
+    /// Returns the assignor that most members request, or `None` if no member requests one. Ties are broken by name.
     pub(crate) fn preferred_assignor(&self) -> Option<&str> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         let names = self.members.values().filter_map(|member| member.assignor.as_deref());
@@ -214,7 +222,7 @@ impl ConsumerGroup {
         self.regex_subscribers.get(regex).copied().unwrap_or(0)
     }
 
-    /// The owner of each partition, for the journal.
+    /// Returns the owner of each partition, for the rebalance history.
     pub(crate) fn owned(&self, image: &MetadataImage) -> Owners {
         let mut owners = Owners::new();
         for (id, member) in &self.members {
@@ -228,7 +236,7 @@ impl ConsumerGroup {
         owners
     }
 
-    /// The records that remove the group, in Kafka's order.
+    /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
         let mut all: Vec<Record> = members.clone().map(|member| records::no_current(id, member)).collect();
@@ -242,7 +250,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Folding records in.
+/// Mutators used when applying records.
 impl ConsumerGroup {
     pub(crate) fn set_epoch(&mut self, epoch: i32, metadata_hash: i64) {
         (self.epoch, self.metadata_hash) = (epoch, metadata_hash);
@@ -270,7 +278,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Changes a member, or makes it.
+    /// Updates a member, creating it if necessary.
     pub(crate) fn update_member(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
         let mut member = self.take_out(id).unwrap_or_default();
         change(&mut member);
@@ -309,8 +317,7 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    /// Partitions of a member have no owner any more. One that another member has got meanwhile keeps its new owner's
-    /// epoch.
+    /// Releases a member's partitions. A partition that another member has since acquired keeps its new owner's epoch.
     fn disown(&mut self, member: &Member) {
         for place in member.all_partitions() {
             if self.owners.get(&place) == Some(&member.epoch) {

@@ -1,44 +1,45 @@
-//! A shard's groups in numbers, for an operator: how many there are, and what has been done since the last look.
+//! Statistics for a shard's metrics: group and offset counts, and activity since the last poll.
 
 use crate::groups::{Group, Groups, classic, consumer, share, streams};
 use std::collections::BTreeMap;
 
-/// Counts decisions as Kafka's group-coordinator-metrics do. It is beside the state: loading a log counts nothing.
+/// Event counters, as in Kafka's `group-coordinator-metrics`. They are not part of the replayed state, so loading a log
+/// does not change them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Activity {
-    /// Generations of classic groups whose leader has assigned.
+    /// Completed classic group rebalances (generations that the leader has assigned).
     pub classic_rebalances: u64,
-    /// Epochs that consumer groups have begun.
+    /// Consumer group epoch bumps.
     pub consumer_rebalances: u64,
-    /// Epochs that streams groups have begun.
+    /// Streams group epoch bumps.
     pub streams_rebalances: u64,
-    /// Epochs that share groups have begun.
+    /// Share group epoch bumps.
     pub share_rebalances: u64,
     /// Offsets that were committed.
     pub offset_commits: u64,
-    /// Offsets that have outlived their retention.
+    /// Offsets that expired.
     pub offset_expirations: u64,
     /// Offsets that were deleted by OffsetDelete, or with their group.
     pub offset_deletions: u64,
 }
 
-/// How many groups and offsets there are.
+/// The number of groups and committed offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Census {
-    /// Classic groups by the name of their state; every state is there.
+    /// Classic groups by state name, with an entry for every state.
     pub classic: BTreeMap<&'static str, u64>,
-    /// Consumer groups by the name of their state; every state is there.
+    /// Consumer groups by state name, with an entry for every state.
     pub consumer: BTreeMap<&'static str, u64>,
-    /// Streams groups by the name of their state; every state is there.
+    /// Streams groups by state name, with an entry for every state.
     pub streams: BTreeMap<&'static str, u64>,
-    /// Share groups by the name of their state; every state is there.
+    /// Share groups by state name, with an entry for every state.
     pub share: BTreeMap<&'static str, u64>,
     /// Committed offsets.
     pub offsets: u64,
 }
 
 impl Default for Census {
-    /// Nothing in any state.
+    /// Returns a count of zero for every state.
     fn default() -> Self {
         Self {
             classic: classic::State::ALL.iter().map(|state| (state.name(), 0)).collect(),
@@ -51,12 +52,12 @@ impl Default for Census {
 }
 
 impl Groups {
-    /// The activity since this was called last.
+    /// Returns and resets the activity counters.
     pub fn take_activity(&mut self) -> Activity {
         std::mem::take(&mut self.activity)
     }
 
-    /// Adds what is there. Looks at every group.
+    /// Adds this shard's groups and offsets to `census`. Scans every group.
     pub fn count(&self, census: &mut Census) {
         for group in self.groups.values() {
             let in_state = match group {

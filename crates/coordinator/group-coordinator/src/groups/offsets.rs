@@ -1,7 +1,7 @@
-//! Committed offsets: group, topic and partition to the place that the group has reached.
+//! Committed offsets by group, topic and partition.
 //!
-//! Offsets of open transactions are beside it until the transaction ends; of two commits of a partition the one later
-//! in the log holds.
+//! Offsets in open transactions are kept separately until the transaction ends. Of two commits for a partition, the
+//! later one in the log wins.
 
 mod commit;
 
@@ -17,23 +17,23 @@ use types::{ProducerId, Uuid};
 /// An offset that a group has committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// The next record to read.
+    /// The offset of the next record to consume.
     pub offset: i64,
-    /// Leader epoch of the last record read, -1 when the client did not tell (KIP-320).
+    /// Leader epoch of the last consumed record, or -1 if the client did not send it (KIP-320).
     pub leader_epoch: i32,
-    /// The client's own words.
+    /// Client-supplied metadata.
     pub metadata: Box<str>,
-    /// When it was committed, ms.
+    /// Commit time in ms since the Unix epoch.
     pub commit_timestamp: i64,
-    /// When it expires, ms; -1 for the group's retention (before KIP-211).
+    /// Expiry time in ms since the Unix epoch (used before KIP-211), or -1 to use the group's retention.
     pub expire_timestamp: i64,
-    /// The topic's id; zero when the commit did not tell.
+    /// The topic ID, or zero if the commit did not include it.
     pub topic_id: Uuid,
-    /// Place among the commits of this shard.
+    /// Sequence number among this shard's commits.
     order: u64,
 }
 
-/// Topic to partition to offset.
+/// Committed offsets by topic and partition.
 pub type TopicOffsets = BTreeMap<Box<str>, BTreeMap<i32, Committed>>;
 
 /// Group, topic and partition.
@@ -43,13 +43,13 @@ type Place = (Box<str>, Box<str>, i32);
 #[derive(Debug, Default)]
 pub struct Offsets {
     by_group: BTreeMap<Box<str>, TopicOffsets>,
-    /// Of open transactions.
+    /// Offsets of open transactions, by producer.
     pending: BTreeMap<ProducerId, BTreeMap<Place, Committed>>,
     applied: u64,
 }
 
 impl PartialEq for Offsets {
-    /// Places among the commits tell nothing of the state.
+    /// Ignores commit sequence numbers, which are not part of the state.
     fn eq(&self, other: &Self) -> bool {
         let plain = |offsets: &Self| {
             let mut by_group = offsets.by_group.clone();
@@ -85,7 +85,7 @@ impl Offsets {
     }
 
     fn put(&mut self, group: &str, topic: &str, partition: i32, committed: Committed) {
-        // Keys are made once: a group commits the same partitions again and again.
+        // Allocate keys only once, because a group commits the same partitions repeatedly.
         if let Some(known) = self.by_group.get_mut(group) {
             match known.get_mut(topic) {
                 Some(partitions) => drop(partitions.insert(partition, committed)),
@@ -127,24 +127,24 @@ impl Offsets {
         }
     }
 
-    /// An offset.
+    /// Returns a group's committed offset for a partition.
     #[must_use]
     pub fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&Committed> {
         self.by_group.get(group)?.get(topic)?.get(&partition)
     }
 
-    /// How many there are.
+    /// Returns the number of committed offsets.
     pub(crate) fn count(&self) -> u64 {
         self.by_group.values().flat_map(BTreeMap::values).map(|partitions| partitions.len() as u64).sum()
     }
 
-    /// All offsets of a group.
+    /// Returns all committed offsets of a group.
     #[must_use]
     pub fn of_group(&self, group: &str) -> Option<&TopicOffsets> {
         self.by_group.get(group)
     }
 
-    /// Whether an open transaction has committed an offset of this partition (KIP-447).
+    /// Returns whether an open transaction has a pending offset for this partition (KIP-447).
     #[must_use]
     pub fn is_unstable(&self, group: &str, topic: &str, partition: i32) -> bool {
         self.pending
@@ -156,7 +156,7 @@ impl Offsets {
         self.pending.values().any(|pending| pending.keys().any(|(g, ..)| **g == *group))
     }
 
-    /// The partitions that a group has committed offsets of, open transactions included.
+    /// Returns the partitions for which a group has offsets, including those in open transactions.
     pub(crate) fn places_of_group(&self, group: &str) -> BTreeSet<(&str, i32)> {
         let mut places: BTreeSet<(&str, i32)> = BTreeSet::new();
         for (topic, partitions) in self.by_group.get(group).into_iter().flatten() {
@@ -167,13 +167,13 @@ impl Offsets {
         places
     }
 
-    /// Tombstones of everything that a group has committed, open transactions included.
+    /// Returns tombstones for all offsets of a group, including those in open transactions.
     pub(crate) fn tombstones_of_group(&self, group: &str) -> Vec<Record> {
         self.places_of_group(group).into_iter().map(|(topic, partition)| tombstone(group, topic, partition)).collect()
     }
 
-    /// Tombstones of all offsets of a deleted topic. Those that tell another topic's id stay: they are of a topic of
-    /// the same name.
+    /// Returns tombstones for all offsets of a deleted topic. Offsets with a different topic ID are kept, because they
+    /// belong to another topic with the same name.
     pub(crate) fn tombstones_of_topic(&self, id: Uuid, topic: &str) -> impl Iterator<Item = Record> {
         let mut records = Vec::new();
         let is_its = |committed: &Committed| committed.topic_id == Uuid::ZERO || committed.topic_id == id;
@@ -190,7 +190,7 @@ impl Offsets {
     }
 }
 
-/// The record that removes an offset.
+/// Returns the tombstone that deletes an offset.
 pub(crate) fn tombstone(group: &str, topic: &str, partition: i32) -> Record {
     let key = OffsetCommitKey { group: Cow::Owned(group.to_owned()), topic: Cow::Owned(topic.to_owned()), partition };
     Record::Offset(key, None)

@@ -1,11 +1,15 @@
-//! A share group (KIP-932): its members read the same partitions together, and the coordinator says which of them each
-//! member fetches from. Records are given out by the partitions' leaders.
+//! Share groups (KIP-932). Members consume the same partitions cooperatively. The coordinator assigns the partitions
+//! that each member fetches from, and the partition leaders hand out the records.
 //!
-//! No partition has to be given up before another member gets it, so a member reaches its target with one heartbeat. A
-//! partition is in no target before the share coordinator has a state for it: until then a new group reads nothing.
+//! A partition does not need to be revoked before another member gets it, so a member reaches its target in one
+//! heartbeat. A partition is not assigned until the share coordinator has initialized its state, so a new group
+//! initially consumes nothing.
 //!
-//! [`ShareGroup`] is exactly what its records say. Sessions are beside it, in [`Live`], and begin anew when a shard
-//! loads.
+//! The group moves from `Empty` to `Stable` when the first member joins, and back when the last member leaves or times
+//! out.
+//!
+//! [`ShareGroup`] holds exactly the state in its records. Session timers are kept separately in [`Live`] and restart
+//! when a shard loads.
 
 mod assignor;
 mod configs;
@@ -36,30 +40,30 @@ use crate::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, Refusal};
 
-/// The epoch of a member that leaves.
+/// The member epoch that signals leaving the group.
 const LEAVE: i32 = -1;
-/// The type of share groups, and of their protocol.
+/// The group type and protocol type of share groups.
 pub(crate) const TYPE: &str = "share";
-/// The one assignor.
+/// The name of the only assignor.
 const ASSIGNOR: &str = "simple";
 
 /// A group of the share protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShareGroup {
     epoch: i32,
-    /// Of the subscribed topics when `epoch` began.
+    /// Hash of the subscribed topics' metadata at the start of `epoch`.
     metadata_hash: i64,
     target_epoch: i32,
-    /// When the target was computed, ms; 0 when that does not matter.
+    /// When the target was computed, in ms since the Unix epoch, or 0 if irrelevant.
     target_timestamp: i64,
     members: BTreeMap<String, Member>,
     targets: BTreeMap<String, TopicPartitions>,
-    /// The partitions that the share coordinator has a state for; none when nothing was written of them.
+    /// The partitions that have state in the share coordinator, or `None` if no such record was written.
     states: Option<States>,
 }
 
 impl Default for ShareGroup {
-    /// A group that no record tells of yet. As in Kafka it begins with epoch 1 and an empty target for it.
+    /// Creates a group without records. As in Kafka, it starts at epoch 1 with an empty target for that epoch.
     fn default() -> Self {
         Self {
             epoch: 1,
@@ -73,12 +77,12 @@ impl Default for ShareGroup {
     }
 }
 
-/// Where a group stands.
+/// The state of a share group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// No members.
     Empty,
-    /// There are members.
+    /// The group has members.
     Stable,
 }
 
@@ -86,7 +90,7 @@ impl State {
     /// All states.
     pub const ALL: [State; 2] = [State::Empty, State::Stable];
 
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the state.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -97,37 +101,37 @@ impl State {
 }
 
 impl ShareGroup {
-    /// Its epoch.
+    /// Returns the group epoch.
     #[must_use]
     pub fn epoch(&self) -> i32 {
         self.epoch
     }
 
-    /// Its members by id.
+    /// Returns the members by ID.
     #[must_use]
     pub fn members(&self) -> &BTreeMap<String, Member> {
         &self.members
     }
 
-    /// Where it stands.
+    /// Returns the group's state.
     #[must_use]
     pub fn state(&self) -> State {
         if self.is_empty() { State::Empty } else { State::Stable }
     }
 
-    /// Whether it has no members.
+    /// Returns whether the group has no members.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Whether members read `topic`.
+    /// Returns whether any member subscribes to `topic`.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         self.members.values().any(|member| member.topics.contains(topic))
     }
 
-    /// The topics that members read, or that the share coordinator has a state for.
+    /// Returns the topics that are subscribed to or have state in the share coordinator.
     pub(crate) fn topics(&self) -> BTreeSet<&str> {
         let with_states =
             self.states.iter().flat_map(|states| states.initialized.values()).map(|(name, _)| name.as_str());
@@ -138,7 +142,7 @@ impl ShareGroup {
         self.members.values().flat_map(|member| &member.topics).map(String::as_str).collect()
     }
 
-    /// The records that remove the group, in Kafka's order.
+    /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
         let mut all: Vec<Record> = members.clone().map(|member| records::no_current(id, member)).collect();
@@ -151,7 +155,7 @@ impl ShareGroup {
     }
 }
 
-/// The refusal of a request for a share group that is none.
+/// Returns the error for a group that does not exist or is not a share group.
 fn not_found(found: Option<&Group>, id: &str) -> Refusal {
     let why = match found {
         Some(_) => format!("Group {id} is not a share group."),
@@ -160,7 +164,7 @@ fn not_found(found: Option<&Group>, id: &str) -> Refusal {
     Refusal::new(ErrorCode::GroupIdNotFound, why)
 }
 
-/// The refusal of a commit or a look at committed offsets, which a share group does not have.
+/// Returns the error for an offset commit or fetch on a share group, which has no committed offsets.
 pub(crate) fn no_offsets(id: &str) -> Refusal {
     Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {id} is not a consumer group."))
 }

@@ -1,4 +1,4 @@
-//! A step of a group whose state is kept as records: what it needs besides the group, whatever kind the group is of.
+//! The operation context shared by consumer, streams and share groups, whose state is built from records.
 
 use crate::Activity;
 use crate::group_id::GroupId;
@@ -10,22 +10,22 @@ use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
 use types::Monotonic;
 
-/// A group that is a fold over its records.
+/// A group whose state is built by replaying its records.
 pub(crate) trait KeptGroup: Default {
-    /// Folds in a record of this group that does not remove it.
+    /// Applies one of this group's records, other than the one that deletes the group.
     fn apply(&mut self, record: &Record);
 
-    /// Whether the record removes a group of this kind.
+    /// Returns whether the record deletes a group of this type.
     fn is_removed_by(record: &Record) -> bool;
 
-    /// The group, if it is of this kind.
+    /// Returns the group if it is of this type.
     fn of(group: &mut Group) -> Option<&mut Self>;
 
-    /// As one of all groups, of whose members nothing is known yet but what the records say.
+    /// Wraps the group in a `Group` with empty in-memory member state.
     fn into_group(self) -> Group;
 }
 
-/// The things that a step needs besides the group. `C` is what is set for groups of its kind.
+/// The context for an operation on a group. `C` is the configuration for that group type.
 pub(crate) struct Step<'a, C> {
     pub(crate) id: GroupId,
     pub(crate) now: Now,
@@ -38,7 +38,7 @@ pub(crate) struct Step<'a, C> {
 }
 
 impl<C> Step<'_, C> {
-    /// Changes the group by a record that goes into the log.
+    /// Applies a record to the group and appends it to the log.
     pub(crate) fn record(&mut self, group: &mut impl KeptGroup, record: Record) {
         group.apply(&record);
         self.effects.append_applied(record);
@@ -48,8 +48,8 @@ impl<C> Step<'_, C> {
         self.journal.event(&self.id, self.now, what);
     }
 
-    /// How long ago something was written down. A time that is still to come, since a clock was put back or the node
-    /// before this one was ahead, counts as long ago: else nothing would happen until the clock has caught up.
+    /// Returns the age of `timestamp` in ms. A future timestamp (the clock was set back, or the previous coordinator's
+    /// was ahead) counts as infinitely old. Otherwise the group would stall until the clock caught up.
     pub(crate) fn age_ms(&self, timestamp: i64) -> i64 {
         Some(self.now.wall.0.saturating_sub(timestamp)).filter(|age| *age >= 0).unwrap_or(i64::MAX)
     }

@@ -1,14 +1,23 @@
-//! A streams group (KIP-1071): the members are threads of a Kafka Streams application, and the coordinator knows the
-//! application's topology. It works out the internal topics, and gives tasks instead of partitions.
+//! Streams groups (KIP-1071). The members are threads of a Kafka Streams application, and the coordinator knows the
+//! application's topology. It derives the internal topics and assigns tasks instead of partitions.
 //!
-//! Three epochs, as in a consumer group: the group's counts changes of members, topics and settings; the target's says
-//! for which group epoch it was computed; a member's says which target it has reached.
+//! As in a consumer group, there are three epochs. The group epoch is incremented when members, topics or settings
+//! change. The target epoch is the group epoch for which the target assignment was computed. A member's epoch is the
+//! target epoch that it has reached.
 //!
-//! [`StreamsGroup`] is exactly what its records say. Sessions, what the topology needs of topics, and what members say
-//! of their state are beside it, in [`Live`], and begin anew when a shard loads.
+//! The group's state is derived from its records. It becomes:
 //!
-//! Of a heartbeat everything that can be refused is refused first ([`admit`]); after that each record is folded in as
-//! it is made, so that what follows sees what came before.
+//! - `NotReady` when required topics are missing or have the wrong partition count.
+//! - `Assigning` when the topology is valid and the group epoch is ahead of the target epoch.
+//! - `Reconciling` when the target assignment is computed and some member has not reached it.
+//! - `Stable` when all members have reached the target.
+//! - `Empty` when the last member is removed.
+//!
+//! [`StreamsGroup`] holds exactly the state in its records. Session timers, the topology's topic requirements and
+//! members' reported task offsets are kept separately in [`Live`] and are rebuilt when a shard loads.
+//!
+//! A heartbeat is fully validated before anything changes ([`admit`]). After that, each record is applied as it is
+//! created, so later steps see earlier changes.
 
 mod admit;
 mod answer;
@@ -44,21 +53,21 @@ use protocol::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
 use protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
 use std::collections::BTreeMap;
 
-/// The epoch of a member that leaves.
+/// The member epoch that signals leaving the group.
 const LEAVE: i32 = -1;
-/// The epoch of a static member that leaves for a while.
+/// The member epoch that signals a static member leaving temporarily.
 const LEAVE_STATIC: i32 = -2;
 
-/// The type of streams groups, and of their protocol.
+/// The group type and protocol type of streams groups.
 pub(crate) const TYPE: &str = "streams";
 
 /// A group of the streams protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsGroup {
-    /// Its epoch, and what held when that began.
+    /// The group metadata record: the group epoch, and the metadata hash and configs at its start.
     head: StreamsGroupMetadataValue<'static>,
     target_epoch: i32,
-    /// When the target was computed, ms; 0 when that does not matter.
+    /// When the target was computed, in ms since the Unix epoch, or 0 if irrelevant.
     target_timestamp: i64,
     topology: Option<StreamsGroupTopologyValue<'static>>,
     members: BTreeMap<String, Member>,
@@ -66,7 +75,7 @@ pub struct StreamsGroup {
 }
 
 impl Default for StreamsGroup {
-    /// A group that no record tells of yet. As in Kafka it begins with epoch 1 and an empty target for it.
+    /// Creates a group without records. As in Kafka, it starts at epoch 1 with an empty target for that epoch.
     fn default() -> Self {
         Self {
             head: StreamsGroupMetadataValue { epoch: 1, ..StreamsGroupMetadataValue::default() },
@@ -79,18 +88,18 @@ impl Default for StreamsGroup {
     }
 }
 
-/// Where a group stands.
+/// The state of a streams group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// No members.
     Empty,
     /// Topics are missing, or have the wrong number of partitions.
     NotReady,
-    /// The target is older than the group.
+    /// The target epoch is behind the group epoch.
     Assigning,
-    /// Members are on their way to the target.
+    /// Some members have not reached the target assignment.
     Reconciling,
-    /// All members have what they shall have.
+    /// All members have reached the target assignment.
     Stable,
 }
 
@@ -98,7 +107,7 @@ impl State {
     /// All states.
     pub const ALL: [State; 5] = [State::Empty, State::NotReady, State::Assigning, State::Reconciling, State::Stable];
 
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the state.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -112,31 +121,31 @@ impl State {
 }
 
 impl StreamsGroup {
-    /// Its epoch.
+    /// Returns the group epoch.
     #[must_use]
     pub fn epoch(&self) -> i32 {
         self.head.epoch
     }
 
-    /// The epoch of its target assignment.
+    /// Returns the epoch of the target assignment.
     #[must_use]
     pub fn target_epoch(&self) -> i32 {
         self.target_epoch
     }
 
-    /// Its members by id.
+    /// Returns the members by ID.
     #[must_use]
     pub fn members(&self) -> &BTreeMap<String, Member> {
         &self.members
     }
 
-    /// The tasks that a member shall have.
+    /// Returns a member's target assignment.
     #[must_use]
     pub fn target(&self, member: &str) -> Option<&Tasks> {
         self.targets.get(member)
     }
 
-    /// Where it stands.
+    /// Returns the group's state.
     #[must_use]
     pub fn state(&self) -> State {
         if self.members.is_empty() {
@@ -152,31 +161,31 @@ impl StreamsGroup {
         }
     }
 
-    /// Whether it has no members.
+    /// Returns whether the group has no members.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Whether members read `topic`.
+    /// Returns whether the group has members and its topology consumes `topic`.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty() && self.readers_of(topic).next().is_some()
     }
 
-    /// The topics that the topology reads.
+    /// Returns the topology's input topics.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &str> {
         self.topology.iter().flat_map(|topology| &topology.subtopologies).flat_map(topology::inputs)
     }
 
-    /// The subtopologies that read `topic`.
+    /// Returns the subtopologies that consume `topic`.
     fn readers_of(&self, topic: &str) -> impl Iterator<Item = &str> {
         let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
         let readers = subtopologies.filter(move |of| topology::inputs(of).any(|input| input == topic));
         readers.map(|of| &*of.subtopology_id)
     }
 
-    /// Whether a change of `topic` may change what the topology makes of topics.
+    /// Returns whether a change to `topic` can affect the configured topology.
     pub(crate) fn depends_on(&self, topic: &str) -> bool {
         self.topology.as_ref().is_some_and(|known| topology::required(known).contains(topic))
     }
@@ -186,7 +195,7 @@ impl StreamsGroup {
         members.find(|(_, member)| member.said.instance_id.as_deref() == Some(instance))
     }
 
-    /// The records that remove the group, in Kafka's order.
+    /// Returns the tombstones that delete the group, in Kafka's order.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<Record> {
         let members = self.members.keys();
         let mut all: Vec<Record> = members.clone().map(|member| records::no_current(id, member)).collect();

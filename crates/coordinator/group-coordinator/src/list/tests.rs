@@ -1,11 +1,12 @@
-//! Tests of ListGroups, DescribeGroups and DeleteGroups where their counterparts of Kafka's test scripts do not reach.
+//! Tests of ListGroups, DescribeGroups and DeleteGroups for cases that Kafka's test scripts do not cover.
 
 use crate::testing::{World, first_beat, joining};
 use crate::{Reply, Settings};
 
-/// A request of a few megabytes can name a group a million times; each answer tells of all members, and of the journal.
+/// A request of a few megabytes can list a group a million times, and each description includes all members and the
+/// rebalance history.
 #[test]
-fn a_group_is_described_once_however_often_it_is_named() {
+fn repeated_group_is_described_only_once() {
     let mut world = World::new(Settings::default());
     world.join_new(&joining(""));
     let ids = ["g", "absent", "g", "absent", "g"];

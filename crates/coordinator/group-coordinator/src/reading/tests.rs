@@ -7,7 +7,7 @@ use crate::testing::{World, beats, first_beat};
 use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
 
-/// The topics that a group reads: their names, partitions, and what is committed.
+/// Returns the name, partition count and committed offsets of each of the group's topics.
 fn topics(world: &World) -> Vec<(String, usize, BTreeMap<i32, i64>)> {
     let reading = world.shard.machine().reading("g").expect("the group is there");
     let told = |topic: ReadTopic| (topic.name.to_string(), topic.partitions.len(), topic.committed);
@@ -18,9 +18,9 @@ fn owners(world: &World) -> Vec<(String, i32)> {
     world.shard.machine().owners("g").into_keys().map(|(topic, partition)| (topic.to_string(), partition)).collect()
 }
 
-/// Kafka's own tool leaves partitions without a commit out, and a group that has them all looks as if it had none left.
+/// Kafka's tool omits partitions without a commit, so a group that has consumed none of them appears to have no lag.
 #[test]
-fn a_group_reads_every_partition_of_its_topics() {
+fn lag_covers_partitions_without_committed_offsets() {
     let mut world = World::with_image(Settings::default(), image(&[("t", 3), ("u", 1)]));
     assert!(world.shard.machine().reading("g").is_none());
     let joined = world.beat(&first_beat("m")).expect("it joins");
@@ -34,7 +34,7 @@ fn a_group_reads_every_partition_of_its_topics() {
 }
 
 #[test]
-fn a_streams_application_reads_its_repartition_topics_too() {
+fn streams_group_lag_includes_repartition_topics() {
     let mut world = World::with_image(at_once(), image(&[("text", 2), ("by-word", 2), ("counts", 2)]));
     let joined = world.streams(&streams::tests_support::first_beat("m", "p")).expect("it joins");
     world.streams(&has("m", joined.0.member_epoch, "0:0,1;1:0,1")).expect("it goes on");

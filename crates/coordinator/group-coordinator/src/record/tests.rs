@@ -1,11 +1,11 @@
-//! Records as bytes. That Kafka's own tools can read them is proved with a real log in tests/conformance.
+//! Tests of record encoding. `tests/conformance` verifies with a real log that Kafka's tools can read the records.
 
 use super::{Record, RecordError};
 use protocol::messages as m;
 use std::borrow::Cow;
 
 #[test]
-fn every_kind_comes_back_as_it_was() {
+fn records_round_trip() {
     let offset_key = m::offset_commit_key::OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 3 };
     let offset = m::offset_commit_value::OffsetCommitValue { offset: 42, metadata: "m".into(), ..Default::default() };
     let expiring = m::offset_commit_value::OffsetCommitValue { expire_timestamp: 77, ..offset.clone() };
@@ -27,7 +27,7 @@ fn every_kind_comes_back_as_it_was() {
 }
 
 #[test]
-fn the_first_bytes_are_kind_and_version() {
+fn key_starts_with_type_and_value_with_version() {
     let key =
         m::offset_commit_key::OffsetCommitKey { group: Cow::Borrowed("g"), topic: Cow::Borrowed("t"), partition: 3 };
     let plain = Record::Offset(key.clone(), Some(Default::default()));
@@ -37,7 +37,7 @@ fn the_first_bytes_are_kind_and_version() {
 }
 
 #[test]
-fn other_coordinators_records_are_told_apart_from_damage() {
+fn unknown_record_types_are_distinguished_from_corruption() {
     assert_eq!(Record::decode(&[0, 99, 0, 1, b'g'], None), Err(RecordError::OtherKind(99)));
     assert_eq!(Record::decode(&[0], None), Err(RecordError::NoKind));
     assert!(matches!(

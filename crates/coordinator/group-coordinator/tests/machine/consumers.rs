@@ -1,7 +1,8 @@
-//! The same proof, played by members of the consumer protocol. In every second play members of both protocols are in
-//! one group, which is upgraded and downgraded under them. There is a static member, one that reads by an expression,
-//! commits, topics that grow, and a coordinator that moves in the middle of it. No member reads a partition that
-//! another one has, and all of a group is in its log.
+//! Runs the randomized machine harness with consumer-protocol members. One variant mixes both protocols in one group,
+//! which is upgraded and downgraded while in use. Runs include a static member, a regex subscriber, offset commits,
+//! growing topics and coordinator moves.
+//!
+//! Checks that no two members consume the same partition and that the log holds the group's full state.
 
 use coordinator_core::testing::{Script, play};
 use coordinator_core::{Effects, Now, Ticket};
@@ -16,21 +17,21 @@ use types::{NodeId, Offset, Refusal, SeededRng, Uuid};
 
 type Partitions = BTreeSet<(Uuid, i32)>;
 
-/// A consumer that does what it is told, in its own time.
+/// A well-behaved consumer that applies its assignments with a delay.
 #[derive(Clone, Debug, Default)]
 struct Client {
     id: String,
     epoch: i32,
-    /// The partitions that it reads now, and those that it was told to read.
+    /// The partitions that the client is consuming, and those that it was assigned.
     has: Partitions,
     told: Partitions,
-    /// Its request that is on the way: a client has one at a time.
+    /// The client's in-flight request. A client has one at a time.
     waits: Option<Ticket>,
-    /// It speaks the classic protocol.
+    /// Whether the client uses the classic protocol.
     is_classic: bool,
-    /// Its next request, when it is a classic member.
+    /// The next request, if the client is a classic member.
     next: Next,
-    /// The members that it leads, when it does.
+    /// The group's members, if this client is the leader.
     leads: Vec<String>,
 }
 
@@ -51,9 +52,9 @@ struct Consumers {
     image: MetadataImage,
     born: u32,
     machines: u64,
-    /// Members of the classic protocol play along.
+    /// Whether classic-protocol members take part.
     is_mixed: bool,
-    /// Whether the group was classic when it was last seen with members, and how often that changed.
+    /// Whether the group was classic when it last had members, and how often its type changed.
     was_classic: Option<bool>,
     migrations: u32,
 }
@@ -62,11 +63,11 @@ const CLIENTS: usize = 5;
 /// Error codes.
 const REBALANCE_IN_PROGRESS: i16 = 27;
 const MEMBER_ID_REQUIRED: i16 = 79;
-/// The one that is a static member, and the one that subscribes by an expression.
+/// Indexes of the static member and of the regex subscriber.
 const FIXED: usize = 0;
 const BY_REGEX: usize = 1;
 
-/// A subscription of a classic member.
+/// Encodes a classic member's subscription to `t`.
 fn reads_t() -> Vec<u8> {
     let subscription = m::consumer_protocol_subscription::ConsumerProtocolSubscription {
         topics: vec!["t".into()],
@@ -94,7 +95,7 @@ fn topic(image: &mut MetadataImage, partitions: i32) {
 }
 
 impl Consumers {
-    /// The heartbeat of a client; with all fields when it joins, and now and then.
+    /// Builds a client's heartbeat. All fields are set when it joins, and occasionally afterward.
     fn says(
         &mut self,
         rng: &mut SeededRng,
@@ -108,8 +109,8 @@ impl Consumers {
         let client = &mut self.clients[at];
         let is_full = client.epoch == 0 || rng.below(3) == 0;
         if is_full {
-            // A client that has reported a partition as not its own does not take it any more, unless it is told again:
-            // the coordinator may give it to another member.
+            // Once a client has reported a partition as not owned, it does not take it unless it is assigned again: the
+            // coordinator may give it to another member.
             client.told.retain(|place| client.has.contains(place));
         }
         let partitions: Vec<i32> = client.has.iter().map(|(_, partition)| *partition).collect();
@@ -131,7 +132,7 @@ impl Consumers {
         }
     }
 
-    /// The next request of a member of the classic protocol.
+    /// Sends a classic member's next request.
     fn speak_classic(&mut self, at: usize, groups: &mut Groups, cx: RequestContext<'_>, effects: &mut Effects<Groups>) {
         let client = &mut self.clients[at];
         let member_id = || Cow::Owned(client.id.clone());
@@ -152,7 +153,7 @@ impl Consumers {
                     protocols: vec![protocol],
                     ..Default::default()
                 };
-                // It gives everything up before it joins.
+                // The client revokes all partitions before it joins.
                 client.has.clear();
                 groups.join(cx, &request, effects);
             }
@@ -197,7 +198,7 @@ impl Consumers {
         }
     }
 
-    /// A classic member's reaction to an answer.
+    /// Handles a response to a classic member.
     fn hear_classic(&mut self, at: usize, reply: Reply) {
         let client = &mut self.clients[at];
         let lost = Client { is_classic: true, ..Client::default() };
@@ -254,7 +255,7 @@ impl Consumers {
         }
     }
 
-    /// Gives up what it was not told to keep, and only then takes what is new.
+    /// Applies the client's last assignment: it revokes partitions first and only then takes new ones.
     fn obey(&mut self, at: usize, groups: &Groups) {
         let client = &mut self.clients[at];
         if client.has.is_subset(&client.told) {
@@ -276,7 +277,7 @@ impl Consumers {
     }
 
     fn check_owners(&self, groups: &Groups) {
-        // A client that is no longer a member does not know it before it asks.
+        // A removed client does not learn of its removal until its next request.
         let is_member = |id: &String| match groups.group("g") {
             Some(Group::Consumer(group, _)) => group.members().contains_key(id),
             Some(Group::Classic(group)) => group.members().contains_key(id),
@@ -303,7 +304,7 @@ impl Script for Consumers {
         let mut settings = Settings::default();
         settings.consumer.assignment_interval.default_ms = 100;
         settings.classic_initial_rebalance_delay_ms = 100;
-        // Ids that a coordinator gives do not come again after it has moved.
+        // Use a new seed, so that generated member IDs do not repeat after a coordinator move.
         self.machines += 1;
         Groups::new(Arc::new(settings), self.image.clone(), SeededRng::new(self.machines))
     }
@@ -320,7 +321,7 @@ impl Script for Consumers {
         let at = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
         let cx = RequestContext { now, ticket, version: 9, client_id: "c", client_host: "/::1" };
         if self.clients[at].waits.is_some() || rng.below(40) == 0 {
-            // Somebody from outside.
+            // An admin request or metadata change.
             match rng.below(4) {
                 0 => groups.delete(cx, &["g"], effects),
                 1 => groups.describe_consumers(cx, &["g"], true, effects),
@@ -340,7 +341,7 @@ impl Script for Consumers {
         }
         if self.clients[at].is_classic {
             if self.clients[at].next == Next::Heartbeat && rng.below(15) == 0 {
-                // It reads nothing any more.
+                // The client stops consuming.
                 let leaving = m::leave_group_request::MemberIdentity {
                     member_id: std::mem::take(&mut self.clients[at]).id.into(),
                     ..Default::default()
@@ -367,7 +368,7 @@ impl Script for Consumers {
         let mut says = self.says(rng, at);
         if self.clients[at].epoch > 0 && rng.below(15) == 0 {
             says.member_epoch = if at == FIXED && rng.below(2) == 0 { -2 } else { -1 };
-            // It reads nothing any more, and comes back as another one.
+            // The client stops consuming and later rejoins as a new member.
             self.clients[at] = Client::default();
             self.asked.remove(&ticket);
         } else {
@@ -395,8 +396,8 @@ impl Script for Consumers {
                 }
             }
             Ok(_) => {}
-            // Fenced, unknown, or the group is gone: it gives everything up and begins anew. A refused commit changes
-            // nothing.
+            // If the member is fenced or unknown, or the group is gone, the client revokes everything and starts over.
+            // A rejected commit changes nothing.
             Err(refusal) if refusal.code == types::ErrorCode::StaleMemberEpoch => {}
             Err(_) => *client = Client::default(),
         }
@@ -431,7 +432,7 @@ impl Script for Consumers {
                     let members: Vec<_> = members.map(|(id, member)| (id.clone(), member.assignment.clone())).collect();
                     (group.state().name(), group.generation(), members)
                 };
-                // Between two generations the log has the last one.
+                // During a rebalance, the log still holds the previous generation.
                 let is_settled = matches!(live.state(), classic::State::Stable | classic::State::Empty);
                 let is_same = !is_settled || shown(live) == shown(folded);
                 is_same.then_some(()).ok_or_else(|| format!("{:?}, in the log {:?}", shown(live), shown(folded)))
@@ -442,14 +443,14 @@ impl Script for Consumers {
 }
 
 #[test]
-fn consumer_groups_keep_the_rules_of_a_machine() {
+fn consumer_groups_satisfy_machine_invariants() {
     for seed in 0..150 {
         play(&mut Consumers::default(), seed, 600);
     }
 }
 
 #[test]
-fn groups_of_both_protocols_keep_the_rules_of_a_machine() {
+fn mixed_protocol_groups_satisfy_machine_invariants() {
     let mut migrations = 0;
     for seed in 0..150 {
         let mut consumers = Consumers { is_mixed: true, ..Consumers::default() };

@@ -1,5 +1,4 @@
-//! The proof that every machine has to pass, played by members that join, sync, heartbeat, commit, leave and fall
-//! silent.
+//! Runs the randomized machine harness with classic members that join, sync, heartbeat, commit, leave and time out.
 
 mod consumers;
 mod streams;
@@ -27,12 +26,12 @@ struct Client {
 #[derive(Default)]
 struct Clients {
     clients: Vec<Client>,
-    /// The client of a request and the id that it had then.
+    /// The client that sent each request, and its member ID at the time.
     asked: BTreeMap<Ticket, (usize, String)>,
 }
 
 const CLIENTS: usize = 6;
-/// The one that is a static member.
+/// Index of the static member.
 const FIXED: usize = 5;
 
 fn group_of(client: usize) -> &'static str {
@@ -167,7 +166,7 @@ impl Script for Clients {
             },
             Ok(Reply::Sync(synced)) => {
                 one.must_sync = false;
-                // A static member that came back under a new id has what its old one was given.
+                // A static member that rejoined with a new ID has the assignment of its old ID.
                 let is_its = synced.assignment.is_empty() || &*synced.assignment == id.as_bytes() || client == FIXED;
                 assert!(is_its, "a member got another one's assignment");
             }
@@ -191,7 +190,7 @@ impl Script for Clients {
             let (Some(Group::Classic(live)), Some(Group::Classic(folded))) = (live.group(id), folded.group(id)) else {
                 return Err(format!("{id} is not in the log"));
             };
-            // Between two generations the log has the last one.
+            // During a rebalance, the log still holds the previous generation.
             if !matches!(live.state(), State::Stable | State::Empty) {
                 continue;
             }
@@ -213,7 +212,7 @@ impl Script for Clients {
 }
 
 #[test]
-fn groups_keep_the_rules_of_a_machine() {
+fn classic_groups_satisfy_machine_invariants() {
     for seed in 0..200 {
         play(&mut Clients::default(), seed, 600);
     }

@@ -1,6 +1,8 @@
-//! The same proof, played by threads of streams applications: two processes with two threads each and one with one,
-//! with standbys, a static member, topics that grow, and a coordinator that moves in the middle of it. No two members
-//! process a task, no process has a task twice, and all of a group is in its log.
+//! Runs the randomized machine harness with Kafka Streams threads: two processes with two threads each and one with a
+//! single thread. Runs include standbys, a static member, growing topics and coordinator moves.
+//!
+//! Checks that no two members run the same active task, that no process holds a task twice, and that the log holds the
+//! group's full state.
 
 use coordinator_core::testing::{Script, play};
 use coordinator_core::{Effects, Now, Ticket};
@@ -17,15 +19,15 @@ use types::{Offset, Refusal, SeededRng, Uuid};
 /// Subtopology and partition.
 type Tasks = BTreeSet<(String, i32)>;
 
-/// A thread that does what it is told, in its own time.
+/// A well-behaved stream thread that applies its assignments with a delay.
 #[derive(Clone, Debug, Default)]
 struct Client {
     id: String,
     epoch: i32,
-    /// Active tasks and standbys, as they are now and as it was told.
+    /// The active and standby tasks that the client holds, and those that it was assigned.
     has: [Tasks; 2],
     told: [Tasks; 2],
-    /// Its request that is on the way: a client has one at a time.
+    /// The client's in-flight request. A client has one at a time.
     waits: Option<Ticket>,
 }
 
@@ -36,19 +38,19 @@ struct Threads {
     partitions: i32,
     image: MetadataImage,
     born: u32,
-    /// How often the group was found stable with all tasks taken.
+    /// Number of times the group was observed stable with all tasks assigned.
     settled: u32,
 }
 
 const CLIENTS: usize = 5;
-/// The one that is a static member.
+/// Index of the static member.
 const FIXED: usize = 0;
 
 fn process_of(client: usize) -> usize {
     client / 2
 }
 
-/// Topics of the application; all have the same partitions, and grow together.
+/// The application's topics. They have the same partition count and grow together.
 const TOPICS: [&str; 3] = ["text", "by-word", "counts"];
 
 fn topics(image: &mut MetadataImage, partitions: i32) {
@@ -106,8 +108,8 @@ impl Threads {
         let client = &mut self.clients[at];
         let (is_joining, is_full) = (client.epoch == 0, client.epoch == 0 || rng.below(3) == 0);
         if is_full {
-            // A task that it has reported as not its own may be given to another member: it does not take it any more,
-            // unless it is told again.
+            // Once a client has reported a task as not owned, it does not take it unless it is assigned again: the
+            // coordinator may give it to another member.
             for role in 0..2 {
                 let has = client.has[role].clone();
                 client.told[role].retain(|task| has.contains(task));
@@ -128,8 +130,8 @@ impl Threads {
         }
     }
 
-    /// Gives up what it was not told to keep, and only then takes what is new. A copy that becomes active, or the other
-    /// way round, is one change.
+    /// Applies the client's last assignment: it revokes tasks first and only then takes new ones. A switch between
+    /// standby and active is one change.
     fn obey(&mut self, at: usize, groups: &Groups) {
         let client = &mut self.clients[at];
         let gives_up = |role: usize| !client.has[role].is_subset(&client.told[role]);
@@ -145,7 +147,7 @@ impl Threads {
     }
 
     fn check_owners(&self, groups: &Groups) {
-        // A client that is no longer a member does not know it before it asks.
+        // A removed client does not learn of its removal until its next request.
         let Some(Group::Streams(group, _)) = groups.group("g") else { return };
         let (mut active, mut of_process) = (BTreeMap::new(), BTreeMap::new());
         let members = self.clients.iter().enumerate().filter(|(_, client)| group.members().contains_key(&client.id));
@@ -208,7 +210,7 @@ impl Script for Threads {
         let mut says = self.says(rng, at);
         if self.clients[at].epoch > 0 && rng.below(25) == 0 {
             says.member_epoch = if at == FIXED && rng.below(2) == 0 { -2 } else { -1 };
-            // It has stopped, and comes back as another one.
+            // The client stops and later rejoins as a new member.
             self.clients[at] = Client::default();
         } else {
             self.clients[at].waits = Some(ticket);
@@ -239,7 +241,7 @@ impl Script for Threads {
                 }
             }
             Ok(_) => {}
-            // Fenced, unknown, or the group is gone: it gives everything up and begins anew.
+            // If the member is fenced or unknown, or the group is gone, the client revokes everything and starts over.
             Err(_) => *client = Client::default(),
         }
     }
@@ -263,7 +265,7 @@ impl Script for Threads {
 }
 
 #[test]
-fn streams_groups_keep_the_rules_of_a_machine() {
+fn streams_groups_satisfy_machine_invariants() {
     let mut settled = 0;
     for seed in 0..60 {
         let mut threads = Threads::default();

@@ -1,13 +1,13 @@
-//! Puts together what was written about records at different times.
+//! Merges record state batches that were written at different times.
 
 use crate::StateBatch;
 use std::collections::BTreeMap;
 
-/// The part that counts of one record: the most deliveries, and of those what is decided furthest.
+/// Precedence of a record's state: the highest delivery count wins, then the most advanced state.
 type Rank = (i16, i8);
 
-/// The state of each record from `start` on, in order and without overlaps. Writes may arrive in another order than
-/// they were sent in, so the order of `known` and `changed` does not matter.
+/// Returns the state of each record from `start` on, sorted and without overlaps. Writes can arrive out of order, so
+/// the result does not depend on the order of `known` and `changed`.
 pub(super) fn merged(known: &[StateBatch], changed: &[StateBatch], start: i64) -> Vec<StateBatch> {
     let mut edges: Vec<(i64, bool, Rank)> = Vec::with_capacity(2 * (known.len() + changed.len()));
     for batch in known.iter().chain(changed).filter(|batch| batch.last >= start && batch.last >= batch.first) {
@@ -15,7 +15,7 @@ pub(super) fn merged(known: &[StateBatch], changed: &[StateBatch], start: i64) -
         edges.push((batch.first.max(start), true, rank));
         edges.push((batch.last.saturating_add(1), false, rank));
     }
-    // Where one ends and another begins, the end comes first.
+    // At the same offset, range ends sort before range starts.
     edges.sort_unstable();
     let (mut open, mut merged): (BTreeMap<Rank, usize>, Vec<StateBatch>) = Default::default();
     let mut from = i64::MIN;
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_is_said_of_a_record_the_most_deliveries_count() {
+    fn highest_delivery_count_wins() {
         let known = [batch(0, 9, 0, 1), batch(20, 29, 2, 1)];
         let changed = [batch(5, 22, 0, 2), batch(9, 9, 4, 2)];
         let all = [batch(3, 4, 0, 1), batch(5, 8, 0, 2), batch(9, 9, 4, 2), batch(10, 22, 0, 2), batch(23, 29, 2, 1)];
@@ -64,9 +64,9 @@ mod tests {
         assert_eq!(merged(&known, &changed, 30), []);
     }
 
-    /// The same, record by record.
+    /// Compares the merge with a per-record reference computation.
     #[test]
-    fn merging_is_what_it_is_for_each_record() {
+    fn merge_matches_per_record_reference() {
         let mut rng = SeededRng::new(3);
         for _ in 0..500 {
             let mut some = |max: u64| -> Vec<StateBatch> {

@@ -1,7 +1,7 @@
-//! The records of `__share_group_state`, in Kafka's own format: a snapshot of a partition's state, and what has changed
-//! since.
+//! The records of `__share_group_state`, in Kafka's format: snapshots of a share-partition's state, and updates since
+//! the last snapshot.
 //!
-//! A key begins with its kind as an int16, a value with its version; a missing value is a tombstone.
+//! A key starts with an int16 record type and a value with its version. A null value is a tombstone.
 
 use crate::{Key, StateBatch};
 use protocol::messages::share_snapshot_key::ShareSnapshotKey;
@@ -15,17 +15,17 @@ const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 const VERSION: i16 = 0;
 
-/// One change of a partition's state.
+/// One change of a share-partition's state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Record {
-    /// All of it; `None` when it is forgotten.
+    /// The full state, or `None` for a tombstone.
     Snapshot(Key, Option<ShareSnapshotValue>),
-    /// A change since then.
+    /// A change since the last snapshot.
     Update(Key, ShareUpdateValue),
 }
 
 impl Record {
-    /// Key and value as the log holds them.
+    /// Encodes the key and value in the log format.
     #[must_use]
     pub fn encode(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         match self {
@@ -41,10 +41,11 @@ impl Record {
         }
     }
 
-    /// Reads a key and its value; `None` for a kind of record that a later Kafka has added.
+    /// Decodes a key and its value. Returns `None` for a record type added by a later Kafka version.
     ///
     /// # Errors
-    /// When the bytes are not what their kind and version say.
+    ///
+    /// Fails if the bytes are invalid for their record type and version.
     pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, DecodeError> {
         let mut reader = Reader::new(key);
         match reader.i16()? {
@@ -71,7 +72,7 @@ impl Record {
         }
     }
 
-    /// Bytes that the record takes in a batch, about.
+    /// Returns the record's approximate size in a batch, in bytes.
     pub(super) fn size(&self) -> usize {
         let (key, value) = match self {
             Record::Snapshot(key, value) => {

@@ -1,4 +1,4 @@
-//! The share coordinator against what Kafka wrote, and against the rules of a machine.
+//! Tests of the share coordinator against Kafka's records and the machine invariants.
 
 use super::*;
 use crate::delivery_state::{ACKNOWLEDGED, ARCHIVED, AVAILABLE};
@@ -30,7 +30,7 @@ fn batch(first: i64, last: i64, state: i8, count: i16) -> StateBatch {
     StateBatch { first, last, state, count }
 }
 
-/// A decision and what it replied; its records are folded in.
+/// Runs a decision and applies its records. Returns the response and the records.
 fn decide(
     states: &mut ShareStates,
     decide: impl FnOnce(&mut ShareStates, &mut Effects<ShareStates>),
@@ -60,9 +60,9 @@ fn begun() -> ShareStates {
     states
 }
 
-/// Records that Kafka 4.4.0 wrote, with two updates a snapshot: the third change is a snapshot of everything.
+/// Matches the records that Kafka 4.4.0 wrote with two updates per snapshot: the third change is a full snapshot.
 #[test]
-fn changes_are_written_as_kafka_writes_them() {
+fn updates_and_snapshots_match_kafka() {
     let mut states = begun();
     let one = [batch(0, 0, ACKNOWLEDGED, 1), batch(1, 1, AVAILABLE, 1), batch(2, 2, ARCHIVED, 1)];
     let (reply, records) = write(&mut states, written(0, 2, &one));
@@ -80,7 +80,7 @@ fn changes_are_written_as_kafka_writes_them() {
 }
 
 #[test]
-fn older_leaders_and_older_states_are_refused() {
+fn stale_leader_and_state_epochs_are_fenced() {
     let mut states = begun();
     let read = |states: &mut ShareStates, epoch| {
         decide(states, |states, effects| states.read(NOW, Ticket(0), &key(0), epoch, effects))
@@ -102,7 +102,7 @@ fn older_leaders_and_older_states_are_refused() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_takes_its_state_with_it() {
+fn topic_deletion_deletes_share_state() {
     let mut states = begun();
     let mut effects = Effects::default();
     states.on_metadata(MetadataImage::default(), &[TOPIC], &mut effects);
@@ -111,7 +111,7 @@ fn a_topic_that_is_deleted_takes_its_state_with_it() {
 }
 
 #[test]
-fn a_rewrite_makes_the_log_before_it_needless() {
+fn rewrite_alone_restores_the_full_state() {
     let mut states = ShareStates::new(Settings::default(), image());
     let initial = Initial { state_epoch: 0, start: 0 };
     let (reply, _) =
@@ -135,7 +135,7 @@ fn a_rewrite_makes_the_log_before_it_needless() {
     assert!(!states.rewrite(NOW, &mut Effects::default()), "once is enough");
 }
 
-/// Members of two groups that write, read and begin anew at random.
+/// Partition leaders that randomly write, read and reset state.
 #[derive(Default)]
 struct Leaders {
     waiting: usize,
@@ -192,7 +192,7 @@ impl Script for Leaders {
 }
 
 #[test]
-fn i13_share_states_keep_the_rules_of_a_machine() {
+fn i13_share_states_satisfy_machine_invariants() {
     for seed in 0..100 {
         play(&mut Leaders::default(), seed, 500);
     }

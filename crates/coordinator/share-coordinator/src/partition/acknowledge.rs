@@ -1,34 +1,34 @@
-//! Giving records back: a member says what became of them, goes, or is silent for too long.
+//! Acknowledges and releases records: on a member's request, when it leaves, or when its lock expires.
 
 use super::{DeadLetters, Limits, Lock, Outcome, Run, SharePartition, State, Write, given_back};
 use crate::StateBatch;
 use std::sync::Arc;
 use types::{ErrorCode, Monotonic, Refusal};
 
-/// The words of a member about a record, with Kafka's numbers.
+/// Acknowledge types, with Kafka's numeric codes.
 mod said {
-    /// There is no such record: the log was compacted, or it is a marker.
+    /// There is no record at this offset: it was compacted or is a marker.
     pub(super) const GAP: i8 = 0;
     pub(super) const ACCEPT: i8 = 1;
     pub(super) const RELEASE: i8 = 2;
     pub(super) const REJECT: i8 = 3;
-    /// It needs more time (KIP-1222).
+    /// The member needs more time and renews its lock (KIP-1222).
     pub(super) const RENEW: i8 = 4;
 }
 
-/// A member's word about records.
+/// A member's acknowledgement of a range of records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     /// The first offset.
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// One for each record, or one for all of them.
+    /// The acknowledge types: one per record, or a single one for the entire range.
     pub said: Vec<i8>,
 }
 
 impl Acknowledgement {
-    /// Records next to each other of which the same is said.
+    /// Splits the range into runs of consecutive records with the same acknowledge type.
     fn parts(&self) -> Vec<(i64, i64, i8)> {
         let mut parts: Vec<(i64, i64, i8)> = Vec::new();
         if let [said] = self.said[..] {
@@ -48,7 +48,7 @@ fn refuse(why: &'static str) -> Refusal {
     Refusal::new(ErrorCode::InvalidRecordState, why)
 }
 
-/// The acknowledgements of a request on their way.
+/// The changes accumulated while processing one request's acknowledgements.
 #[derive(Default)]
 struct Deciding {
     number: u64,
@@ -57,12 +57,13 @@ struct Deciding {
 }
 
 impl SharePartition {
-    /// Takes what a member says of records that it holds. Nothing counts before it is written: hand the write to
-    /// [`SharePartition::settle`] then. `None` when there is nothing to write.
+    /// Applies a member's acknowledgements of records that it holds. They take effect only when persisted: pass the
+    /// returned write to [`SharePartition::settle`] when it completes. Returns `None` if there is nothing to write.
     ///
     /// # Errors
-    /// INVALID_RECORD_STATE for records that the member does not hold, INVALID_REQUEST for those that were never
-    /// delivered. Then nothing has changed, but for locks that were renewed.
+    ///
+    /// Returns INVALID_RECORD_STATE for records that the member does not hold, or INVALID_REQUEST for records that were
+    /// never delivered. In that case nothing changes, except that renewed locks stay renewed.
     pub fn acknowledge(
         &mut self,
         now: Monotonic,
@@ -145,7 +146,7 @@ impl SharePartition {
         Ok(())
     }
 
-    /// Whether the member holds all of these records.
+    /// Checks that the member holds all of these records.
     fn check_held(&self, member: &Arc<str>, first: i64, last: i64) -> Result<(), Refusal> {
         let around = self.runs.range(..=first).next_back().filter(|(_, run)| run.last >= first);
         let from = around.map_or(first, |(first, _)| *first);
@@ -171,8 +172,8 @@ impl SharePartition {
         Ok(())
     }
 
-    /// A write has succeeded, or it has not: then its records are held as before, if there is time left. Whether
-    /// records can be taken that could not be before.
+    /// Completes a write. If it failed, its records go back to their holder, unless the lock has expired. Returns
+    /// whether more records can now be acquired.
     pub fn settle(&mut self, now: Monotonic, limits: &Limits, write: &Write, is_written: bool) -> bool {
         let start = self.start;
         let (mut is_free, mut held_until) = (false, self.locked_until);
@@ -198,12 +199,12 @@ impl SharePartition {
         is_free || self.start > start
     }
 
-    /// A member has gone: others may have what it held.
+    /// Releases all records held by a member that has left.
     pub fn release(&mut self, limits: &Limits, member: &str) -> Option<Write> {
         self.give_back(limits, |lock| *lock.member == *member)
     }
 
-    /// Gives back what was held for too long.
+    /// Releases records whose lock has expired.
     pub fn expire(&mut self, now: Monotonic, limits: &Limits) -> Option<Write> {
         let write = self.give_back(limits, |lock| lock.until <= now);
         let locks = self.runs.values().filter_map(|run| match &run.state {
@@ -238,7 +239,7 @@ impl SharePartition {
         Some(write)
     }
 
-    /// Records have reached the dead letters, or never will: the group is done with them.
+    /// Archives records after their dead-letter write has completed or been abandoned.
     pub fn buried(&mut self, letters: &DeadLetters) -> Option<Write> {
         let mut batches = Vec::new();
         for (first, run) in self.within(letters.first, letters.last) {

@@ -1,63 +1,63 @@
-//! Taking records: first those that were released, then new ones.
+//! Acquires records: first those that were released, then new ones.
 
 use super::{Limits, Lock, Outcome, Run, SharePartition, State};
 use std::sync::Arc;
 use types::Monotonic;
 
-/// From so many deliveries on, at least, fewer records are given at a time.
+/// Minimum delivery count at which redelivery is throttled to fewer records at a time.
 const THROTTLED_FROM: i16 = 2;
 
-/// Whether a member gets whole batches (KIP-1206).
+/// Whether a member acquires entire batches (KIP-1206).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcquireMode {
-    /// All records of a batch go to one member, also when they are more than it asked for.
+    /// All records of a batch go to one member, even if that exceeds the requested maximum.
     BatchOptimized,
-    /// Never more records than it asked for.
+    /// The requested maximum is never exceeded.
     RecordLimit,
 }
 
-/// A batch of the log that may be taken from.
+/// A log batch from which records can be acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogBatch {
     /// The first offset.
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// It belongs to a transaction that was aborted, and the group reads only what was committed.
+    /// Whether the batch belongs to an aborted transaction and the group uses `read_committed`.
     pub is_aborted: bool,
 }
 
-/// The wish of a member for records.
+/// A member's request to acquire records.
 #[derive(Clone, Debug)]
 pub struct Wish {
     /// The member.
     pub member: Arc<str>,
-    /// How strictly `records_max` is meant.
+    /// Whether `records_max` is a strict limit.
     pub mode: AcquireMode,
-    /// The records that it wants at most.
+    /// The maximum number of records to acquire.
     pub records_max: i64,
-    /// Records that are taken together at least, where there are more.
+    /// The minimum number of records per acquired range, if enough are available.
     pub batch_size: i64,
 }
 
-/// Records that a member holds now.
+/// A range of records that a member has acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acquired {
     /// The first offset.
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// How often they were delivered, with this time.
+    /// The delivery count, including this delivery.
     pub count: i16,
 }
 
-/// One taking of records on its way.
+/// The state of an acquisition in progress.
 struct Taking<'a> {
     lock: Lock,
     limits: &'a Limits,
     wish: &'a Wish,
     log: &'a [LogBatch],
-    /// Records that may still be taken.
+    /// Number of records that may still be acquired.
     left: i64,
     taken: Vec<Acquired>,
 }
@@ -70,8 +70,9 @@ impl Taking<'_> {
 }
 
 impl SharePartition {
-    /// The offsets that are worth reading for somebody who wants so many records: from the first that can be taken to
-    /// the last that may be needed. `None` when nothing can be taken until something is acknowledged.
+    /// Returns the offset range to read in order to acquire up to `records_max` records: from the first available
+    /// offset to the last one that may be needed. Returns `None` if nothing can be acquired until records are
+    /// acknowledged.
     #[must_use]
     pub fn wanted(&self, limits: &Limits, records_max: i64) -> Option<(i64, i64)> {
         let (mut from, mut left) = (None, records_max);
@@ -89,7 +90,7 @@ impl SharePartition {
         from.map(|from| (from, self.next - 1))
     }
 
-    /// The records in flight that nobody holds, in order: holes, and what was given back.
+    /// Returns the available in-flight ranges in order: gaps and released records.
     pub(super) fn free(&self) -> impl Iterator<Item = (i64, i64)> {
         let mut at = self.start;
         self.runs.iter().flat_map(move |(first, run)| {
@@ -99,8 +100,8 @@ impl SharePartition {
         })
     }
 
-    /// Takes records for a member out of what was read of the log from `from` on. `from` is what
-    /// [`SharePartition::wanted`] said. Records of aborted transactions are done with and not taken.
+    /// Acquires records for a member from `log`, the batches read starting at `from`. `from` must come from
+    /// [`SharePartition::wanted`]. Records of aborted transactions are archived instead of acquired.
     pub fn acquire(
         &mut self,
         now: Monotonic,
@@ -116,7 +117,7 @@ impl SharePartition {
         let room = limits.locks_max - self.in_flight();
         let (left, last) = match room {
             1.. => (wish.records_max.min(room), last.last),
-            // No new ones, but those that were released.
+            // At the in-flight limit, only released records can be acquired.
             _ => (wish.records_max.min(self.next - from), last.last.min(self.next - 1)),
         };
         self.skip(from, first.first);
@@ -146,7 +147,7 @@ impl SharePartition {
         taken
     }
 
-    /// The log has nothing from `from` to `to` any more, since it was compacted: nobody waits for that.
+    /// Archives the offsets from `from` up to `to`, which compaction has removed from the log.
     fn skip(&mut self, from: i64, to: i64) {
         if to <= from {
             return;
@@ -176,10 +177,10 @@ impl SharePartition {
         self.advance();
     }
 
-    /// Takes records of these offsets, none of which was delivered before. Says which of them was looked at last.
+    /// Acquires never-delivered records in this range. Returns the last offset covered.
     fn take_new(&mut self, taking: &mut Taking<'_>, first: i64, last: i64) -> i64 {
         let end = if taking.left < last - first + 1 {
-            // The batch that the last of them is in is taken as a whole.
+            // Extend to the end of the batch that contains the last requested record.
             let wanted = first + taking.left - 1;
             let batch = taking.log.iter().rfind(|batch| batch.first <= wanted);
             batch.map_or(wanted, |batch| batch.last.max(wanted)).min(last)
@@ -212,7 +213,7 @@ impl SharePartition {
         end
     }
 
-    /// Holds records up to `held_to`; those after it were read with them and are free.
+    /// Acquires records up to `held_to`. The rest of the range stays available.
     fn hold_new(&mut self, taking: &mut Taking<'_>, first: i64, last: i64, held_to: i64) {
         let taken_with = (first, last);
         let held = Run { last: held_to, count: 1, state: State::Held(taking.lock.clone()), taken_with };
@@ -224,9 +225,9 @@ impl SharePartition {
         taking.take(first, held_to, 1);
     }
 
-    /// Takes what is free of records that were taken together before. Those that were delivered often are given in ever
-    /// smaller parts, and alone for the last time, so that one record that nobody can deal with does not take others
-    /// with it. Says whether more may be taken after them.
+    /// Reacquires the available records of a previously acquired range. Records with a high delivery count are handed
+    /// out in ever smaller groups, and alone on the last attempt, so that a poison record does not exhaust the
+    /// deliveries of others. Returns whether acquisition may continue after this range.
     fn take_again(&mut self, taking: &mut Taking<'_>, first: i64, last: i64) -> bool {
         let limit = taking.limits.deliveries_max;
         let throttled_from = THROTTLED_FROM.max(limit.saturating_add(1) / 2);
@@ -279,7 +280,7 @@ impl SharePartition {
         }
     }
 
-    /// Leaves out records of aborted transactions. They are done with.
+    /// Archives records of aborted transactions and removes them from `taken`.
     fn without_aborted(&mut self, taken: Vec<Acquired>, log: &[LogBatch]) -> Vec<Acquired> {
         let mut left = taken;
         for batch in log.iter().filter(|batch| batch.is_aborted) {

@@ -1,21 +1,21 @@
-//! Taking records so that each key keeps its order: as long as a member holds a record of a key, nobody else gets
-//! another one, and no record is given out before an earlier one of its key.
+//! Acquires records in per-key order. While a member holds a record with some key, no other member gets a record with
+//! that key, and no record is delivered before an earlier one with the same key.
 
 use super::{Acquired, Limits, Lock, Outcome, Run, SharePartition, State, Wish};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::Monotonic;
 
-/// A record of the log.
+/// A log record's offset and key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keyed {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// A hash of its key; none for a record without one, which has no order to keep.
+    /// A hash of the key, or `None` for a record without a key, which has no ordering constraint.
     pub key: Option<u64>,
 }
 
-/// Where a record stands for the member that asks.
+/// The status of a record from the requesting member's point of view.
 enum Standing {
     Done,
     Free(i16),
@@ -24,8 +24,9 @@ enum Standing {
 }
 
 impl SharePartition {
-    /// The offsets to read where the order of keys is kept: what is in flight decides what may be taken. `None` when
-    /// there is no room for more and nothing is free.
+    /// Returns the offset range to read for key-ordered acquisition. It includes all in-flight records, because they
+    /// determine what can be acquired. Returns `None` if the in-flight limit is reached and no released record is
+    /// available.
     #[must_use]
     pub fn wanted_in_order(&self, limits: &Limits, records_max: i64) -> Option<(i64, i64)> {
         let room = limits.locks_max - self.in_flight();
@@ -33,8 +34,8 @@ impl SharePartition {
         (room > 0 || is_free).then(|| (self.start, self.next + records_max.min(room.max(0)) - 1))
     }
 
-    /// As [`SharePartition::acquire`], with the order of keys. `records` is all that the log has from the first record
-    /// that is not done with up to `end`: offsets between them are of no record.
+    /// Like [`SharePartition::acquire`], but preserves per-key order. `records` must hold all log records from the
+    /// start offset through `end`; offsets missing from it are treated as having no record.
     pub fn acquire_in_order(
         &mut self,
         now: Monotonic,
@@ -70,7 +71,7 @@ impl SharePartition {
                     }
                 }
                 standing => {
-                    // New records beyond what was wanted are no matter of this group yet.
+                    // Do not start tracking new records beyond the requested number.
                     if left <= 0 && record.offset >= self.next {
                         is_full = true;
                         break;
@@ -92,7 +93,7 @@ impl SharePartition {
         taken
     }
 
-    /// There is no record at these offsets: nobody waits for one.
+    /// Archives offsets that have no record.
     fn pass(&mut self, first: i64, last: i64) {
         for offset in first..=last {
             if let Standing::Free(count) = self.standing(offset, "") {
@@ -110,7 +111,7 @@ impl SharePartition {
                 State::Is(Outcome::Available) => Standing::Free(run.count),
                 State::Is(_) => Standing::Done,
                 State::Held(lock) if *lock.member == *member => Standing::Own,
-                // The write may yet fail.
+                // The acknowledgement's write can still fail.
                 State::Held(_) | State::Deciding(..) => Standing::Elsewhere,
             },
         }
@@ -132,7 +133,8 @@ mod tests {
     const LIMITS: Limits =
         Limits { lock_ms: 1_000, locks_max: 8, deliveries_max: 5, may_renew: true, has_dead_letters: false };
 
-    /// Offsets with keys: `a b a` are three records.
+    /// Builds a log from keys: `a b a` is three records. `-` is a record without a key and `.` an offset without a
+    /// record.
     fn log(keys: &str) -> Vec<Keyed> {
         let keys = keys.split(' ').enumerate().filter(|(_, key)| *key != ".");
         let keyed = |(at, key): (usize, &str)| Keyed {
@@ -156,17 +158,17 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_one_members_until_it_has_dealt_with_it() {
+    fn key_stays_with_one_member_until_acknowledged() {
         let log = log("a b a c b - a");
         let mut partition = SharePartition::new(0, &[]).unwrap();
         assert_eq!(take(&mut partition, "one", 1, &log), [(0, 0, 1)]);
-        // `a` is another's, and what has no key is anybody's.
+        // Another member holds key `a`. Records without a key can go to any member.
         assert_eq!(take(&mut partition, "other", 9, &log), [(1, 1, 1), (3, 5, 1)]);
         assert_eq!(take(&mut partition, "third", 9, &log), []);
         assert_eq!(take(&mut partition, "one", 1, &log), [(2, 2, 1)]);
         say(&mut partition, "one", 0, 1);
         assert_eq!(take(&mut partition, "third", 9, &log), [], "one still holds an a");
-        // It is given back: first of its key.
+        // The released record is redelivered before later records with its key.
         say(&mut partition, "one", 2, 2);
         assert_eq!(take(&mut partition, "third", 1, &log), [(2, 2, 2)]);
         assert_eq!(take(&mut partition, "one", 9, &log), []);
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_without_records_are_waited_for_by_nobody() {
+    fn offsets_without_records_are_skipped() {
         let log = log(". a . . b");
         let mut partition = SharePartition::new(0, &[]).unwrap();
         assert_eq!(take(&mut partition, "one", 9, &log), [(1, 1, 1), (4, 4, 1)]);
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_are_in_flight_than_may_be() {
+    fn in_flight_limit_is_enforced() {
         let log = log("a a a a a a a a a a a a");
         let mut partition = SharePartition::new(0, &[]).unwrap();
         assert_eq!(take(&mut partition, "one", 99, &log), [(0, 7, 1)]);

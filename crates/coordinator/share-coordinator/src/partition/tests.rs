@@ -1,11 +1,12 @@
-//! A share partition by transcripts: each line of `testdata` is an event, and after the arrow stands its outcome.
+//! Script-driven share-partition tests. Each line in `testdata` is an event, followed by its expected outcome after the
+//! arrow.
 
 use super::*;
 use types::Refusal;
 
-/// Words for what a member says, by Kafka's numbers.
+/// Names of the acknowledge types, indexed by Kafka's code.
 const SAID: [&str; 5] = ["gap", "accept", "release", "reject", "renew"];
-/// And for what becomes of a record.
+/// Names of the record states, indexed by Kafka's code.
 const STATES: [&str; 5] = ["available", "acquired", "acknowledged", "archiving", "archived"];
 
 struct Play {
@@ -115,7 +116,7 @@ impl Play {
     fn take(&mut self, member: &str, records_max: i64, how: &[&str]) -> String {
         let mode = if how == ["strictly"] { AcquireMode::RecordLimit } else { AcquireMode::BatchOptimized };
         let Some((from, to)) = self.partition.wanted(&self.limits, records_max) else { return "no room".to_owned() };
-        // A read begins with the batch that has `from`, or with the next one that there is.
+        // A read starts at the batch that contains `from`, or at the next existing batch.
         let after = self.log.iter().filter(|batch| batch.last >= from).enumerate();
         let log: Vec<LogBatch> =
             after.take_while(|(at, batch)| *at == 0 || batch.first <= to).map(|(_, batch)| *batch).collect();
@@ -156,14 +157,14 @@ fn check(script: &str) {
 }
 
 #[test]
-fn records_are_taken_and_given_back_as_on_kafka() {
+fn acquire_and_release_match_kafka() {
     check(include_str!("../../testdata/partition.txt"));
 }
 
-/// Whatever happens, each record is with one member at most, none is delivered more often than the limit, and all are
-/// done with in the end.
+/// In any sequence of events, a record has at most one holder, is not delivered beyond the limit, and is eventually
+/// complete.
 #[test]
-fn random_members_deal_with_every_record() {
+fn random_members_complete_every_record() {
     for seed in 0..300 {
         let mut rng = types::SeededRng::new(seed);
         let mut play = Play::new();

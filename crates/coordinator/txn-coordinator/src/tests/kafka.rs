@@ -1,4 +1,4 @@
-//! The records that Apache Kafka 4.4.0 wrote for the same operations, byte for byte.
+//! Byte-for-byte comparison with the records that Apache Kafka 4.4.0 wrote for the same operations.
 
 use super::{World, producer};
 use crate::{Entry, Record};
@@ -6,8 +6,8 @@ use coordinator_core::Outcome;
 use protocol::messages::transaction_log_value::TransactionLogValue;
 use types::Timestamp;
 
-/// Keys and values of one transactional id, `tx`, in the order of the log: begun; a transaction of two partitions,
-/// committed; one that is aborted; one left open, which the next producer's start aborts.
+/// The key and values of transactional ID `tx`, in log order: initialization, a committed transaction with two
+/// partitions, an aborted transaction, and an open one that the next InitProducerId aborts.
 const KEY: &str = "000000027478";
 const VALUES: [&str; 11] = [
     "0001000000000000000200000000ea600000000001a28a538760ffffffffffffffff0100080000000000000002",
@@ -23,7 +23,7 @@ const VALUES: [&str; 11] = [
     "0001000000000000000200030000ea600501000001a28a53a50b000001a28a5398ca020008000000000000000202020002",
 ];
 
-/// The same in a cluster with transaction.version 0.
+/// Values written in a cluster with `transaction.version` 0.
 const VALUES_OF_VERSION_0: [&str; 3] = [
     "0000000000000000000400000000ea6000ffffffff000001a28a53e8c9ffffffffffffffff",
     "0000000000000000000400000000ea6001000000010001750000000100000000000001a28a53e8d8000001a28a53e8d8",
@@ -39,7 +39,7 @@ fn read(value: &str) -> Record {
     Record::decode(&bytes(KEY), Some(&bytes(value))).expect("readable").expect("of this kind")
 }
 
-/// Kafka writes the partitions of a topic in the order of a hash table.
+/// Sorts a record's partitions, which Kafka writes in hash table order.
 fn sorted(record: &Record) -> TransactionLogValue<'static> {
     let mut value = record.value.clone().expect("no tombstone");
     value.transaction_partitions.iter_mut().flatten().for_each(|topic| topic.partition_ids.sort_unstable());
@@ -47,7 +47,7 @@ fn sorted(record: &Record) -> TransactionLogValue<'static> {
 }
 
 #[test]
-fn what_kafka_has_written_is_written_again() {
+fn kafka_records_round_trip() {
     for value in VALUES.into_iter().chain(VALUES_OF_VERSION_0) {
         let record = read(value);
         assert_eq!(record.encode(), (bytes(KEY), Some(bytes(value))));
@@ -58,7 +58,7 @@ fn what_kafka_has_written_is_written_again() {
 }
 
 #[test]
-fn the_same_operations_leave_the_same_records() {
+fn same_operations_write_same_records_as_kafka() {
     let mut world = World::new(2);
     world.init("other", None).expect("a producer before");
     world.log.clear();

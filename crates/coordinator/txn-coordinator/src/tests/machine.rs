@@ -1,6 +1,7 @@
-//! The proof that every machine has to pass, played by producers that share two transactional ids.
+//! Runs the randomized machine harness with producers that share two transactional IDs.
 //!
-//! Beside it: a transaction ends in one way only, and no partition is told of the next before the last is over.
+//! Also checks that each transaction has only one outcome, and that no markers of the next transaction are written
+//! before the previous one completes.
 
 use super::producer;
 use crate::{Add, End, Init, Markers, Partitions, Reply, Settings, Transactions};
@@ -15,7 +16,7 @@ struct Producers {
     asked: BTreeMap<Ticket, usize>,
     spare: i64,
     markers: Vec<Markers>,
-    /// How each transaction has ended, by the producer that its markers carry.
+    /// The outcome of each transaction, keyed by transactional ID and the producer ID and epoch in its markers.
     ended: BTreeMap<(String, Transaction), Outcome>,
 }
 
@@ -67,7 +68,7 @@ impl Script for Producers {
                     effects,
                 );
             }
-            // Which partitions were told, now and then twice, and now and then only some.
+            // Report marker results, sometimes twice and sometimes as failed.
             _ => {
                 if !self.markers.is_empty() {
                     let at = usize::try_from(rng.below(self.markers.len() as u64)).expect("few");
@@ -114,7 +115,7 @@ impl Script for Producers {
 }
 
 #[test]
-fn i13_transactions_keep_the_rules_of_a_machine() {
+fn i13_transactions_satisfy_machine_invariants() {
     for seed in 0..200 {
         play(&mut Producers::default(), seed, 800);
     }

@@ -1,4 +1,4 @@
-//! Replicas in sync, elections and reassignments of three brokers.
+//! Tests of ISR changes, elections and reassignments with three brokers.
 
 use super::*;
 use crate::{Asked, ControllerRequest};
@@ -17,7 +17,7 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use std::collections::BTreeMap;
 use types::Timestamp;
 
-/// Three brokers, and a partition that broker 1 leads.
+/// Creates three brokers and a partition led by broker 1.
 fn rig() -> Rig {
     let mut rig = Rig::new(3);
     let assignments =
@@ -61,7 +61,7 @@ impl Rig {
     }
 }
 
-/// Asks as broker 1 for these replicas in sync, each with the epoch of its registration.
+/// Sends AlterPartition from broker 1 with the given ISR, as (broker ID, broker epoch) pairs.
 fn alter(rig: &mut Rig, isr: &[(i32, i64)], change: impl FnOnce(&mut PartitionData)) -> (i16, Vec<i32>) {
     let now = partition(rig);
     let state = |(id, epoch): &(i32, i64)| BrokerState { broker_id: *id, broker_epoch: *epoch, ..Default::default() };
@@ -81,7 +81,7 @@ fn alter(rig: &mut Rig, isr: &[(i32, i64)], change: impl FnOnce(&mut PartitionDa
 }
 
 #[test]
-fn a_leader_gets_the_isr_that_it_asks_for() {
+fn alter_partition_applies_requested_isr() {
     let mut rig = rig();
     assert_eq!(alter(&mut rig, &[(1, 1), (3, 3)], |_| {}), (0, vec![1, 3]));
     let now = partition(&rig);
@@ -90,9 +90,9 @@ fn a_leader_gets_the_isr_that_it_asks_for() {
     assert_eq!(partition(&rig).partition_epoch, 1);
 }
 
-/// The codes are those that Kafka was seen to answer.
+/// The error codes match those observed from Kafka.
 #[test]
-fn r09_r10_wrong_wishes_for_the_isr_are_refused() {
+fn invalid_isr_changes_are_rejected() {
     let mut rig = rig();
     let all = [(1, 1), (2, 2), (3, 3)];
     let code = |rig: &mut Rig, isr: &[(i32, i64)], change: fn(&mut PartitionData)| {
@@ -112,7 +112,7 @@ fn r09_r10_wrong_wishes_for_the_isr_are_refused() {
 }
 
 #[test]
-fn a_broker_that_stops_hands_its_partitions_over_before_it_goes() {
+fn controlled_shutdown_moves_leadership_first() {
     let mut rig = rig();
     let stop = BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat(1, 1, &[]) };
     let slow = BrokerHeartbeatRequest { current_metadata_offset: 100, ..heartbeat(3, 3, &[]) };
@@ -129,7 +129,7 @@ fn a_broker_that_stops_hands_its_partitions_over_before_it_goes() {
     assert!(reply.should_shut_down && reply.is_fenced);
 }
 
-/// With `eligible.leader.replicas.version` 1 (KIP-966), and two of three replicas that have to be in sync.
+/// Creates the fixture with `eligible.leader.replicas.version` 1 (KIP-966) and `min.insync.replicas=2`.
 fn eligible_rig() -> Rig {
     let mut rig = rig();
     let key = FeatureUpdateKey {
@@ -155,7 +155,7 @@ fn alter_min_isr(rig: &mut Rig, resource_type: i8, name: &'static str, value: &'
 }
 
 #[test]
-fn r11_replicas_that_left_with_everything_lead_again() {
+fn eligible_leader_replicas_can_lead_again() {
     let mut rig = eligible_rig();
     assert_eq!(alter_min_isr(&mut rig, 4, "1", "1"), ErrorCode::InvalidConfig.code(), "it is one for all brokers");
     [3, 2, 1].into_iter().for_each(|node| rig.gone(node));
@@ -167,7 +167,7 @@ fn r11_replicas_that_left_with_everything_lead_again() {
     let now = partition(&rig);
     assert_eq!((now.leader, ids(&now.isr), now.leader_recovery_state), (NodeId(2), vec![2], 0));
 
-    // With another least size nobody knows any more who has everything.
+    // After `min.insync.replicas` changes, it is no longer known which replicas have all committed records.
     assert_eq!(ids(&now.elr), [1]);
     assert_eq!(alter_min_isr(&mut rig, 2, "t", "1"), 0);
     assert!(partition(&rig).elr.is_empty());
@@ -177,7 +177,7 @@ fn r11_replicas_that_left_with_everything_lead_again() {
 }
 
 #[test]
-fn r11_a_broker_that_was_unregistered_is_not_eligible_when_its_id_returns() {
+fn reused_id_of_unregistered_broker_is_not_eligible() {
     let mut rig = eligible_rig();
     [3, 2].into_iter().for_each(|node| rig.gone(node));
     rig.ask(&UnregisterBrokerRequest { broker_id: 2, ..Default::default() });
@@ -187,18 +187,18 @@ fn r11_a_broker_that_was_unregistered_is_not_eligible_when_its_id_returns() {
     assert_eq!((now.leader, ids(&now.elr)), (NodeId::NONE, vec![1]));
 }
 
-/// It used to be made without a leader, and with no replica that could become one.
+/// Regression test: the partition was created without a leader, and without a replica that could become one.
 #[test]
-fn no_partition_is_made_on_a_stopping_broker_alone() {
+fn partition_cannot_be_created_only_on_stopping_broker() {
     let mut rig = rig();
     rig.ask(&BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat(1, 1, &[]) });
     let assignments = vec![CreatableReplicaAssignment { broker_ids: vec![1], ..Default::default() }];
     assert_eq!(rig.create(CreatableTopic { assignments, ..topic("u", -1, -1) }).0, ErrorCode::InvalidReplicaAssignment);
 }
 
-/// Else the leader could believe that a replica which is added again still has the records that its node has deleted.
+/// Otherwise the leader could assume that a re-added replica still has the records that its broker deleted.
 #[test]
-fn r07_a_replica_that_is_dropped_ends_the_leaders_epoch() {
+fn dropping_a_replica_bumps_the_leader_epoch() {
     let mut rig = rig();
     assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
     assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
@@ -208,7 +208,7 @@ fn r07_a_replica_that_is_dropped_ends_the_leaders_epoch() {
 }
 
 #[test]
-fn the_replication_factor_of_a_moving_partition_is_that_of_its_target() {
+fn replication_factor_during_reassignment_is_the_targets() {
     let mut rig = rig();
     assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
     assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
@@ -221,7 +221,7 @@ fn the_replication_factor_of_a_moving_partition_is_that_of_its_target() {
     }
 }
 
-/// Another start of a broker, which says in which epoch it last stopped cleanly, and then serves.
+/// Restarts and unfences a broker, reporting the broker epoch of its last clean shutdown.
 fn restart(rig: &mut Rig, node: i32, previous_broker_epoch: i64) {
     let again = BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, ..registration(node) };
     let decision = rig.controller.register_broker(Monotonic(0), &again, Offset(200)).unwrap();
@@ -229,7 +229,7 @@ fn restart(rig: &mut Rig, node: i32, previous_broker_epoch: i64) {
     rig.ask(&heartbeat(node, epoch, &[]));
 }
 
-/// Seen with Apache Kafka 4.4.0 in December 2026: three replicas, `min.insync.replicas=2`, no unclean elections.
+/// Observed with Apache Kafka 4.4.0 in December 2026: three replicas, `min.insync.replicas=2`, no unclean elections.
 #[test]
 fn after_three_kills_the_last_known_leader_leads_as_in_kafka() {
     let mut rig = eligible_rig();
@@ -250,7 +250,7 @@ fn after_three_kills_the_last_known_leader_leads_as_in_kafka() {
 }
 
 #[test]
-fn r11_a_broker_that_crashed_leads_nothing_for_having_had_everything() {
+fn unclean_shutdown_removes_leader_eligibility() {
     for (previous_broker_epoch, leader) in [(2, NodeId(2)), (-1, NodeId::NONE)] {
         let mut rig = eligible_rig();
         [3, 2, 1].into_iter().for_each(|node| rig.gone(node));
@@ -260,7 +260,7 @@ fn r11_a_broker_that_crashed_leads_nothing_for_having_had_everything() {
 }
 
 #[test]
-fn leadership_comes_back_to_the_preferred_replica() {
+fn leadership_returns_to_the_preferred_replica() {
     let mut rig = rig();
     rig.gone(1);
     assert_eq!(partition(&rig).leader, NodeId(2));
@@ -274,7 +274,7 @@ fn leadership_comes_back_to_the_preferred_replica() {
     assert!(rig.controller.balance().is_empty(), "it is not in sync yet");
     let epoch = partition(&rig).partition_epoch;
     let isr = |data: &mut PartitionData| data.partition_epoch = epoch;
-    // Broker 2 leads by now: what broker 1 says is refused.
+    // Broker 2 is now the leader, so broker 1's request is rejected.
     assert_eq!(alter(&mut rig, &[(1, 1), (2, 2), (3, 3)], isr).0, ErrorCode::InvalidRequest.code());
     let topic_id = rig.controller.image().topics().by_name("t").unwrap().id();
     let isr = Some(vec![1, 2, 3]);
@@ -293,9 +293,10 @@ fn reassign(rig: &mut Rig, replicas: Option<Vec<i32>>) -> ErrorCode {
     ErrorCode::from_code(reply.responses[0].partitions[0].error_code).unwrap()
 }
 
-/// The second move used to drop all replicas that the first one had added, and their nodes deleted them.
+/// Regression test: the second reassignment dropped all replicas that the first had added, and their brokers deleted
+/// them.
 #[test]
-fn i1_a_move_that_replaces_another_keeps_the_replicas_that_may_be_the_only_complete_ones() {
+fn i1_replaced_reassignment_keeps_electable_replicas() {
     for (mut rig, gone) in [(rig(), &[1][..]), (eligible_rig(), &[1]), (eligible_rig(), &[1, 2])] {
         assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
         assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
@@ -307,9 +308,9 @@ fn i1_a_move_that_replaces_another_keeps_the_replicas_that_may_be_the_only_compl
     }
 }
 
-/// As in Kafka. It used to end at once, and leave one replica in sync of two.
+/// Matches Kafka. Regression test: the reassignment completed immediately and left only one of two replicas in sync.
 #[test]
-fn a_move_to_fewer_replicas_ends_when_all_of_them_are_in_sync() {
+fn shrinking_reassignment_waits_until_all_are_in_sync() {
     let mut rig = rig();
     assert_eq!(alter(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
     assert_eq!(reassign(&mut rig, Some(vec![1, 3])), ErrorCode::None);
@@ -318,9 +319,9 @@ fn a_move_to_fewer_replicas_ends_when_all_of_them_are_in_sync() {
     assert_eq!(ids(&partition(&rig).replicas), [1, 3]);
 }
 
-/// One late heartbeat used to make the next session up to 8 s long.
+/// Regression test: one late heartbeat extended the next session to as much as 8 s.
 #[test]
-fn a_session_grows_only_for_a_broker_whose_heartbeats_are_always_far_apart() {
+fn session_grows_only_for_consistently_slow_heartbeats() {
     for (heartbeats_ms, session_ms) in [([0, 500, 2_500], 3_000), ([0, 2_000, 4_000], 8_000)] {
         let mut rig = rig();
         rig.controller.settings.session_timeout_ms = 3_000;
@@ -332,7 +333,7 @@ fn a_session_grows_only_for_a_broker_whose_heartbeats_are_always_far_apart() {
 }
 
 #[test]
-fn partitions_move_to_other_brokers_and_stay_when_that_is_cancelled() {
+fn reassignment_can_complete_or_be_canceled() {
     let mut rig = rig();
     let decision = rig.controller.register_broker(Monotonic(0), &registration(4), Offset(4)).unwrap();
     rig.commit(decision);
@@ -353,7 +354,7 @@ fn partitions_move_to_other_brokers_and_stay_when_that_is_cancelled() {
 }
 
 #[test]
-fn a_broker_that_does_not_come_back_is_forgotten() {
+fn unregistered_broker_is_removed() {
     let mut rig = rig();
     rig.ask(&UnregisterBrokerRequest { broker_id: 3, ..Default::default() });
     assert!(rig.controller.image().broker(NodeId(3)).is_none());
@@ -363,7 +364,7 @@ fn a_broker_that_does_not_come_back_is_forgotten() {
 }
 
 #[test]
-fn a_new_controller_gives_each_broker_a_whole_session_and_fences_those_that_stay_silent() {
+fn new_controller_fences_brokers_after_a_full_session() {
     let mut rig = rig();
     let now = Monotonic(0).plus_millis(50_000);
     rig.controller.begin_sessions(now, NodeId(1), None);
@@ -375,7 +376,7 @@ fn a_new_controller_gives_each_broker_a_whole_session_and_fences_those_that_stay
 }
 
 #[test]
-fn the_broker_beside_a_silent_controller_gets_no_new_session_from_its_successor() {
+fn failed_controllers_broker_gets_no_fresh_session() {
     let mut rig = rig();
     let at = |ms| Monotonic(0).plus_millis(ms);
     rig.controller.begin_sessions(at(50_000), NodeId(1), Some((NodeId(2), at(48_000))));
@@ -385,10 +386,9 @@ fn the_broker_beside_a_silent_controller_gets_no_new_session_from_its_successor(
     assert_eq!(ids(&partition(&rig).isr), [1, 3]);
 }
 
-/// Seen beside brokers of Apache Kafka, which send a heartbeat every 2 s: one that came late cost them their
-/// partitions.
+/// Observed with Apache Kafka brokers, which send a heartbeat every 2 s: one late heartbeat cost them their partitions.
 #[test]
-fn a_broker_that_sends_heartbeats_seldom_may_miss_as_many() {
+fn slow_heartbeat_interval_extends_the_session() {
     let mut rig = rig();
     rig.controller.settings.session_timeout_ms = 4_000;
     let at = |ms| Monotonic(0).plus_millis(ms);
@@ -403,9 +403,9 @@ fn a_broker_that_sends_heartbeats_seldom_may_miss_as_many() {
     assert!(!rig.controller.fence_expired(at(60_000), NodeId::NONE, &BTreeMap::new()).is_empty());
 }
 
-/// A topic that would rather lose records than wait gets any leader that there is; others wait for theirs (R11).
+/// A topic that prefers availability to durability gets any available leader. Other topics wait for an in-sync replica.
 #[test]
-fn r11_only_a_topic_that_allows_it_gets_a_leader_that_lacks_records() {
+fn unclean_election_happens_only_if_enabled() {
     for (value, leader, isr) in [("false", NodeId::NONE, vec![1]), ("true", NodeId(2), vec![2])] {
         let mut rig = Rig::with_file(3, &[("unclean.leader.election.enable", value)]);
         let assignments =

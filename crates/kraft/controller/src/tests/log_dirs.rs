@@ -1,11 +1,11 @@
-//! Log dirs that go offline (KIP-858), and what that does to the partitions in them.
+//! Tests of log directories going offline (KIP-858) and the effect on their partitions.
 
 use super::*;
 use metadata::PartitionRegistration;
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 
-/// Two brokers with two log dirs each: 1000 and 1001, 2000 and 2001.
+/// Creates two brokers with two log directories each: 1000 and 1001, and 2000 and 2001.
 fn rig() -> Rig {
     let mut rig = Rig::new(0);
     for id in 1..=2 {
@@ -14,7 +14,7 @@ fn rig() -> Rig {
     rig
 }
 
-/// A new start of a broker, after its last session.
+/// Registers and unfences a new incarnation of a broker, after its previous session has expired.
 fn register(rig: &mut Rig, id: i32, log_dirs: &[Uuid], log_end: i64) {
     let incarnation_id = Uuid(log_end as u128);
     let request = BrokerRegistrationRequest { log_dirs: log_dirs.to_vec(), incarnation_id, ..registration(id) };
@@ -24,7 +24,7 @@ fn register(rig: &mut Rig, id: i32, log_dirs: &[Uuid], log_end: i64) {
     beat(rig, id, epoch, &[]);
 }
 
-/// A heartbeat; how many records it made.
+/// Sends a heartbeat and returns the number of records that it produced.
 fn beat(rig: &mut Rig, id: i32, epoch: i64, offline: &[Uuid]) -> usize {
     let before = rig.log.len();
     let decision = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, offline), Offset(0)).unwrap();
@@ -32,7 +32,7 @@ fn beat(rig: &mut Rig, id: i32, epoch: i64, offline: &[Uuid]) -> usize {
     rig.log.len() - before
 }
 
-/// A topic with replicas on these brokers, each partition in these log dirs.
+/// Creates a topic with the given replicas and each partition's log directories.
 fn create(rig: &mut Rig, name: &'static str, replicas: &[i32], directories: &[&[Uuid]]) {
     let assignments = (0..).zip(directories).map(|(partition_index, _)| CreatableReplicaAssignment {
         partition_index,
@@ -53,7 +53,7 @@ fn partition<'r>(rig: &'r Rig, name: &str, index: i32) -> &'r PartitionRegistrat
     rig.controller.image().topics().by_name(name).unwrap().partition(index).unwrap()
 }
 
-/// Leader, ISR and offline replicas.
+/// Returns the leader, ISR and offline replicas.
 fn state(rig: &Rig, name: &str, index: i32) -> (i32, Vec<i32>, Vec<i32>) {
     let partition = partition(rig, name, index);
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
@@ -62,7 +62,7 @@ fn state(rig: &Rig, name: &str, index: i32) -> (i32, Vec<i32>, Vec<i32>) {
 }
 
 #[test]
-fn new_replicas_of_a_broker_are_put_where_it_says_and_others_nowhere() {
+fn place_replicas_assigns_dirs_only_for_given_broker() {
     let mut rig = rig();
     let request = CreateTopicsRequest { topics: vec![topic("t", 2, 2)], ..CreateTopicsRequest::default() };
     let mut decision = rig.controller.create_topics(&request, crate::FREE);
@@ -82,34 +82,34 @@ fn new_replicas_of_a_broker_are_put_where_it_says_and_others_nowhere() {
 }
 
 #[test]
-fn partitions_of_a_log_dir_that_goes_offline_lose_their_leader_and_no_others_do() {
+fn offline_log_dir_affects_only_its_own_partitions() {
     let mut rig = rig();
     create(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)], &[Uuid::UNASSIGNED_DIR]]);
     let epoch = partition(&rig, "t", 1).leader_epoch;
-    // One of the broker, and one of the partition.
+    // One record for the broker and one for the partition.
     assert_eq!(beat(&mut rig, 1, 1, &[Uuid(1_001)]), 2);
     assert_eq!(rig.controller.image().broker(NodeId(1)).unwrap().record.log_dirs, [Uuid(1_000)]);
     assert_eq!(state(&rig, "t", 0), (1, vec![1], vec![]));
-    // Only the last in sync has everything that was confirmed.
+    // The last ISR member stays, because only it has all committed records.
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
     assert_eq!(state(&rig, "t", 2), (1, vec![1], vec![]));
     assert_eq!(partition(&rig, "t", 1).leader_epoch, LeaderEpoch(epoch.0 + 1));
     assert_eq!(beat(&mut rig, 1, 1, &[Uuid(1_001)]), 0, "it is known");
-    // Assigned to a dir that was offline already.
+    // A replica assigned to a directory that was already offline.
     create(&mut rig, "late", &[1], &[&[Uuid(1_001)]]);
     assert_eq!(beat(&mut rig, 1, 1, &[Uuid(1_001)]), 1);
     assert_eq!(state(&rig, "late", 0), (-1, vec![1], vec![1]));
 }
 
 #[test]
-fn the_leader_comes_back_with_the_log_dir_and_not_before() {
+fn leader_returns_only_with_its_log_dir() {
     let mut rig = rig();
     create(&mut rig, "t", &[1], &[&[Uuid(1_000)], &[Uuid(1_001)]]);
-    // As after a crash: nobody has fenced the broker, and it leads what it cannot open.
+    // As after a crash: the broker was never fenced and still leads a partition that it cannot open.
     register(&mut rig, 1, &[Uuid(1_000)], 50);
     assert_eq!(state(&rig, "t", 0), (1, vec![1], vec![]));
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1]));
-    // As after a clean stop.
+    // As after a clean shutdown.
     let records = rig.controller.fence(NodeId(1));
     rig.commit(Decision { records, reply: () });
     register(&mut rig, 1, &[Uuid(1_000)], 60);
@@ -120,7 +120,7 @@ fn the_leader_comes_back_with_the_log_dir_and_not_before() {
 }
 
 #[test]
-fn another_replica_leads_unless_its_own_log_dir_is_offline() {
+fn other_replica_leads_unless_its_log_dir_is_offline() {
     let mut rig = rig();
     create(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)], &[Uuid(1_000), Uuid(2_001)]]);
     beat(&mut rig, 2, 2, &[Uuid(2_001)]);
@@ -130,7 +130,7 @@ fn another_replica_leads_unless_its_own_log_dir_is_offline() {
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1, 2]));
 }
 
-/// Seen with Apache Kafka 4.4.0 in December 2026.
+/// Observed with Apache Kafka 4.4.0 in December 2026.
 #[test]
 fn a_broker_whose_only_log_dir_is_cordoned_gets_no_partitions_and_goes_on_leading() {
     let mut rig = Rig::new(1);
@@ -147,7 +147,7 @@ fn a_broker_whose_only_log_dir_is_cordoned_gets_no_partitions_and_goes_on_leadin
 }
 
 #[test]
-fn r47_a_replica_on_a_new_disk_is_in_sync_only_once_the_metadata_have_that_disk() {
+fn replica_on_new_disk_joins_isr_after_dir_assignment() {
     let mut rig = rig();
     create(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)]]);
     register(&mut rig, 2, &[Uuid(2_002)], 50);

@@ -70,9 +70,9 @@ fn for_owner(kind: &'static str, name: &'static str) -> CreateDelegationTokenReq
     }
 }
 
-/// The times are those that Apache Kafka 4.4.0 gave with its default configs.
+/// The timestamps match those that Apache Kafka 4.4.0 returned with its default configs.
 #[test]
-fn a_token_is_made_renewed_and_ended() {
+fn token_is_created_renewed_and_expired() {
     let mut controller = with_tokens();
     let token = create(&mut controller, "User:alice", &CreateDelegationTokenRequest::default()).expect("it is made");
     assert_eq!((&*token.principal_type, &*token.principal_name), ("User", "alice"));
@@ -93,7 +93,7 @@ fn a_token_is_made_renewed_and_ended() {
 }
 
 #[test]
-fn a_token_lives_no_longer_than_it_was_made_for() {
+fn token_cannot_outlive_its_max_lifetime() {
     let mut controller = with_tokens();
     let short = CreateDelegationTokenRequest { max_lifetime_ms: HOUR, ..CreateDelegationTokenRequest::default() };
     let token = create(&mut controller, "User:alice", &short).expect("it is made");
@@ -108,9 +108,9 @@ fn a_token_lives_no_longer_than_it_was_made_for() {
     assert_eq!(left, [token.token_id], "the short one is removed");
 }
 
-/// S36: neither rights nor having made it let somebody else change a token.
+/// S36: neither ACLs nor being the requester allow another user to change a token.
 #[test]
-fn s36_a_token_is_its_owners_and_its_renewers() {
+fn s36_only_owner_and_renewers_can_change_a_token() {
     let mut controller = with_tokens();
     let renewers = |kind: &'static str| {
         let renewer = CreatableRenewers {
@@ -132,18 +132,18 @@ fn s36_a_token_is_its_owners_and_its_renewers() {
     assert_eq!(renew(&mut controller, "User:bob", NOW, b"guess", -1), Err(ErrorCode::DelegationTokenNotFound));
 }
 
-/// S37: a login by token is one of a user, whatever kind of principal its owner was said to be.
+/// S37: a token always authenticates as a `User`, whatever principal type its owner was given.
 #[test]
-fn s37_tokens_are_for_users_and_not_for_everybody() {
+fn s37_token_owner_must_be_an_ordinary_user() {
     for (kind, name) in [("Group", "admin"), ("", "admin"), ("User", "*"), ("User", "ANONYMOUS")] {
         let made = create(&mut with_tokens(), "User:alice", &for_owner(kind, name));
         assert_eq!(made, Err(ErrorCode::InvalidPrincipalType), "{kind}:{name}");
     }
 }
 
-/// S47: they are in the memory of every node.
+/// S47: every node keeps all tokens in memory.
 #[test]
-fn s47_a_user_makes_so_many_tokens_and_no_more() {
+fn s47_tokens_per_user_are_limited() {
     let mut controller = with_tokens();
     for number in 0..TOKENS_MAX {
         let (requester, token_id) = (Cow::Borrowed("User:alice"), Cow::Owned(number.to_string()));
@@ -155,7 +155,7 @@ fn s47_a_user_makes_so_many_tokens_and_no_more() {
 }
 
 #[test]
-fn without_a_key_there_are_no_tokens() {
+fn tokens_are_disabled_without_a_secret_key() {
     let mut controller = controller(None);
     let request = CreateDelegationTokenRequest::default();
     assert_eq!(create(&mut controller, "User:alice", &request), Err(ErrorCode::DelegationTokenAuthDisabled));

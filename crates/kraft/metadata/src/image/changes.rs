@@ -1,36 +1,36 @@
-//! The changes that a run of records has made, for those who act on them.
+//! A summary of what a sequence of records changed, for components that react to metadata updates.
 
 use crate::image::MetadataImage;
 use crate::topics::TopicImage;
 use std::collections::BTreeSet;
 use types::{NodeId, Uuid};
 
-/// Names of changed things; what became of them is in the image.
+/// Identifies what changed. The new values are in the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Topics that were made, changed or removed.
+    /// Topics that were created, changed or deleted.
     pub topics: BTreeSet<Uuid>,
     /// Resources whose configs changed: type and name.
     pub configs: BTreeSet<(i8, String)>,
     /// Brokers that were registered, changed or removed.
     pub brokers: BTreeSet<NodeId>,
-    /// Feature levels changed.
+    /// Whether feature levels changed.
     pub features: bool,
-    /// ACLs were added or removed.
+    /// Whether ACLs were added or removed.
     pub acls: bool,
-    /// Quotas of clients changed.
+    /// Whether client quotas changed.
     pub quotas: bool,
 }
 
 impl Changes {
-    /// These changes, and every topic of `image` as if it had changed too.
+    /// Returns these changes with every topic of `image` also marked as changed.
     #[must_use]
     pub fn with_all_topics(&self, image: &MetadataImage) -> Changes {
         let all = image.topics.iter().map(TopicImage::id);
         Changes { topics: all.chain(self.topics.iter().copied()).collect(), ..self.clone() }
     }
 
-    /// Everything that two images differ in, as when a snapshot takes the place of the records between.
+    /// Computes the differences between two images, for example when a snapshot replaces the records between them.
     #[must_use]
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> Changes {
         let mut changes = Changes {
@@ -57,7 +57,7 @@ impl Changes {
         changes
     }
 
-    /// Adds what has changed since.
+    /// Merges later changes into these.
     pub fn extend(&mut self, later: Changes) {
         self.topics.extend(later.topics);
         self.configs.extend(later.configs);
@@ -67,7 +67,7 @@ impl Changes {
         self.quotas |= later.quotas;
     }
 
-    /// Whether nothing that anyone acts on has changed.
+    /// Returns whether no tracked metadata changed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Changes::default()

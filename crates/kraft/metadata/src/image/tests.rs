@@ -51,7 +51,7 @@ fn image(records: &[MetadataRecord<'static>]) -> MetadataImage {
 }
 
 #[test]
-fn a_change_of_leader_grows_both_epochs() {
+fn leader_change_bumps_leader_and_partition_epochs() {
     let change = |leader| -> MetadataRecord<'static> {
         PartitionChangeRecord {
             partition_id: 0,
@@ -68,7 +68,7 @@ fn a_change_of_leader_grows_both_epochs() {
 }
 
 #[test]
-fn a_transaction_is_visible_only_at_its_end() {
+fn transaction_is_visible_only_after_it_ends() {
     let begin: MetadataRecord<'static> = BeginTransactionRecord::default().into();
     let mut image = image(&[begin, topic(9, "t")]);
     assert!(image.topics().is_empty() && image.in_transaction());
@@ -96,7 +96,7 @@ fn removing_a_topic_removes_its_configs() {
 }
 
 proptest! {
-    /// A snapshot, written and read as frames, gives the same image, at every metadata.version.
+    /// Writing and reading a snapshot yields the same image at every `metadata.version`.
     #[test]
     fn snapshots_replay_to_the_same_image(mv in 7_i16..=33, picks in proptest::collection::vec((0_u8..6, 1_u128..5, 0_i32..3), 0..60)) {
         let mut records = vec![level(mv)];

@@ -1,9 +1,23 @@
-//! Elections: the roles of a node, pre-votes (KIP-996), votes, and the resignation of a leader that no majority hears.
+//! Elections: node roles, pre-votes (KIP-996), votes, and resignation of a leader that has lost its majority.
+//!
+//! Role transitions (Prospective and Candidate are both `Role::Campaigning`):
+//! - Starting becomes Candidate if it is the only voter, Follower if `quorum-state` names another leader, and otherwise
+//!   Unattached.
+//! - Unattached or Follower becomes Prospective on its timeout. An observer instead becomes Unattached and looks for
+//!   the leader.
+//! - Prospective becomes Candidate with a majority of pre-votes. If it loses or times out, it becomes Follower of the
+//!   known leader, or else Unattached.
+//! - Candidate becomes Leader with a majority of votes, Unattached if it can no longer win, and Prospective on its
+//!   timeout.
+//! - Leader becomes Resigned on shutdown, or when a majority stops fetching.
+//! - Resigned becomes Unattached in the next epoch on its timeout.
+//! - Any role becomes Follower on learning of a higher epoch's leader. A voter becomes Unattached on learning of a
+//!   higher epoch without a leader, or on granting a vote.
 //!
 //! Invariants:
-//! - A node votes for one candidate in an epoch, and the vote is on disk before it is sent (R15).
-//! - It does not vote once the epoch has a leader, nor for a candidate whose log is behind its own (R18).
-//! - A leader that restarts does not lead the same epoch again: its last records may be lost.
+//! - A node votes for at most one candidate per epoch, and the vote is on disk before it is sent.
+//! - A node does not vote once the epoch has a leader, or for a candidate whose log is behind its own.
+//! - A restarted leader never leads the same epoch again, because it may have lost its last records.
 
 use super::fetching::Parked;
 use super::{Output, Quorum, ReplicaState, RequestId, TestFault};
@@ -15,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, Uuid};
 
-/// The most replicas that a leader keeps account of.
+/// Maximum number of replicas that a leader tracks.
 const REPLICAS_MAX: usize = 1_000;
 
 /// The role of a node in its epoch.
@@ -23,11 +37,11 @@ const REPLICAS_MAX: usize = 1_000;
 pub(super) enum Role {
     /// Before the first step.
     Starting,
-    /// Knows no leader; may have voted. At the deadline it starts an election.
+    /// Knows no leader, and may have voted. Starts an election at the deadline.
     Unattached { deadline: Monotonic },
     /// Fetches from the leader. Observers have this role too.
     Follower(Following),
-    /// Collects votes as a candidate, or pre-votes before that (Kafka calls this "prospective").
+    /// Collects votes as a candidate, or pre-votes in what Kafka calls the prospective state.
     Campaigning { pre_vote: bool, votes: Votes, deadline: Monotonic, retry_at: Monotonic },
     /// Leads the epoch.
     Leader {
@@ -35,14 +49,14 @@ pub(super) enum Role {
         fetched_at: BTreeMap<NodeId, Monotonic>,
         /// The time at which BeginQuorumEpoch is sent again.
         begin_at: Monotonic,
-        /// Fetches that wait for news, one of each replica.
+        /// Delayed fetches that wait for new data, at most one per replica.
         parked: BTreeMap<NodeId, Parked>,
         /// Every replica that has fetched.
         replicas: BTreeMap<NodeId, ReplicaState>,
-        /// The request for a change of voters that waits to be committed, with the offset of the record.
+        /// The pending voter change request and the offset of its uncommitted record.
         changing: Option<(RequestId, Offset)>,
-        /// The voters of a static quorum, as they describe themselves. This goes into the log when the quorum becomes
-        /// dynamic.
+        /// The details that the voters of a static quorum have reported about themselves. Written to the log when the
+        /// quorum becomes dynamic.
         told: BTreeMap<NodeId, Voter>,
     },
     /// Was the leader and has resigned.
@@ -53,19 +67,19 @@ pub(super) enum Role {
 #[derive(Clone, Debug)]
 pub(super) struct Following {
     pub(super) leader: NodeId,
-    /// The time at which it starts an election, unless the leader responds before.
+    /// When to start an election, unless the leader responds first.
     pub(super) deadline: Monotonic,
-    /// The time of the next fetch, or of the repetition of the last one.
+    /// When to send the next fetch or retry the last one.
     pub(super) fetch_at: Monotonic,
-    /// The correlation id of the fetch that has no response yet.
+    /// The correlation ID of the in-flight fetch.
     pub(super) in_flight: Option<u64>,
-    /// Whether this leader has responded to a fetch. From then on this node grants no pre-vote.
+    /// Whether this leader has responded to a fetch. Once it has, this node denies pre-votes.
     pub(super) fetched: bool,
-    /// The snapshot that is being copied from the leader. Nothing is fetched meanwhile.
+    /// The snapshot being fetched from the leader. Log fetches are paused in the meantime.
     pub(super) loading: Option<SnapshotId>,
-    /// The time at which the leader may be told again what the voters' record should say.
+    /// The earliest time to send the next voter change request to the leader.
     pub(super) wish_at: Monotonic,
-    /// The leader has noted what this voter of a static quorum said of itself.
+    /// Whether the leader has acknowledged this static voter's UpdateRaftVoter request.
     pub(super) is_told: bool,
 }
 
@@ -76,7 +90,7 @@ pub(super) struct Votes {
 }
 
 impl Quorum {
-    /// The time at which the server must send [`super::Input::Tick`].
+    /// Returns when the server must next send [`super::Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         match &self.role {
@@ -116,7 +130,8 @@ impl Quorum {
         }
     }
 
-    /// Takes another role. Replicas that wait for a leader's records are told that it leads no more.
+    /// Transitions to `role`. A former leader completes its delayed fetches and pending voter change with a not-leader
+    /// response.
     pub(super) fn take_role(&mut self, role: Role, out: &mut Vec<Output>) {
         if let Role::Leader { parked, changing, .. } = std::mem::replace(&mut self.role, role) {
             if let Some((request, _)) = changing {
@@ -137,8 +152,8 @@ impl Quorum {
         }
     }
 
-    /// Looks for a leader after the last one has stopped responding: a voter begins with a pre-vote, and an observer
-    /// fetches from the next voter or bootstrap server, whose response names the leader.
+    /// Looks for a leader after the previous one stopped responding. A voter starts a pre-vote. An observer fetches
+    /// from the next voter or bootstrap server, whose response names the leader.
     fn seek_leader(&mut self, out: &mut Vec<Output>) {
         if self.may_lead() {
             return self.campaign_for(true, out);
@@ -150,8 +165,8 @@ impl Quorum {
         self.fetch_from_any(&peers, out);
     }
 
-    /// Fetches from one of these nodes, whose response names the leader. They take turns, so that a silent one does
-    /// not cost several timeouts in a row.
+    /// Fetches from one of `nodes` to discover the leader. Uses round-robin, so that an unresponsive node does not
+    /// cause consecutive timeouts.
     fn fetch_from_any(&mut self, nodes: &[NodeId], out: &mut Vec<Output>) {
         if !nodes.is_empty() {
             self.searches = self.searches.wrapping_add(1);
@@ -170,15 +185,16 @@ impl Quorum {
         self.now.plus(timeout).plus(jitter)
     }
 
-    /// The time of an election if the leader is silent from now on. All followers get a record at the same moment, so
-    /// they take turns: two candidates at once would both wait for the vote of the silent one.
+    /// Returns when to start an election if the leader stops responding now. All followers receive a record at the same
+    /// time, so their deadlines are staggered: two concurrent candidates would both wait for the unresponsive node's
+    /// vote.
     pub(super) fn silence_deadline(&self) -> Monotonic {
         let turn = self.voter_states.keys().position(|node| *node == self.me()).unwrap_or(0);
         let timing = self.settings.timing;
         self.now.plus(timing.fetch_timeout + timing.succession * u32::try_from(turn).unwrap_or(0))
     }
 
-    /// Changes the election state, and has it written to disk when it is new.
+    /// Updates the election state and persists it if it changed.
     fn set_election_state(
         &mut self,
         epoch: LeaderEpoch,
@@ -202,11 +218,11 @@ impl Quorum {
         self.take_role(Role::Unattached { deadline }, out);
     }
 
-    /// Takes over the epoch and the leader that another node has named, and follows that leader. An epoch has one
-    /// leader, so a second name in the same epoch is ignored.
+    /// Adopts the epoch and leader reported by another node, and follows that leader. An epoch has only one leader, so
+    /// a different leader for the same epoch is ignored.
     ///
-    /// An observer takes no epoch over that has no leader. The only voter that was in it may be gone, and the observer
-    /// could follow no leader of an earlier epoch any more.
+    /// An observer does not adopt an epoch without a leader. The only voter in that epoch may be gone, and the observer
+    /// could then never follow a leader of an earlier epoch.
     pub(super) fn learn_leader(&mut self, epoch: LeaderEpoch, leader: Option<NodeId>, out: &mut Vec<Output>) {
         let leader = leader.filter(|leader| *leader != self.me());
         let is_newer = epoch > self.state.epoch;
@@ -220,20 +236,21 @@ impl Quorum {
         }
     }
 
-    /// Whether this leader of the current epoch is new to this node, or the one that it knew and had stopped following.
+    /// Returns whether this leader of the current epoch is new to this node, or is the known leader that it had stopped
+    /// following.
     fn is_unfollowed(&self, leader: NodeId) -> bool {
         let has_stopped = matches!(self.role, Role::Unattached { .. });
         self.state.leader.is_none_or(|known| known == leader && has_stopped)
     }
 
-    /// Votes for itself in a new epoch. The only voter of a quorum has won with that.
+    /// Starts a new epoch and votes for itself. A sole voter wins immediately.
     pub(super) fn become_candidate(&mut self, out: &mut Vec<Output>) {
         let me = (self.me(), self.settings.me.directory_id);
         self.set_election_state(LeaderEpoch(self.state.epoch.0 + 1), None, Some(me), out);
         self.campaign_for(false, out);
     }
 
-    /// Begins to collect votes, or pre-votes.
+    /// Starts collecting votes or pre-votes.
     fn campaign_for(&mut self, pre_vote: bool, out: &mut Vec<Output>) {
         let deadline = self.election_deadline();
         let mut votes = Votes::default();
@@ -245,9 +262,10 @@ impl Quorum {
         self.count_votes(out);
     }
 
-    /// Ends a pre-vote that was lost: the node follows the leader that it knows, or waits.
+    /// Ends a lost pre-vote: follows the known leader, or backs off.
     ///
-    /// All voters that it knows may have been replaced while it was away. Bootstrap servers know their successors.
+    /// Also fetches from a bootstrap server, because all known voters may have been replaced while this node was
+    /// offline.
     fn give_up_pre_vote(&mut self, out: &mut Vec<Output>) {
         let servers = self.settings.bootstrap.clone();
         self.fetch_from_any(&servers, out);
@@ -274,8 +292,8 @@ impl Quorum {
         out.extend(silent.map(|to| Output::Ask { to, request: Request::Vote(request(to)) }));
     }
 
-    /// Votes, whether this node knows itself or the candidate as voters or not. The record that makes them voters may
-    /// be in the candidate's log only, and its majority may need this vote (KIP-853).
+    /// Handles a vote request, even if this node does not know itself or the candidate as a voter. The record that
+    /// makes them voters may exist only in the candidate's log, and its majority may depend on this vote (KIP-853).
     pub(super) fn on_vote(&mut self, from: NodeId, id: RequestId, request: VoteRequest, out: &mut Vec<Output>) {
         if request.epoch > self.state.epoch {
             self.become_unattached(request.epoch, out);
@@ -283,7 +301,7 @@ impl Quorum {
         let up_to_date = request.last >= self.log.last();
         let own = self.settings.me.directory_id;
         let is_meant = [own, Uuid::ZERO].contains(&request.voter_directory_id) || self.has(TestFault::NewDiskVotes);
-        // Else an observer whose log is the newest would keep a leader from being elected.
+        // Otherwise an observer with the most up-to-date log would block the election.
         self.is_needed |= request.voter_directory_id == own && !up_to_date && !self.is_voter();
         let granted = is_meant
             && request.epoch == self.state.epoch
@@ -295,7 +313,8 @@ impl Quorum {
         let pre_vote = request.pre_vote;
         let response = VoteResponse { epoch: self.state.epoch, leader: self.leader(), granted, pre_vote };
         out.push(Output::Respond { request: id, response: Response::Vote(response) });
-        // The other node denied a pre-vote while it still counted on the leader. It no longer does, and cannot win.
+        // The other node denied a pre-vote while it still followed the leader. It no longer does and cannot win itself,
+        // so retry.
         if let Role::Campaigning { pre_vote: true, votes, .. } = &mut self.role
             && (request.pre_vote && !up_to_date)
             && votes.denied.remove(&from)
@@ -304,8 +323,8 @@ impl Quorum {
         }
     }
 
-    /// KIP-996: a node that hears from the leader grants no pre-vote. So one voter that has lost the leader cannot
-    /// depose it.
+    /// Returns whether this node may grant pre-votes. A node in contact with the leader denies them, so that a single
+    /// disconnected voter cannot depose the leader (KIP-996).
     fn grants_pre_votes(&self) -> bool {
         match &self.role {
             Role::Leader { .. } => false,
@@ -314,7 +333,7 @@ impl Quorum {
         }
     }
 
-    /// Decides on a vote in the current epoch, and has it written to disk when it is given.
+    /// Decides whether to grant a vote in the current epoch, and persists a granted vote.
     fn grant_vote(&mut self, candidate: NodeId, directory: Uuid, up_to_date: bool, out: &mut Vec<Output>) -> bool {
         let key = (candidate, directory);
         if self.state.leader.is_some() || self.state.voted.is_some_and(|voted| voted != key) {
@@ -336,7 +355,7 @@ impl Quorum {
     }
 
     pub(super) fn on_vote_response(&mut self, from: NodeId, response: VoteResponse, out: &mut Vec<Output>) {
-        // A voter that has lost the leader as well still names it when it grants a pre-vote.
+        // A voter that has also lost the leader still names it when granting a pre-vote.
         if !(response.pre_vote && response.granted) {
             self.learn_leader(response.epoch, response.leader, out);
         }
@@ -368,8 +387,8 @@ impl Quorum {
         }
     }
 
-    /// Waits a little after an election that this node has not won, or has not begun. Another candidate may have been
-    /// faster, which is soon known.
+    /// Backs off briefly after a lost election or before the first one. If another candidate was faster, this node will
+    /// learn of it soon.
     fn try_again_soon(&mut self, out: &mut Vec<Output>) {
         let delay = self.settings.timing.succession * 2 + self.jitter(self.settings.timing.succession * 4);
         let deadline = self.now.plus(delay);
@@ -387,7 +406,7 @@ impl Quorum {
         self.take_role(role, out);
     }
 
-    /// Names the leader to the other voters. It is sent periodically, since a message may be lost.
+    /// Sends BeginQuorumEpoch to the other voters. Repeated periodically because messages can be lost.
     pub(super) fn send_begin_quorum_epoch(&mut self, out: &mut Vec<Output>) {
         let epoch = self.state.epoch;
         for to in self.peers() {
@@ -399,8 +418,7 @@ impl Quorum {
         }
     }
 
-    /// The time at which this leader resigns, unless enough voters fetch before: those that make a majority together
-    /// with it.
+    /// Returns when this leader resigns, unless enough voters to form a majority with it fetch first.
     fn quorum_deadline(&self) -> Option<Monotonic> {
         let Role::Leader { fetched_at, .. } = &self.role else { return None };
         let others = self.majority() - usize::from(self.is_voter());
@@ -410,7 +428,7 @@ impl Quorum {
         Some(oldest_needed.plus(self.settings.timing.voter_patience()))
     }
 
-    /// Notes a replica's fetch.
+    /// Records a replica's fetch.
     pub(super) fn note_fetch(&mut self, from: NodeId, request: &FetchRequest) {
         let (now, wall, log_end) = (self.now, self.wall, self.log_end());
         let is_voter = self.has_voter(from, request.directory_id);
@@ -432,8 +450,8 @@ impl Quorum {
         }
     }
 
-    /// Stops leading, and leaves it to the voter with the longest log: because the node stops, or because no majority
-    /// fetches. Without a majority nothing can be committed, and the other voters may have elected another leader.
+    /// Resigns leadership in favor of the voter with the longest log. Called on shutdown, or when a majority has
+    /// stopped fetching: nothing can be committed then, and the other voters may have elected a new leader.
     pub fn resign(&mut self, out: &mut Vec<Output>) {
         if !self.is_leader() {
             return;
@@ -448,14 +466,14 @@ impl Quorum {
         }
     }
 
-    /// Brings the next election forward after the leader has resigned.
+    /// Starts the next election early because the leader has resigned.
     pub(super) fn on_end_quorum_epoch(&mut self, from: NodeId, epoch: LeaderEpoch, successors: &[NodeId]) {
         if epoch == self.state.epoch {
             self.succeed(from, successors);
         }
     }
 
-    /// A node has gone. Was it the leader, there is an election now, and not when its time is over.
+    /// Handles a node that has exited. If it was the leader, starts an election without waiting for the fetch timeout.
     pub(super) fn on_gone(&mut self, node: NodeId, out: &mut Vec<Output>) {
         let successors: Vec<NodeId> = self.voter_states.keys().copied().filter(|other| *other != node).collect();
         self.succeed(node, &successors);
@@ -468,7 +486,7 @@ impl Quorum {
         }
     }
 
-    /// A request was lost. A follower asks again soon; votes have their own time.
+    /// Handles a lost request. A follower retries after a backoff; vote requests have their own retry timer.
     pub(super) fn on_unanswered(&mut self, node: NodeId) {
         let later = self.now.plus(self.settings.timing.pause);
         if let Role::Follower(following) = &mut self.role
@@ -480,7 +498,7 @@ impl Quorum {
         }
     }
 
-    /// Starts an election as soon as it is this node's turn, if it follows `leader`.
+    /// Schedules an election according to this node's position in `successors`, if it follows `leader`.
     fn succeed(&mut self, leader: NodeId, successors: &[NodeId]) {
         let turn = successors.iter().position(|node| *node == self.me()).unwrap_or(successors.len());
         let step = self.settings.timing.succession;

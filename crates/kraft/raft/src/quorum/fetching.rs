@@ -1,14 +1,14 @@
-//! Fetches: followers and observers copy the leader's log, truncate records that the leader does not have, and learn
-//! the high watermark.
+//! Replication: followers and observers fetch the leader's log, truncate records that the leader does not have, and
+//! learn the high watermark.
 //!
 //! Invariants:
-//! - A replica fetches only when its whole log is on disk. So the records that the leader counts for the high watermark
-//!   survive a crash.
-//! - Only the response to its last fetch changes its log.
-//! - It never truncates below its high watermark.
+//! - A replica fetches only when its whole log is on disk, so the records that the leader counts toward the high
+//!   watermark survive a crash.
+//! - Only the response to a replica's latest fetch changes its log.
+//! - A replica never truncates below its high watermark.
 //!
-//! A leader that has nothing new keeps a fetch waiting. Both a new record and a new high watermark end the wait: else
-//! followers would learn of a commit with the next record.
+//! A leader with nothing new delays the fetch. Either a new record or a new high watermark completes it; otherwise
+//! followers would learn of a commit only with the next record.
 
 use super::election::{Following, Role};
 use super::{Output, PARKED_MAX, Quorum, RequestId, TestFault};
@@ -20,20 +20,20 @@ use record::control::ControlType;
 use record::{BatchView, Batches};
 use types::{LeaderEpoch, Monotonic, NodeId, Offset};
 
-/// The records of a control batch may have at most this many bytes after decompression.
+/// Maximum decompressed size of a control batch, in bytes.
 const CONTROL_BYTES_MAX: usize = 1 << 20;
 
-/// A fetch that waits for news.
+/// A delayed fetch that waits for new records or a new high watermark.
 #[derive(Clone, Debug)]
 pub(super) struct Parked {
     pub(super) request: RequestId,
     pub(super) fetch: FetchRequest,
-    /// When it is answered without any.
+    /// When to respond even if there is nothing new.
     pub(super) until: Monotonic,
 }
 
 impl Quorum {
-    /// Becomes a follower of this leader, which the election state names.
+    /// Becomes a follower of `leader`, which must already be set in the election state.
     pub(super) fn follow(&mut self, leader: NodeId, out: &mut Vec<Output>) {
         let deadline = self.now.plus(self.settings.timing.fetch_timeout);
         let fetch_at = self.now;
@@ -57,7 +57,7 @@ impl Quorum {
         let correlation = self.correlation + 1;
         let Role::Follower(following) = &mut self.role else { return };
         following.fetch_at = again;
-        // Otherwise a sync is under way, and its end sends the fetch (`fetch_when_durable`).
+        // Otherwise a sync is in progress, and `fetch_when_durable` sends the fetch when it completes.
         if is_synced && following.loading.is_none() {
             following.in_flight = Some(correlation);
             let leader = following.leader;
@@ -85,14 +85,14 @@ impl Quorum {
         }
     }
 
-    /// The high watermark for followers; [`Offset::NONE`] until a record of this leader's epoch is committed. Before, a
-    /// leader that has just started may know of less than they do. A follower of Apache Kafka ends its process when the
-    /// high watermark goes back.
+    /// Returns the high watermark to report to followers, or [`Offset::NONE`] until a record of this leader's epoch is
+    /// committed. Until then a new leader's value can be lower than theirs, and an Apache Kafka follower exits if the
+    /// high watermark decreases.
     fn told_high_watermark(&self) -> Offset {
         if self.is_leader() && self.high_watermark <= self.epoch_start { Offset::NONE } else { self.high_watermark }
     }
 
-    /// The response to a fetch, with nothing but what this node always tells.
+    /// Returns an empty fetch response with only the epoch, leader and high watermark.
     pub(super) fn fetch_response(&self, request: &FetchRequest) -> FetchResponse {
         FetchResponse {
             correlation: request.correlation,
@@ -120,8 +120,8 @@ impl Quorum {
         let known = self.log.end_of(request.last.epoch);
         let is_ignored = self.has(TestFault::DivergenceIgnored) && request.last.end <= self.log_end();
         if (known.epoch != request.last.epoch || known.end < request.last.end) && !is_ignored {
-            // Kafka's followers take an epoch below 0 for no divergence at all, and would ask for the same for ever. Of
-            // an epoch that is older than this log nothing is in it: it ends where the log begins.
+            // Kafka followers treat a negative epoch as no divergence and would repeat the fetch forever. An epoch
+            // older than this log has no records in it, so it ends at the log start offset.
             let epoch = if known.epoch == LeaderEpoch::NONE { request.last.epoch } else { known.epoch };
             response.diverging = Some(EpochEnd { epoch, ..known });
             return out.push(Output::Respond { request: id, response: Response::Fetch(response) });
@@ -133,7 +133,8 @@ impl Quorum {
         self.respond_to_parked(out);
     }
 
-    /// Lets a fetch wait for news. A replica has one at a time: it has given up an earlier one.
+    /// Delays a fetch until there is something new. A replica has one fetch at a time, so any earlier one is abandoned
+    /// and completed.
     fn park(&mut self, from: NodeId, request: RequestId, fetch: FetchRequest, out: &mut Vec<Output>) {
         let until = self.now.plus(self.settings.timing.fetch_wait);
         let now = self.now;
@@ -145,7 +146,7 @@ impl Quorum {
         }
     }
 
-    /// Responds to the fetches that this node has news for.
+    /// Completes the delayed fetches for which there are new records or a new high watermark.
     pub(super) fn respond_to_parked(&mut self, out: &mut Vec<Output>) {
         let (log_end, high_watermark) = (self.log_end(), self.told_high_watermark());
         self.respond_where(out, |parked| {
@@ -153,7 +154,7 @@ impl Quorum {
         });
     }
 
-    /// Responds to the fetches that have waited for long enough.
+    /// Completes the delayed fetches that have expired.
     pub(super) fn respond_to_overdue(&mut self, out: &mut Vec<Output>) {
         let now = self.now;
         self.respond_where(out, |parked| parked.until <= now);
@@ -182,15 +183,15 @@ impl Quorum {
         if let Role::Unattached { deadline } = &mut self.role
             && !may_lead
         {
-            // The asked voter knows no leader either.
+            // The queried voter knows no leader either.
             *deadline = (*deadline).min(now.plus(timing.pause));
         }
         let Role::Follower(following) = &mut self.role else { return };
         if !may_lead && is_leaders {
             following.deadline = deadline;
         } else if !may_lead && was_given_up {
-            // The asked voter may be about to give this leader up too. A broker has one session to find the next one,
-            // so it waits only half as long this time, unless the leader itself answers.
+            // The queried voter may be about to time out on this leader too. A broker must find the next leader within
+            // one session timeout, so it waits only half as long this time, unless the leader itself responds.
             following.deadline = now.plus(timing.fetch_timeout / 2);
         }
         if following.leader != from || following.in_flight != Some(response.correlation) {
@@ -229,8 +230,8 @@ impl Quorum {
         self.tell_wish(out);
     }
 
-    /// Truncates records that the leader does not have (KIP-595). The two logs agree up to the end of the epoch that
-    /// they share, in the log in which it is shorter.
+    /// Truncates records that the leader does not have (KIP-595). The logs agree up to the smaller end offset of their
+    /// last common epoch.
     fn truncate(&mut self, diverging: EpochEnd, out: &mut Vec<Output>) {
         let mine = self.log.end_of(diverging.epoch);
         let end = if mine.epoch == diverging.epoch { mine.end.min(diverging.end) } else { mine.end };
@@ -253,8 +254,8 @@ impl Quorum {
         }
     }
 
-    /// Checks fetched batches, and counts them as part of the log when all are sound: whole, contiguous, with epochs
-    /// that do not decrease. Voters in them count at once.
+    /// Validates fetched batches and, if all are complete, contiguous and in non-decreasing epoch order, adds them to
+    /// the log state. Voter records in them take effect immediately.
     fn accept(&mut self, records: &[u8]) -> bool {
         let mut log = self.log.clone();
         let mut voters = self.voters.clone();
@@ -279,7 +280,7 @@ impl Quorum {
         true
     }
 
-    /// Moves a follower's high watermark to the leader's, but not beyond the part of its own log that is on disk.
+    /// Advances a follower's high watermark to the leader's, capped at the follower's synced offset.
     pub(super) fn advance_follower_high_watermark(&mut self, out: &mut Vec<Output>) {
         let committed = self.leader_high_watermark.min(self.durable_end);
         if matches!(self.role, Role::Follower(_)) && committed > self.high_watermark {
@@ -288,7 +289,7 @@ impl Quorum {
         }
     }
 
-    /// The leader is there: it sends a snapshot.
+    /// Resets the fetch timeout, because a snapshot chunk shows that the leader is alive.
     pub(super) fn on_loading(&mut self) {
         let deadline = self.now.plus(self.settings.timing.fetch_timeout);
         if let Role::Follower(following) = &mut self.role {
@@ -296,7 +297,7 @@ impl Quorum {
         }
     }
 
-    /// Whether this snapshot is still wanted: the leader may have changed while it was copied.
+    /// Returns whether this snapshot is still needed. The leader may have changed during the fetch.
     #[must_use]
     pub fn is_loading(&self, snapshot: SnapshotId) -> bool {
         matches!(&self.role, Role::Follower(following) if following.loading == Some(snapshot))
@@ -331,7 +332,7 @@ impl Quorum {
     }
 }
 
-/// Takes the voters of a control batch into account; `None` when it cannot be read.
+/// Applies the voter records of a control batch. Returns `None` if the batch is malformed.
 fn note_voters(voters: &mut VoterHistory, batch: &BatchView<'_>) -> Option<()> {
     let mut scratch = Vec::new();
     for record in batch.records(&mut scratch, CONTROL_BYTES_MAX).ok()? {

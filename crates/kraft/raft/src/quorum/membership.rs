@@ -1,13 +1,13 @@
-//! Changes of the voters (KIP-853): a leader writes a record with one voter more, less or changed, and it counts from
-//! then on.
+//! Voter changes (KIP-853): the leader writes a record that adds, removes or updates one voter, and the record takes
+//! effect immediately.
 //!
 //! Invariants:
-//! - The next change begins when the last one is committed, and a record of the leader's own epoch. So each majority
-//!   that may decide has a voter in common with each other one.
-//! - A leader that is no voter any more leads until that is committed, and does not count itself.
+//! - A change starts only after the previous change and a record of the leader's own epoch are committed. Any two
+//!   majorities that can make decisions therefore overlap.
+//! - A removed leader continues to lead until its removal is committed, but does not count itself toward the majority.
 //!
-//! A replica tells its leader what the voters' record should say of it: its new address, or that it wants to be a voter
-//! (KIP-1186).
+//! A replica asks its leader to update its own entry in the voters record: either its address has changed, or it wants
+//! to join as a voter (KIP-1186).
 
 use super::election::Role;
 use super::{Output, Quorum, RequestId, TestFault, VoterState, add_control};
@@ -18,7 +18,7 @@ use record::control::{ControlType, KRaftVersion, Voter};
 use types::{NodeId, Offset};
 
 impl Quorum {
-    /// Takes over the voters that are in force now.
+    /// Applies the current voter set to the per-voter state.
     pub(super) fn on_voters_changed(&mut self) {
         let (me, durable_end) = (self.me(), self.durable_end);
         let state = |voter: &Voter| {
@@ -34,15 +34,16 @@ impl Quorum {
         }
     }
 
-    /// Whether this node may lead. A voter that a record takes out may be the only one that has the record: until that
-    /// is committed, the others may need it. One that does not know what is committed hears so from a candidate.
+    /// Returns whether this node may become leader. A removed voter may be the only node with the removal record, so
+    /// the others may need it until that record is committed. If it does not know what is committed, it finds out from
+    /// a candidate's request.
     pub(super) fn may_lead(&self) -> bool {
         let me = &self.settings.me;
         let was_voter = || self.voters.at(self.high_watermark).has(me.node, me.directory_id);
         self.is_voter() || self.is_needed || was_voter()
     }
 
-    /// This node, as the record of these voters should name it.
+    /// Returns this node's entry as it should appear in `voters`.
     fn described(&self, voters: &VoterSet) -> Voter {
         let mut me = self.settings.me.clone();
         if let Some(known) = voters.voters.get(&me.node).filter(|_| me.endpoints.is_empty()) {
@@ -51,7 +52,8 @@ impl Quorum {
         me
     }
 
-    /// The voters that a new leader writes down: when no log has them, or its own address is another one now.
+    /// Returns the voter set that a new leader must write, if it is not in the log yet or the leader's own address has
+    /// changed.
     pub(super) fn first_voters(&self) -> Option<VoterSet> {
         let latest = self.voters.latest();
         let mut voters = latest.clone();
@@ -62,7 +64,7 @@ impl Quorum {
         (latest.kraft_version > 0 && is_news).then_some(voters)
     }
 
-    /// Adds the record of these voters to the leader's next batch, from which on they count. Returns its offset.
+    /// Adds a voters record to the leader's next batch and applies it immediately. Returns the record's offset.
     pub(super) fn add_voters(&mut self, batch: &mut BatchBuilder, voters: VoterSet) -> Offset {
         let level = voters.kraft_version;
         if self.voters.latest_offset() == Offset::NONE || self.voters.latest().kraft_version != level {
@@ -76,7 +78,7 @@ impl Quorum {
         offset
     }
 
-    /// Carries out a change of the voters, or says why not.
+    /// Performs a voter change, or responds with the reason that it was rejected.
     pub(super) fn on_change_voters(&mut self, id: RequestId, change: &VoterChange, out: &mut Vec<Output>) {
         let outcome = match self.changed_voters(change) {
             Ok(Some(voters)) => {
@@ -99,7 +101,7 @@ impl Quorum {
         out.push(Output::Respond { request: id, response: Response::ChangeVoters(outcome) });
     }
 
-    /// The voters after a change; `None` when it needs no record.
+    /// Returns the voter set after a change, or `None` if no record is needed.
     fn changed_voters(&mut self, change: &VoterChange) -> Result<Option<VoterSet>, VoterOutcome> {
         let is_settled = self.is_settled();
         let mut voters = self.voters.latest().clone();
@@ -153,8 +155,8 @@ impl Quorum {
         if is_settled { Ok(Some(voters)) } else { Err(VoterOutcome::Busy) }
     }
 
-    /// Whether enough of these voters live to commit their own record. Kafka does not ask, and a quorum of three with a
-    /// dead voter is lost there for good when one of the other two is removed.
+    /// Returns whether enough of `voters` are alive to commit their own record. Kafka does not check this: there, a
+    /// quorum of three with one dead voter is permanently lost if one of the other two is removed.
     fn reaches_majority(&self, voters: &VoterSet) -> bool {
         let Role::Leader { replicas, .. } = &self.role else { return false };
         let patience = self.settings.timing.voter_patience();
@@ -165,14 +167,14 @@ impl Quorum {
         voters.voters.values().filter(lives).count() > voters.voters.len() / 2
     }
 
-    /// Whether the voters may change. A record of the leader's own epoch has to be committed first: an earlier leader
-    /// may have begun a change that this one does not know, and could commit it with a majority of its own.
+    /// Returns whether the voter set may change. A record of the leader's own epoch must be committed first: an earlier
+    /// leader may have started a change unknown to this one, and could commit it with a different majority.
     fn is_settled(&self) -> bool {
         let leads_for_sure = self.high_watermark > self.epoch_start || self.has(TestFault::EarlyChange);
         leads_for_sure && (self.high_watermark > self.voters.latest_offset() || self.has(TestFault::ChangesOverlap))
     }
 
-    /// Ends a change of the voters that is committed now.
+    /// Completes a voter change once it is committed.
     pub(super) fn on_voters_committed(&mut self, out: &mut Vec<Output>) {
         if self.high_watermark <= self.voters.latest_offset() {
             return;
@@ -187,8 +189,8 @@ impl Quorum {
         }
     }
 
-    /// Ends this node's wish to join once it has been a voter, so that it stays out when it is removed (R18). True when
-    /// that was now. The server then remembers it for this disk: see [`super::Settings::joins`].
+    /// Disables auto-join once this node has been a voter, so that it does not rejoin after being removed. Returns true
+    /// if this call disabled it. The server then persists that for this disk; see [`super::Settings::joins`].
     pub fn end_joining(&mut self) -> bool {
         let me = &self.settings.me;
         let ends = self.settings.joins && self.voters.has_had(me.node, me.directory_id, self.high_watermark);
@@ -196,7 +198,7 @@ impl Quorum {
         ends
     }
 
-    /// The change that makes the voters' record say of this node what is true.
+    /// Returns the change, if any, that brings this node's entry in the voters record up to date.
     fn wish(&self, is_told: bool) -> Option<VoterChange> {
         let (voters, me) = (self.voters.latest(), &self.settings.me);
         match voters.voters.get(&me.node) {
@@ -206,13 +208,13 @@ impl Quorum {
                 is_news.then_some(VoterChange::Update { epoch: self.state.epoch, voter })
             }
             _ if !self.settings.joins || voters.kraft_version == 0 || !self.is_caught_up() => None,
-            // The disk of this node was replaced.
+            // This node's disk was replaced.
             Some(known) => Some(VoterChange::Remove { node: me.node, directory_id: known.directory_id }),
             None => Some(VoterChange::Add { voter: me.clone(), ack_when_committed: false }),
         }
     }
 
-    /// Tells the leader of this node's wish, and again after a while if it still has one.
+    /// Sends this node's pending voter change to the leader, and retries periodically while one is pending.
     pub(super) fn tell_wish(&mut self, out: &mut Vec<Output>) {
         let Role::Follower(following) = &self.role else { return };
         let (leader, is_due) = (following.leader, self.now >= following.wish_at);
@@ -224,7 +226,8 @@ impl Quorum {
         Self::ask(leader, Request::ChangeVoters(change), out);
     }
 
-    /// The leader of a static quorum keeps in mind what it was told, and no record says so.
+    /// Records that the leader accepted this node's update. A static quorum's leader keeps it in memory only, so no
+    /// record confirms it.
     pub(super) fn on_voters_told(&mut self, from: NodeId, outcome: VoterOutcome) {
         if let Role::Follower(following) = &mut self.role
             && following.leader == from

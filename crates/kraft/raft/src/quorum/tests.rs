@@ -38,7 +38,7 @@ fn elected(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Output>) {
 }
 
 #[test]
-fn r15_the_only_voter_persists_its_vote_before_it_leads() {
+fn r15_sole_voter_persists_its_vote_before_leading() {
     let (quorum, out) = elected(1, true, 0);
     let [Output::Persist(vote), Output::Persist(leader), Output::Append(batch)] = out.as_slice() else {
         panic!("{out:?}")
@@ -54,14 +54,14 @@ fn r15_the_only_voter_persists_its_vote_before_it_leads() {
 }
 
 #[test]
-fn one_of_three_does_not_elect_itself() {
+fn one_of_three_voters_cannot_elect_itself() {
     let (quorum, out) = elected(3, false, 0);
     assert!(!quorum.is_leader());
     assert!(matches!(out.as_slice(), [Output::Persist(_), Output::Ask { .. }, Output::Ask { .. }]));
 }
 
 #[test]
-fn r19_old_records_are_committed_only_with_one_of_the_own_epoch() {
+fn r19_old_epoch_records_commit_only_with_a_current_epoch_record() {
     let (mut quorum, mut out) = elected(1, false, 10);
     out.clear();
     quorum.on_durable(NodeId(1), Offset(10), &mut out);
@@ -71,7 +71,7 @@ fn r19_old_records_are_committed_only_with_one_of_the_own_epoch() {
 }
 
 #[test]
-fn only_durable_ends_count_and_the_watermark_never_goes_back() {
+fn high_watermark_counts_only_synced_records_and_never_decreases() {
     let (mut quorum, mut out) = elected(1, false, 0);
     let last = quorum.append(Timestamp(6), &[vec![1], vec![2]], &mut out);
     assert_eq!((last, quorum.log_end(), quorum.high_watermark()), (Offset(2), Offset(3), Offset::ZERO));
@@ -88,10 +88,10 @@ fn only_durable_ends_count_and_the_watermark_never_goes_back() {
     assert_eq!(bases, [Offset(0), Offset(1)]);
 }
 
-/// Seen with a voter of Apache Kafka that had led for a moment, and a leader of ours with an empty log: an epoch of -1
-/// says to it that nothing diverges.
+/// Seen with an Apache Kafka voter that had briefly been leader, and a Thalweg leader with an empty log: Kafka treats a
+/// diverging epoch of -1 as no divergence.
 #[test]
-fn a_log_that_begins_later_names_the_epoch_that_it_lacks() {
+fn diverging_epoch_is_set_for_an_epoch_older_than_the_log() {
     let (mut quorum, mut out) = elected(1, false, 0);
     quorum.step(Monotonic(0), Timestamp(5), Input::Durable(Offset(1)), &mut out);
     quorum.state.epoch = LeaderEpoch(2);
@@ -110,10 +110,10 @@ fn a_log_that_begins_later_names_the_epoch_that_it_lacks() {
     assert_eq!(response.diverging, Some(EpochEnd { epoch: LeaderEpoch(1), end: Offset::ZERO }));
 }
 
-/// Seen with voters of Apache Kafka: the high watermark of a leader that had just started was 0, theirs was not, and
-/// their processes ended.
+/// Seen with Apache Kafka voters: a newly started leader reported a high watermark of 0, lower than theirs, and they
+/// exited.
 #[test]
-fn a_new_leader_tells_no_high_watermark_before_it_has_committed() {
+fn new_leader_reports_no_high_watermark_before_its_first_commit() {
     let (mut quorum, mut out) = elected(1, false, 10);
     let mut told = |quorum: &mut Quorum, end| {
         out.clear();
@@ -134,7 +134,7 @@ fn a_new_leader_tells_no_high_watermark_before_it_has_committed() {
     assert_eq!(told(&mut quorum, 11), Some(Offset(11)));
 }
 
-/// Tells a follower with ten records, five of them committed, that its log diverges at `end`. Returns its new end.
+/// Reports divergence at `end` to a follower with ten records, five of them committed. Returns its new log end offset.
 fn diverge_at(end: i64) -> Offset {
     let (settings, epoch, from) = (settings(3, false), LeaderEpoch(1), NodeId(2));
     let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
@@ -151,13 +151,14 @@ fn diverge_at(end: i64) -> Offset {
 }
 
 #[test]
-fn r14_a_follower_halts_rather_than_cut_committed_records() {
+fn r14_follower_halts_instead_of_truncating_committed_records() {
     assert_eq!(diverge_at(5), Offset(5));
     let halted = std::panic::catch_unwind(|| diverge_at(4)).expect_err("it halts");
     assert!(halted.downcast_ref::<String>().is_some_and(|why| why.contains("below the high watermark 5")));
 }
 
-/// Milliseconds from the election of node 3 until an observer knows of it. Node 2 led before, and is frozen.
+/// Returns the time in ms from the election of node 3 until an observer discovers it. The previous leader, node 2, is
+/// frozen.
 fn time_to_find_the_successor(seed: u64, elected_at: i64) -> i64 {
     let mut settings = Settings { seed, ..settings(3, false) };
     settings.me.node = NodeId(9);
@@ -179,9 +180,9 @@ fn time_to_find_the_successor(seed: u64, elected_at: i64) -> i64 {
     (0..60_000).step_by(10).find(has_found).expect("within a minute") - elected_at
 }
 
-/// The successor fences a broker that takes 3 s.
+/// The new leader fences a broker that takes 3 s to find it.
 #[test]
-fn an_observer_finds_the_successor_of_a_frozen_leader_within_half_a_session() {
+fn observer_finds_new_leader_within_half_a_session_timeout() {
     for seed in 0..20 {
         for elected_at in (1_500..5_000).step_by(110) {
             let took = time_to_find_the_successor(seed, elected_at);
@@ -190,9 +191,9 @@ fn an_observer_finds_the_successor_of_a_frozen_leader_within_half_a_session() {
     }
 }
 
-/// An epoch near `i32::MAX` used to be stored, and the next election overflowed it at every start.
+/// An epoch near `i32::MAX` used to be persisted, and the next election overflowed it at every startup.
 #[test]
-fn a_peer_cannot_use_up_the_epochs() {
+fn peer_cannot_exhaust_the_epoch_range() {
     let last = EpochEnd::NOTHING;
     let requests = |epoch| {
         let (directory_id, voter_directory_id) = (Uuid::ZERO, Uuid::ZERO);

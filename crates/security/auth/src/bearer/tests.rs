@@ -55,15 +55,16 @@ fn claims() -> Value {
 }
 
 #[test]
-fn a_token_of_the_provider_names_its_user() {
+fn valid_token_yields_its_principal() {
     let provider = Provider::new();
     let checked = rules().check(&provider.token(&header(), &claims()), &provider.keys(), NOW_MS);
     assert_eq!(checked, Ok(BearerToken { principal: "alice".to_owned(), ends_ms: NOW_MS + 60_000 }));
 }
 
-/// S31: a token counts only with the provider's signature, by a key of its own kind, in its time, and for us.
+/// S31: a token is accepted only if the provider signed it with a key of the matching type, it is within its validity
+/// period, and its audience matches.
 #[test]
-fn s31_a_token_that_is_not_good_is_refused() {
+fn s31_invalid_token_is_rejected() {
     let provider = Provider::new();
     let with = |mut object: Value, name: &str, value: Value| {
         object[name] = value;
@@ -97,7 +98,7 @@ fn s31_a_token_that_is_not_good_is_refused() {
 }
 
 #[test]
-fn a_key_set_keeps_what_is_for_signatures() {
+fn key_set_keeps_only_signing_keys() {
     for wrong in ["", "{}", r#"{"keys":[]}"#, r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#] {
         assert!(KeySet::parse(wrong.as_bytes()).is_err(), "{wrong}");
     }
@@ -106,7 +107,7 @@ fn a_key_set_keeps_what_is_for_signatures() {
 }
 
 #[test]
-fn a_message_may_have_extensions() {
+fn client_message_may_have_extensions() {
     let message = parse_message(b"n,a=bob,\x01auth=Bearer a.b.c\x01traceId=1\x01\x01").expect("it is one");
     assert_eq!((message.authorization_id, message.token), ("bob", "a.b.c"));
     for wrong in [&b""[..], b"\x01", b"n,,\x01\x01", b"n,,\x01auth=Basic a\x01\x01", b"y,,\x01auth=Bearer a\x01\x01"] {

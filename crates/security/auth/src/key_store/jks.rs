@@ -5,11 +5,11 @@ use crate::encrypted;
 use crate::secret::Secret;
 use types::ConfigError;
 
-/// The hash at the end.
+/// Length of the trailing integrity hash, in bytes.
 const SEAL_BYTES: usize = 20;
 const NO_PASSWORD: &str = "its password is missing";
 
-/// The file with its number, its version, and then its entries.
+/// A reader over a JKS file: the magic number, the version, and then the entries.
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
@@ -24,7 +24,7 @@ impl<'a> Input<'a> {
         Ok(bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
     }
 
-    /// Text with its length in two bytes.
+    /// Reads a string with a two-byte length prefix.
     fn text(&mut self) -> Result<&'a [u8], ConfigError> {
         let length = self.bytes(2)?;
         self.bytes(usize::from(length[0]) << 8 | usize::from(length[1]))

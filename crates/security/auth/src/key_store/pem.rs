@@ -1,4 +1,4 @@
-//! PEM text (RFC 7468): a key and the certificates of its chain, or certificates alone.
+//! PEM stores (RFC 7468): a key with its certificate chain, or certificates only.
 
 use super::{KeyEntry, KeyStore};
 use crate::encrypted;
@@ -19,7 +19,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, 
                 let password = password.ok_or("its private key is encrypted: set ssl.key.password")?;
                 keys.push(encrypted::private_key(&content, password)?);
             }
-            // Parameters and requests stand beside keys, and say nothing that is needed.
+            // Ignore other sections, such as parameters and certificate requests.
             _ => {}
         }
     }
@@ -34,7 +34,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, 
     }
 }
 
-/// The sections of a text, each its label and content. Text between them is a comment.
+/// Iterates over the label and content of each PEM section. Text between sections is ignored.
 struct Sections<'t>(&'t str);
 
 impl<'t> Iterator for Sections<'t> {

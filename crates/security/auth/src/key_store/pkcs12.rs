@@ -33,7 +33,7 @@ pub(super) fn read(
     for bag in &archive.keys {
         let id = bag.local_key_id.as_ref().map(|id| &id.0);
         let leaf = archive.certs.iter().position(|other| id.is_some() && other.local_key_id.as_ref() == id);
-        // A store with one key need not mark its certificate: it comes first.
+        // A store with a single key need not tag its certificate, which then comes first.
         let chain = all.get(leaf.unwrap_or(0)).map_or_else(Vec::new, |leaf| chain(leaf.clone(), &all));
         keys.push(KeyEntry { key: bag.key.as_der().to_vec(), chain });
     }
@@ -42,8 +42,8 @@ pub(super) fn read(
     Ok(KeyStore { keys, certificates })
 }
 
-/// Reads each part of a store with the first of `passwords` that fits, without checking the store's MAC. The library
-/// itself takes one password for everything, but Java lets keys have their own.
+/// Reads each part of a store with the first of `passwords` that works, without checking the store's MAC. The library
+/// takes one password for everything, but Java allows a separate key password.
 fn read_parts(bytes: &[u8], passwords: [&str; 2]) -> Result<Pkcs12Archive, Error> {
     let mut store = Pfx { mac_data: None, ..Pfx::from_der(bytes)? };
     let parts = Vec::<Any>::from_der(store.auth_safe.content.decode_as::<OctetString>()?.as_bytes())?;

@@ -2,7 +2,7 @@ use super::{Accounts, Authenticated, ClientLogin, Credentials, Refused, ServerLo
 use crate::{BearerToken, Mechanism, ScramCredential, ScramHash, Secret};
 use std::num::NonZeroU32;
 
-/// Alice with the password `right` in every mechanism, and a token of hers called `id`.
+/// Test accounts: `alice` with password `right` for every mechanism, and her delegation token `id`.
 struct Users;
 
 fn credential(hash: ScramHash) -> ScramCredential {
@@ -31,7 +31,7 @@ impl Accounts for Users {
     }
 }
 
-/// Runs a login to its end.
+/// Runs an exchange to completion.
 fn login(mechanism: Mechanism, credentials: &Credentials) -> Result<Authenticated, Refused> {
     run(ServerLogin::new(mechanism), mechanism, credentials)
 }
@@ -61,7 +61,7 @@ const WITH_PASSWORDS: [Mechanism; 3] =
     [Mechanism::Plain, Mechanism::Scram(ScramHash::Sha256), Mechanism::Scram(ScramHash::Sha512)];
 
 #[test]
-fn each_mechanism_lets_alice_in() {
+fn every_mechanism_authenticates_a_valid_user() {
     let alice = |ends_ms, by_token| Ok(Authenticated { user: "alice".to_owned(), ends_ms, by_token });
     for mechanism in WITH_PASSWORDS {
         assert_eq!(login(mechanism, &password("alice", "right", false)), alice(None, false), "{mechanism}");
@@ -72,9 +72,9 @@ fn each_mechanism_lets_alice_in() {
     assert_eq!(login(Mechanism::Scram(ScramHash::Sha256), &token), alice(Some(7), true));
 }
 
-/// Postgres' clients leave the name in SCRAM's messages empty.
+/// Postgres clients leave the username in SCRAM messages empty.
 #[test]
-fn a_user_who_was_named_before_needs_only_the_password() {
+fn scram_accepts_username_from_the_enclosing_protocol() {
     let mechanism = Mechanism::Scram(ScramHash::Sha256);
     let of = |user: &str, known: &str| {
         run(ServerLogin::of_user(ScramHash::Sha256, user), mechanism, &password("", known, false))
@@ -84,13 +84,13 @@ fn a_user_who_was_named_before_needs_only_the_password() {
     assert!(of("alice", "wrong").is_err());
     let first = ServerLogin::of_user(ScramHash::Sha256, "alice").step(b"y,,n=,r=mine", &Users);
     assert!(matches!(first, Ok(Step::Continue(_))), "{first:?}");
-    // Channel binding is not there.
+    // Channel binding is not supported.
     assert!(ServerLogin::of_user(ScramHash::Sha256, "alice").step(b"p=tls-exporter,,n=,r=mine", &Users).is_err());
 }
 
-/// S26: who guesses does not hear whether there is such a user.
+/// S26: an attacker cannot learn whether a user exists.
 #[test]
-fn s26_an_unknown_user_and_a_wrong_password_are_the_same() {
+fn s26_unknown_user_and_wrong_password_are_indistinguishable() {
     for mechanism in WITH_PASSWORDS {
         let wrong = login(mechanism, &password("alice", "wrong", false)).expect_err("it is wrong");
         assert_eq!(login(mechanism, &password("carol", "right", false)), Err(wrong), "{mechanism}");
@@ -104,9 +104,9 @@ fn s26_an_unknown_user_and_a_wrong_password_are_the_same() {
     assert_eq!(told, scram);
 }
 
-/// S27: to know a password is no right to act as somebody else.
+/// S27: knowing a password does not allow acting as another user.
 #[test]
-fn s27_another_authorization_id_is_refused() {
+fn s27_different_authorization_id_is_rejected() {
     for (mechanism, message) in [
         (Mechanism::Plain, &b"admin\0alice\0right"[..]),
         (Mechanism::Scram(ScramHash::Sha256), b"n,a=admin,n=alice,r=mine"),
@@ -118,7 +118,7 @@ fn s27_another_authorization_id_is_refused() {
 }
 
 #[test]
-fn a_bad_token_is_acknowledged_and_then_refused() {
+fn invalid_bearer_token_fails_after_client_acknowledgment() {
     let refused = login(Mechanism::OauthBearer, &Credentials::Bearer(Secret::new("old"))).expect_err("it has expired");
     assert_eq!(
         (refused.message.as_str(), refused.why.as_deref()),
@@ -126,9 +126,9 @@ fn a_bad_token_is_acknowledged_and_then_refused() {
     );
 }
 
-/// Its user would look for the fault in the password.
+/// Without this hint, users would suspect their password.
 #[test]
-fn an_old_librdkafka_is_told_of() {
+fn old_librdkafka_is_identified_in_the_failure_reason() {
     let mut server = ServerLogin::new(Mechanism::Scram(ScramHash::Sha256));
     assert!(matches!(server.step(b"n,,n=alice,r=mine", &Users), Ok(Step::Continue(_))));
     let refused = server.step(b"c=biws,r=mineminetheirs,p=AAAA", &Users).expect_err("the nonce is another");
@@ -136,9 +136,9 @@ fn an_old_librdkafka_is_told_of() {
     assert!(refused.message.ends_with("invalid credentials with SASL mechanism SCRAM-SHA-256"));
 }
 
-/// S30: names and passwords in odd forms.
+/// S30: malformed usernames and passwords.
 #[test]
-fn s30_messages_in_another_form_are_refused() {
+fn s30_malformed_messages_are_rejected() {
     let long = "u".repeat(1024 * 1024);
     for mechanism in Mechanism::ALL {
         for wrong in [&b""[..], b"\0", b"\0\0\0\0", b"\xff\xfe", b"n,,n=,r=x", long.as_bytes()] {

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 
 /// The example of RFC 7677, section 3.
 #[test]
-fn the_conversation_of_the_rfc() {
+fn rfc_7677_example_exchange() {
     let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("the RFC's salt is base64");
     let rounds = NonZeroU32::new(4096).expect("it is not 0");
     let credential = ScramCredential::of_password(ScramHash::Sha256, "pencil", salt, rounds);
@@ -45,9 +45,9 @@ fn only_the_right_password_passes() {
     }
 }
 
-/// S28: a message that was seen on the wire is worth nothing in another conversation, and a changed one nothing at all.
+/// S28: a captured proof is useless in another exchange, and a modified one is rejected.
 #[test]
-fn s28_a_proof_is_for_one_conversation() {
+fn s28_proof_cannot_be_replayed_or_modified() {
     let rounds = NonZeroU32::new(4096).expect("it is not 0");
     let credential = ScramCredential::of_password(ScramHash::Sha256, "right", b"salt".to_vec(), rounds);
     let first = || ClientFirst::parse(b"n,,n=alice,r=mine").expect("it is a first message");
@@ -57,14 +57,14 @@ fn s28_a_proof_is_for_one_conversation() {
     assert!(challenge("one").finish(&last).is_some());
     assert!(challenge("two").finish(&last).is_none());
     let text = String::from_utf8(last).expect("it is text");
-    // `y,,` would say that the client knows of channel binding, and believes that the server does not.
+    // `y,,` would mean that the client supports channel binding but believes that the server does not.
     let other_binding = text.replace("c=biws", &format!("c={}", STANDARD.encode("y,,")));
     assert!(challenge("one").finish(other_binding.as_bytes()).is_none());
 }
 
-/// S28: a server cannot make its clients spend more than a moment, nor let them send a proof that is cheap to try out.
+/// S28: a server can neither make clients waste CPU time nor obtain a proof that is cheap to brute-force.
 #[test]
-fn s28_rounds_are_bounded() {
+fn s28_iteration_count_is_bounded() {
     for (rounds, is_fine) in [(1, false), (4095, false), (4096, true), (16384, true), (16385, false), (0, false)] {
         let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
         let answer = client.respond(format!("r=mineone,s=c2FsdA==,i={rounds}").as_bytes());
@@ -75,15 +75,15 @@ fn s28_rounds_are_bounded() {
 }
 
 #[test]
-fn a_server_that_does_not_know_the_password_is_found_out() {
+fn client_rejects_server_with_wrong_signature() {
     let mut client = Client::new(ScramHash::Sha256, "alice", &Secret::new("right"), false, "mine");
     assert!(matches!(client.respond(b"r=mineone,s=c2FsdA==,i=4096"), Ok(Some(_))));
     assert!(client.respond(b"v=AAAA").is_err());
 }
 
-/// S29: a stranger cannot find out which users there are.
+/// S29: an attacker cannot enumerate users.
 #[test]
-fn s29_an_unknown_user_has_a_salt_that_stays() {
+fn s29_unknown_user_has_a_stable_salt() {
     let nobody = |user: &str| ScramCredential::of_nobody(ScramHash::Sha256, user, b"the node's own");
     assert_eq!(nobody("carol"), nobody("carol"));
     assert_ne!(nobody("carol").salt, nobody("dave").salt);
@@ -91,7 +91,7 @@ fn s29_an_unknown_user_has_a_salt_that_stays() {
 }
 
 #[test]
-fn names_are_escaped_both_ways() {
+fn username_escaping_round_trips() {
     for name in ["alice", "a,b", "a=b", "=2C", "=3D,=", "é"] {
         assert_eq!(unescape(&escape(name)).as_deref(), Some(name));
     }
@@ -101,7 +101,7 @@ fn names_are_escaped_both_ways() {
 }
 
 #[test]
-fn a_first_message_in_another_form_is_none() {
+fn malformed_client_first_message_is_rejected() {
     let token = ClientFirst::parse(b"n,a=alice,n=id,r=x,tokenauth=true").expect("it is a first message");
     assert!(token.is_token && token.authorization_id == "alice" && token.user == "id");
     for wrong in

@@ -1,20 +1,20 @@
-//! From text to an expression: `or` binds less than `and`, and that less than `not`.
+//! Filter expression parser. `not` binds tighter than `and`, which binds tighter than `or`.
 
 use super::{Compare, Expression, Literal, Operand, Test};
 use crate::json::Step;
 use regex::bytes::RegexBuilder;
 use std::fmt;
 
-/// Parentheses and `not` in one another.
+/// Maximum nesting depth of parentheses and `not`.
 const DEPTH_MAX: usize = 64;
-/// A pattern that is compiled to more is refused.
+/// Maximum size of a compiled regex, in bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 const EXAMPLE: &str = "an expression looks like: value.price > 10 and key contains 'abc'";
 
-/// The reason why a text is no expression, and where it stops being one.
+/// A syntax error and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refused {
-    /// In characters, from 0.
+    /// The zero-based character position.
     pub(crate) at: usize,
     pub(crate) why: String,
 }
@@ -46,7 +46,7 @@ pub(super) fn parse(text: &str) -> Result<Expression, Refused> {
     }
 }
 
-/// Tokens, each with the character that it begins at.
+/// Splits the text into tokens, each with its starting character position.
 fn tokens(text: &str) -> Result<Vec<(usize, Token)>, Refused> {
     let characters: Vec<char> = text.chars().collect();
     let (mut at, mut tokens) = (0, Vec::new());
@@ -80,7 +80,7 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, Refused> {
     Ok(tokens)
 }
 
-/// A text in quotes, which stand twice inside of it, and the place after it.
+/// Parses a quoted string, in which a doubled quote is an escaped quote. Returns it with the position after it.
 fn quoted(characters: &[char], begin: usize) -> Result<(String, usize), Refused> {
     let (quote, mut at, mut text) = (characters[begin], begin + 1, String::new());
     loop {
@@ -194,7 +194,7 @@ impl Parser {
         }
     }
 
-    /// A text, a number, true or false; `None` for null.
+    /// Parses a string, number or boolean. Returns `None` for null.
     fn literal(&mut self) -> Result<Option<String>, Refused> {
         let literal = match self.tokens.get(self.at) {
             Some((_, Token::Text(text))) => Some(text.clone()),
@@ -236,7 +236,7 @@ impl Parser {
         Ok(operand)
     }
 
-    /// Steps as `.name`, `['name']` and `[0]`.
+    /// Parses path steps of the form `.name`, `['name']` and `[0]`.
     fn path(&mut self) -> Result<Vec<Step>, Refused> {
         let mut path = Vec::new();
         loop {

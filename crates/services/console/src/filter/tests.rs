@@ -25,7 +25,7 @@ fn chooses(expression: &str) -> bool {
 }
 
 #[test]
-fn records_are_chosen_by_what_is_in_them() {
+fn expressions_match_record_contents() {
     for yes in [
         "value.price = 1.1",
         "value.price >= 1.10 and value.price < 2",
@@ -69,9 +69,9 @@ fn records_are_chosen_by_what_is_in_them() {
     }
 }
 
-/// A deletion has no value, and the text `null` is one.
+/// A tombstone has no value, whereas the text `null` is a value.
 #[test]
-fn a_deletion_is_no_text() {
+fn tombstone_differs_from_the_text_null() {
     let of = |value: Option<&'static [u8]>, expression: &str| {
         let none = Headers::new;
         let (partition, offset, timestamp, size, key) = (0, 0, 0, 0, None);
@@ -83,7 +83,7 @@ fn a_deletion_is_no_text() {
 }
 
 #[test]
-fn a_mistake_is_told_with_its_place() {
+fn syntax_error_reports_its_position() {
     for (text, at, why) in [
         ("", 0, "one of value"),
         ("price > 1", 0, "value.price"),
@@ -106,7 +106,7 @@ fn a_mistake_is_told_with_its_place() {
 }
 
 #[test]
-fn texts_and_keys_are_found() {
+fn text_and_key_filters_match() {
     let none = Headers::new;
     let record = Seen {
         partition: 0,

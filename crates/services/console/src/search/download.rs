@@ -1,5 +1,5 @@
-//! Records as a file, the oldest first and one partition after the other: JSON lines as `thalweg produce` reads them
-//! again, or CSV.
+//! Exports records as a file, oldest first and partition by partition, either as JSON lines that `thalweg produce`
+//! accepts or as CSV.
 
 use super::{Ended, STILL_MAX, Wanted};
 use crate::query::Query;
@@ -23,7 +23,7 @@ enum Format {
     Csv,
 }
 
-/// Begins a download. Without `limit` it has all records that are wanted.
+/// Starts a download. Without `limit`, it includes all matching records.
 pub(crate) async fn download(service: &Rc<Service>, desk: Rc<Desk>, topic: &str, query: &Query) -> Replied {
     let wanted = Wanted::read(query)?;
     let left = query.read::<u64>("limit")?.unwrap_or(u64::MAX);
@@ -40,7 +40,7 @@ pub(crate) async fn download(service: &Rc<Service>, desk: Rc<Desk>, topic: &str,
         let mut file = File { format, topic: &name, left, pieces: &pieces };
         match file.write(&service, &desk, &wanted, ranges).await {
             Ok(()) | Err(Ended::Gone) => {}
-            // The file ends early: the reason is its last line.
+            // The file is incomplete, so write the reason as its last line.
             Err(Ended::Failed(failure)) => {
                 tracing::warn!(topic = name, why = failure.message(), "a download ended early");
                 drop(pieces.send(format!("{}\n", json!({"error": failure.message()})).into()).await);
@@ -48,7 +48,7 @@ pub(crate) async fn download(service: &Rc<Service>, desk: Rc<Desk>, topic: &str,
         }
     });
     let response = Response { status: 200, content_type: Some(content_type.to_owned()), body };
-    // Names of topics have letters, digits, points, hyphens and underscores.
+    // Topic names contain only letters, digits, periods, hyphens and underscores.
     let safe: String = topic.chars().filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c)).collect();
     let disposition = format!("attachment; filename=\"{safe}.{ending}\"");
     Ok(Answer { response, headers: vec![("content-disposition", disposition)] })
@@ -143,7 +143,7 @@ impl File<'_> {
     }
 }
 
-/// A cell of CSV (RFC 4180). A text that a spreadsheet would calculate with begins with an apostrophe.
+/// Formats a CSV cell (RFC 4180). Text that a spreadsheet would evaluate as a formula is prefixed with an apostrophe.
 fn cell(value: &Value) -> String {
     let text = match value {
         Value::Null => return String::new(),
@@ -153,7 +153,7 @@ fn cell(value: &Value) -> String {
     let is_formula =
         text.starts_with(['=', '+', '-', '@', '\t', '\r']) && crate::number::Number::parse(&text).is_none();
     let safe = if is_formula { format!("'{text}") } else { text };
-    // An empty text is told apart from none.
+    // Quote an empty string to distinguish it from null.
     match safe.is_empty() || safe.contains(['"', ',', '\n', '\r']) {
         true => format!("\"{}\"", safe.replace('"', "\"\"")),
         false => safe,
@@ -166,7 +166,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn cells_keep_their_text_and_calculate_nothing() {
+    fn csv_cells_are_quoted_and_formulas_are_escaped() {
         assert_eq!(cell(&json!("a,\"b\"\n")), "\"a,\"\"b\"\"\n\"");
         assert_eq!((cell(&Value::Null).as_str(), cell(&json!("")).as_str()), ("", "\"\""));
         assert_eq!((cell(&json!("-5.10")).as_str(), cell(&json!("=1+1")).as_str()), ("-5.10", "'=1+1"));

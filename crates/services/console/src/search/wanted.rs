@@ -1,4 +1,4 @@
-//! The records that an address asks for.
+//! Search criteria, parsed from the query string.
 
 use crate::filter::{Filter, Needle};
 use crate::query::Query;
@@ -9,17 +9,17 @@ use client::{Client, Isolation};
 use record::RecordView;
 use std::ops::Range;
 
-/// Records of a page, when it does not say.
+/// Default number of records per page.
 const LIMIT: usize = 50;
 const LIMIT_MAX: usize = 5_000;
 
-/// A choice of records.
+/// The criteria of a search.
 pub(super) struct Wanted {
     filter: Option<Filter>,
-    /// A whole key.
+    /// The exact key to search for.
     key: Option<String>,
     partition: Option<i32>,
-    /// Milliseconds since 1970, the first and the one after the last.
+    /// The time range, in ms since the Unix epoch: inclusive start and exclusive end.
     times: (Option<i64>, Option<i64>),
     /// The first offset.
     offset: Option<i64>,
@@ -49,19 +49,19 @@ impl Wanted {
         })
     }
 
-    /// The partition of the key that is looked for, of all of them.
+    /// Returns the partition that the searched key hashes to, given the partition count.
     pub(super) fn likely_partition(&self, partitions: usize) -> Option<i32> {
         let key = self.key.as_ref().filter(|_| self.partition.is_none())?;
         Some(client::partition_for_key(key.as_bytes(), partitions))
     }
 
-    /// Whether every record is wanted.
+    /// Returns whether the search has no filter.
     pub(super) fn is_plain(&self) -> bool {
         self.filter.is_none()
     }
 
-    /// A text that stands in the bytes of each record that is wanted. There is none where users see other texts than
-    /// those bytes: by a schema, or instead of hidden fields.
+    /// Returns a substring that every matching record's raw bytes contain. Returns `None` if schemas or masks make the
+    /// displayed text differ from the raw bytes.
     pub(super) fn needle(&self, lens: &Lens<'_>, has_schemas: bool) -> Option<Needle> {
         self.filter.as_ref().filter(|_| !has_schemas && lens.masks.is_empty())?.needle()
     }
@@ -84,7 +84,7 @@ impl Wanted {
         }
     }
 
-    /// The offsets to read of each partition.
+    /// Returns the offset range to read in each partition.
     pub(super) async fn ranges(&self, client: &Client, topic: &str) -> Result<Vec<(i32, Range<i64>)>, Failure> {
         let partitions = self.partitions(client, topic).await?;
         let places: Vec<(&str, i32)> = partitions.iter().map(|partition| (topic, *partition)).collect();
@@ -97,7 +97,7 @@ impl Wanted {
         let (first, last) = (at(self.times.0).await?, at(self.times.1).await?);
         let range = |place: &(&str, i32)| {
             let (begin, end) = (begins[place], ends[place]);
-            // A partition without a record of that time or a later one has its end there.
+            // If a partition has no record at or after that time, use its end offset.
             let of_time = |found: i64| if found < 0 { end } else { found };
             let from = first.as_ref().map_or(begin, |first| of_time(first[place]));
             let to = last.as_ref().map_or(end, |last| of_time(last[place]));

@@ -1,4 +1,4 @@
-//! ACLs. One has no id: its address is a search that finds it alone.
+//! v3 ACL endpoints. An ACL has no ID, so its URL is a search that matches only that ACL.
 
 use super::{Call, Routed};
 use crate::reply::{Failure, Reply};
@@ -36,7 +36,7 @@ impl Call<'_> {
         }
     }
 
-    /// The attributes that the query names.
+    /// Parses the ACL attributes in the query string.
     fn asked(&self) -> Result<Vec<(&'static str, String)>, Failure> {
         let pair = |part: &str| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -80,7 +80,7 @@ impl Call<'_> {
 fn filter(asked: &[(&'static str, String)]) -> Result<Filter, Failure> {
     let mut filter = Filter::EVERYTHING;
     for (name, value) in asked {
-        // Kafka's word for every value.
+        // `ANY` is Kafka's wildcard filter value.
         if value == "ANY" {
             continue;
         }

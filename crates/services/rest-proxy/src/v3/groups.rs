@@ -1,17 +1,17 @@
-//! Groups, their consumers, and how far they are behind.
+//! v3 endpoints for consumer groups, their members and their lag.
 
 use super::{Call, Routed};
 use crate::reply::{Failure, Reply};
 use client::{GroupMember, Isolation, ListedGroup};
 use serde_json::{Value, json};
 
-/// The records that a group has not read in one partition.
+/// A group's lag in one partition.
 struct Lag<'a> {
     topic: String,
     partition: i32,
     committed: i64,
     end: i64,
-    /// The member that reads it.
+    /// The member that the partition is assigned to.
     member: Option<&'a GroupMember>,
 }
 
@@ -148,7 +148,7 @@ impl Call<'_> {
         )
     }
 
-    /// The largest lag, and the sum of all.
+    /// Returns the maximum and total lag.
     fn summary(&self, group: &str, lags: &[Lag<'_>]) -> Result<Value, Failure> {
         let most = lags.iter().max_by_key(|lag| lag.count()).ok_or_else(Failure::not_found)?;
         let member = most.member;
@@ -172,7 +172,7 @@ impl Call<'_> {
     }
 }
 
-/// `PreparingRebalance` as `PREPARING_REBALANCE`.
+/// Converts a name such as `PreparingRebalance` to `PREPARING_REBALANCE`.
 fn capitals(name: &str) -> String {
     let mut capitals = String::with_capacity(name.len() + 1);
     for letter in name.chars() {

@@ -1,15 +1,15 @@
-//! Partitions whose replicas are on their way to other brokers.
+//! v3 endpoints for partition reassignments in progress.
 
 use super::{Call, Routed};
 use crate::reply::{Failure, Reply};
 use client::Reassignment;
 use serde_json::{Value, json};
 
-/// The name that stands for every one.
+/// The path wildcard for all topics or partitions.
 const EVERY: &str = "-";
 
 impl Call<'_> {
-    /// Of one partition, of a topic, or of all.
+    /// Returns the reassignments of one partition, one topic, or all topics.
     pub(super) async fn moves(&self, topic: &str, partition: &str) -> Routed {
         let is_meant = |found: &Reassignment| {
             (topic == EVERY || found.topic == topic) && (partition == EVERY || found.partition.to_string() == partition)

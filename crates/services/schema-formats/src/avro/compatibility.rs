@@ -1,11 +1,11 @@
-//! Whether a reader's schema can read all that a writer's schema allows: the rules of Avro's specification, "Schema
-//! Resolution", as Avro's Java library checks them before any data is seen.
+//! Checks whether a reader schema can read everything that a writer schema allows. Follows "Schema Resolution" in the
+//! Avro specification, as Avro's Java library checks it without seeing any data.
 
 use super::{Body, DEPTH_MAX, Field, Kind, Name, Named, Node, Schema};
 use crate::difference::{Difference, Roles};
 use std::collections::BTreeMap;
 
-/// So many reasons are told; a type that is used everywhere would repeat its own.
+/// Maximum number of reported incompatibilities. A widely used type would otherwise repeat its own.
 const DIFFERENCES_MAX: usize = 50;
 
 pub(crate) fn differences(reader: &Schema, writer: &Schema, roles: Roles) -> Vec<Difference> {
@@ -18,10 +18,10 @@ struct Check<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
     roles: Roles,
-    /// Pairs of named types that were compared, with what was found. A pair that is still compared counts as
-    /// compatible: a type that contains itself would not end otherwise.
+    /// Results for the pairs of named types compared so far. A pair in progress counts as compatible, so that recursive
+    /// types terminate.
     known: BTreeMap<(usize, usize), Vec<Difference>>,
-    /// How many named types are compared around this place.
+    /// The current nesting depth of named types.
     depth: usize,
     found: Vec<Difference>,
 }
@@ -44,7 +44,7 @@ impl Check<'_> {
         }
     }
 
-    /// A writer's type, for which the reader's union needs a branch.
+    /// Checks that the reader's union has a branch for the writer's type.
     fn branch(&mut self, union: &Node, writer: &Node, path: &str) {
         let Kind::Union(branches) = &union.kind else { return };
         let before = self.found.len();
@@ -65,7 +65,7 @@ impl Check<'_> {
 
     fn named(&mut self, reader: usize, writer: usize, path: &str) {
         if let Some(known) = self.known.get(&(reader, writer)) {
-            // At least one, or a type that does not fit would look as if it did.
+            // Add at least one, or an incompatible type would appear compatible.
             let room = DIFFERENCES_MAX.saturating_sub(self.found.len()).max(1);
             self.found.extend(known.iter().take(room).cloned());
             return;
@@ -161,7 +161,7 @@ impl Check<'_> {
     }
 }
 
-/// Whether a value of one plain type can be read as another one.
+/// Returns whether a value of the primitive type `writer` can be read as `reader`.
 fn reads(reader: &Kind, writer: &Kind) -> bool {
     match writer {
         Kind::Null => matches!(reader, Kind::Null),
@@ -175,7 +175,7 @@ fn reads(reader: &Kind, writer: &Kind) -> bool {
     }
 }
 
-/// Types match by their names without namespace, or by an alias with it.
+/// Returns whether two types match by unqualified name or by a fully qualified alias.
 pub(super) fn is_named_alike(reader: &Named, writer: &Name) -> bool {
     reader.name.name == writer.name || reader.aliases.contains(writer)
 }

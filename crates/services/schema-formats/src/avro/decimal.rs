@@ -1,13 +1,13 @@
-//! Decimals: a whole number in two's complement, the highest byte first, of which the last digits are a fraction.
+//! Avro decimals: a big-endian two's-complement integer whose last `scale` digits are the fraction.
 
 use crate::parsing::Invalid;
 
-/// Longer ones are no decimals that anybody uses, and would take long to turn into digits: these have 308.
+/// Maximum size of a decimal, which allows 308 digits. Longer ones are unrealistic and slow to format.
 const BYTES_MAX: usize = 128;
-/// So many digits fit into as many bytes.
+/// The number of digits that fit in `BYTES_MAX` bytes.
 const DIGITS_MAX: usize = 308;
 
-/// The number in digits, with `scale` of them after the point. `None` for one of more bytes than are read.
+/// Formats a decimal with `scale` fractional digits. Returns `None` if it exceeds the size limit.
 pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
     if bytes.len() > BYTES_MAX || scale > DIGITS_MAX {
         return None;
@@ -33,10 +33,11 @@ pub(super) fn to_text(bytes: &[u8], scale: usize) -> Option<String> {
     Some(text)
 }
 
-/// The shortest bytes of a number in digits, such as `-12.50` or `1e-7`.
+/// Encodes a number such as `-12.50` or `1e-7` in the fewest bytes.
 ///
 /// # Errors
-/// When it is none, or has more digits after the point than `scale`, or more than `precision` in all.
+/// Returns an error if the text is not a number, or has more than `scale` fractional digits or more than `precision`
+/// digits in total.
 pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Vec<u8>, Invalid> {
     let digits = scaled_digits(text, scale)?;
     if digits.len() > precision.min(DIGITS_MAX) {
@@ -52,13 +53,13 @@ pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Ve
         }
     }
     let bytes = if text.starts_with('-') { negated(&bytes) } else { bytes };
-    // A leading byte that only repeats the sign goes.
+    // Strip leading bytes that only extend the sign.
     let is_spare = |pair: &&[u8]| pair[0] == if pair[1] & 0x80 == 0 { 0 } else { 0xff };
     let spare = bytes.windows(2).take_while(is_spare).count();
     Ok(bytes[spare..].to_vec())
 }
 
-/// The digits of the number times ten to the power of `scale`, without leading zeros.
+/// Returns the digits of the number multiplied by ten to the power of `scale`, without leading zeros.
 fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
     let no_number = || Invalid(format!("\"{text}\" is no number"));
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -72,7 +73,7 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
     let after_point = fraction.len() as i64 - i64::from(exponent);
     let missing = scale as i64 - after_point;
     for _ in missing..0 {
-        // Only zeros may be cut off, or the number would change.
+        // Only zeros may be dropped, or the value would change.
         if !matches!(digits.pop(), None | Some(b'0')) {
             return Err(Invalid(format!("{text} has more than {scale} digits after the decimal point")));
         }
@@ -85,7 +86,7 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
     Ok(digits)
 }
 
-/// The number in so many bytes. `None` when it needs more.
+/// Sign-extends the number to `size` bytes. Returns `None` if it needs more.
 pub(super) fn widened(bytes: &[u8], size: usize) -> Option<Vec<u8>> {
     let sign = if bytes.first().is_some_and(|byte| byte & 0x80 != 0) { 0xff } else { 0 };
     let missing = size.checked_sub(bytes.len())?;
@@ -111,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_number_goes_into_bytes_and_back(number: i128, scale in 0_usize..45) {
+        fn decimal_round_trips(number: i128, scale in 0_usize..45) {
             let text = to_text(&number.to_be_bytes(), scale).expect("short");
             let bytes = from_text(&text, scale, 60).expect("a number");
             prop_assert_eq!(widened(&bytes, 16).expect("as short"), number.to_be_bytes());
@@ -120,7 +121,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_a_number_or_refused(text in "[-+]?[0-9]{0,4}[.]?[0-9]{0,4}(e-?[0-9]{1,6})?") {
+        fn arbitrary_text_is_parsed_exactly_or_rejected(text in "[-+]?[0-9]{0,4}[.]?[0-9]{0,4}(e-?[0-9]{1,6})?") {
             let number: Option<f64> = text.parse().ok();
             if let Ok(bytes) = from_text(&text, 6, 30) {
                 let again: f64 = to_text(&bytes, 6).expect("short").parse().expect("digits");
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn out_of_range_decimal_is_rejected() {
         assert!(from_text("1.005", 2, 10).is_err(), "a digit would be lost");
         assert_eq!(from_text("1.500", 2, 10).expect("zeros are nothing"), [0, 150]);
         assert!(from_text("100000000", 2, 10).is_err(), "eleven digits");

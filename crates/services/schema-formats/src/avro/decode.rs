@@ -1,18 +1,19 @@
-//! Avro's binary encoding, read under the schema that it was written with.
+//! Decodes Avro's binary encoding using the writer schema.
 //!
-//! The bytes come from outside: a length is checked against what is left, nesting and the number of values are bounded.
+//! The input is untrusted: lengths are checked against the remaining bytes, and nesting depth and value count are
+//! bounded.
 
 use super::{Body, DEPTH_MAX, Kind, Node, Schema, Value};
 use crate::parsing::Invalid;
 
-/// Items of no size, such as nulls, are cheap to claim. So many values more than bytes are believed.
+/// Maximum number of values beyond the input's length in bytes. Zero-size items, such as nulls, cost nothing to claim.
 const EMPTY_VALUES_MAX: usize = 64 * 1024;
 
 pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, Invalid> {
     decode_part(schema, &schema.root, bytes)
 }
 
-/// A value of a type that is a part of the schema.
+/// Decodes a value of a type within the schema.
 pub(super) fn decode_part(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<Value, Invalid> {
     let mut decoder = Decoder { schema, rest: bytes, values_left: bytes.len() + EMPTY_VALUES_MAX };
     let value = decoder.value(node, 0)?;
@@ -87,7 +88,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Items in blocks, each with their number first; a negative one is followed by the block's size in bytes.
+    /// Reads items in blocks, each prefixed with its count. A negative count is followed by the block's size in bytes.
     fn blocks(&mut self, mut item: impl FnMut(&mut Self) -> Result<(), Invalid>) -> Result<(), Invalid> {
         loop {
             let count = self.long()?;

@@ -1,12 +1,12 @@
-//! JSON becomes Avro's binary encoding. Both forms of a union are taken: Avro's own, `{"string": "x"}`, and the bare
-//! value, which becomes the first branch that it fits.
+//! Encodes JSON in Avro's binary encoding. A union value may use Avro's tagged form, `{"string": "x"}`, or be bare, in
+//! which case the first matching branch is used.
 
 use super::logical::Logical;
 use super::{Body, DEPTH_MAX, Form, Kind, Node, Schema};
 use crate::parsing::Invalid;
 use serde_json::Value as Json;
 
-/// Defaults that contain themselves, and unions of types that are alike, could be tried without end.
+/// Maximum number of values to try. Recursive defaults and unions of similar types could otherwise take forever.
 const VALUES_MAX: usize = 10_000_000;
 
 pub(super) fn encode(schema: &Schema, json: &Json, form: Form) -> Result<Vec<u8>, Invalid> {
@@ -15,7 +15,7 @@ pub(super) fn encode(schema: &Schema, json: &Json, form: Form) -> Result<Vec<u8>
     Ok(encoder.out)
 }
 
-/// Writes the default of a field, which stands in the schema as JSON.
+/// Encodes a field's default, which the schema gives as JSON.
 pub(super) fn encode_default(schema: &Schema, node: &Node, json: &Json) -> Result<Vec<u8>, Invalid> {
     let mut encoder = Encoder { schema, form: Form::Avro, values_left: VALUES_MAX, out: Vec::new() };
     encoder.value(node, json, 0)?;
@@ -97,7 +97,7 @@ impl Encoder<'_> {
                     return Err(Invalid(format!("record {name} has no field \"{unknown}\"")));
                 }
                 for field in fields {
-                    // A default stands in the schema, and there in Avro's own form.
+                    // A default comes from the schema, so it is in Avro's own JSON form.
                     let default = || field.default.as_ref().map(|default| (default, Form::Avro));
                     let value = object.get(&field.name).map(|value| (value, self.form)).or_else(default);
                     let (value, form) = value.ok_or_else(|| Invalid(format!("field \"{}\" is missing", field.name)))?;
@@ -133,7 +133,7 @@ impl Encoder<'_> {
             if self.value(&branches[index], inner, depth + 1).is_ok() {
                 return Ok(());
             }
-            // The branch may be a map or a record with a field of this name.
+            // The object may instead be a map or record with a field of this name.
             self.out.truncate(start);
         }
         let mut reasons = Vec::new();
@@ -175,7 +175,7 @@ impl Encoder<'_> {
     }
 }
 
-/// A whole number, also one that is written as `5.0`. A fraction is not cut off.
+/// Converts a JSON number to an integer. Accepts `5.0`, but never truncates a fraction.
 fn integer(json: &Json) -> Option<i64> {
     let exact = |value: f64| (value.fract() == 0.0 && value.abs() < 9_007_199_254_740_992.0).then_some(value as i64);
     json.as_i64().or_else(|| json.as_f64().and_then(exact))
@@ -193,7 +193,7 @@ fn float(json: &Json) -> Option<f64> {
     }
 }
 
-/// Bytes as Avro's JSON encoding has them: one character a byte, from U+0000 to U+00FF.
+/// Decodes bytes from Avro's JSON encoding: one character per byte, from U+0000 to U+00FF.
 fn bytes(text: &str) -> Option<Vec<u8>> {
     text.chars().map(|c| u8::try_from(u32::from(c)).ok()).collect()
 }

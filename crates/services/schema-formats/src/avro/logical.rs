@@ -1,4 +1,5 @@
-//! Times, dates, decimals and UUIDs: the number or the bytes that carry one mean nothing without its unit or scale.
+//! Logical types: times, dates, decimals and UUIDs. The underlying number or bytes are meaningless without the unit or
+//! scale.
 
 use super::{Body, Kind, Node, Schema, Value, decimal};
 use crate::parsing::Invalid;
@@ -7,24 +8,24 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use serde_json::Value as Json;
 
-/// The meaning of the number or the bytes of a value.
+/// The logical type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Logical {
     Plain,
-    /// Since 1970, or since midnight: so many of them are a second.
+    /// Time since the Unix epoch or since midnight, in units of which `per_second` make one second.
     Time {
         per_second: i64,
         kind: TimeKind,
     },
-    /// Days since 1970.
+    /// Days since the Unix epoch.
     Date,
-    /// A number of which the last `scale` digits are a fraction, in bytes of any length or of `size`.
+    /// A decimal with `scale` fractional digits, stored as variable-length bytes or in `size` bytes.
     Decimal {
         scale: usize,
         precision: usize,
         size: Option<usize>,
     },
-    /// In 16 bytes. One in text is a text.
+    /// A UUID in 16 bytes. A string UUID is treated as a plain string.
     Uuid,
 }
 
@@ -32,14 +33,14 @@ pub(super) enum Logical {
 pub(super) enum TimeKind {
     OfDay,
     Instant,
-    /// The date and time that a clock on the wall shows.
+    /// A local date and time, without a time zone.
     Local,
 }
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const SECONDS_A_DAY: i64 = 86_400;
 const NANOS_A_SECOND: i128 = 1_000_000_000;
-/// JSON's numbers with more digits may have been changed by the program that read them.
+/// JSON numbers with more digits than this may have been rounded by the parser.
 const SURE_DIGITS: usize = 15;
 
 impl Logical {
@@ -73,7 +74,7 @@ impl Logical {
         }
     }
 
-    /// The same time or number in the unit or scale of `to`. A plain type on either side takes the number as it is.
+    /// Converts a time or number to the unit or scale of `to`. If either type is plain, the value is unchanged.
     pub(super) fn convert(self, value: Value, to: Logical) -> Result<Value, Invalid> {
         match (self, to, value) {
             (from, to, value) if from == to => Ok(value),
@@ -97,7 +98,7 @@ impl Logical {
         }
     }
 
-    /// The bytes of a decimal of this type.
+    /// Encodes a decimal of this type.
     fn decimal(self, text: &str) -> Result<Vec<u8>, Invalid> {
         let Logical::Decimal { scale, precision, size } = self else { unreachable!("only called for decimals") };
         let bytes = decimal::from_text(text, scale, precision)?;
@@ -105,7 +106,7 @@ impl Logical {
         decimal::widened(&bytes, size).ok_or_else(|| Invalid(format!("{text} does not fit into {size} bytes")))
     }
 
-    /// The value as people write it. `None` for one that has no such form, as a day after the year 9999.
+    /// Formats the value in human-readable form. Returns `None` if it has none, as for a date after the year 9999.
     pub(super) fn shown(self, value: &Value) -> Option<String> {
         match (self, value) {
             (Logical::Decimal { scale, .. }, Value::Bytes(bytes)) => decimal::to_text(bytes, scale),
@@ -136,8 +137,8 @@ impl Logical {
         }
     }
 
-    /// The value that people have written, as Avro's JSON has it: a number, or a text of bytes. `None` for JSON that
-    /// stands as it is. A time is cut to the type's unit, as every library of Avro does it.
+    /// Converts a human-readable value to Avro's JSON form: a number or a string of bytes. Returns `None` if no
+    /// conversion is needed. A time is truncated to the type's unit, as in every Avro library.
     pub(super) fn carried(self, json: &Json) -> Result<Option<Json>, Invalid> {
         let letters = |bytes: Vec<u8>| Json::String(bytes.into_iter().map(char::from).collect());
         let no = |what: &str| Invalid(format!("{json} is no {what}"));
@@ -158,7 +159,7 @@ impl Logical {
                 letters(number.ok_or_else(|| no("UUID"))?.to_be_bytes().to_vec())
             }
             (Logical::Date, Json::String(text)) => {
-                // A date with a time would be read, too, and its time forgotten.
+                // A date with a time would also parse, silently dropping the time.
                 let date = text.parse().ok().filter(|_| !text.contains(':'));
                 let date: Date = date.ok_or_else(|| no("date, such as 2026-01-31"))?;
                 Json::from((date - EPOCH.date()).get_days())
@@ -180,7 +181,7 @@ impl Logical {
     }
 }
 
-/// The date and time of UTC so long after 1970. The calendar ends with the year 9999.
+/// Converts nanoseconds since the Unix epoch to a UTC date and time. Returns `None` past the year 9999.
 fn date_time(nanos: i128) -> Option<DateTime> {
     let (seconds, rest) = (nanos.div_euclid(NANOS_A_SECOND), nanos.rem_euclid(NANOS_A_SECOND));
     EPOCH.checked_add(SignedDuration::new(i64::try_from(seconds).ok()?, rest as i32)).ok()
@@ -190,7 +191,7 @@ fn nanos(at: DateTime) -> i128 {
     at.duration_since(EPOCH).as_nanos()
 }
 
-/// A time with its distance from UTC. `Timestamp` would not read the last days of 9999, which many use for "never".
+/// Parses a time with a UTC offset. `Timestamp` rejects the last days of 9999, which are often used to mean "never".
 fn instant(text: &str) -> Option<i128> {
     let pieces = Pieces::parse(text).ok()?;
     let offset = pieces.to_numeric_offset()?;

@@ -1,11 +1,11 @@
-//! The text of a schema becomes its types. The JSON parser bounds how deep they are nested.
+//! Parses Avro schema text. The JSON parser bounds the nesting depth.
 
 use super::{Body, Field, Kind, Name, Named, Node, Schema};
 use crate::parsing::{Import, Invalid};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 
-/// The attributes that have a meaning on some type, and are dropped where they have none.
+/// Reserved attributes. They are dropped on types where they have no meaning.
 const OF_TYPES: [&str; 10] =
     ["doc", "fields", "items", "name", "namespace", "size", "symbols", "values", "type", "aliases"];
 const OF_FIELDS: [&str; 6] = ["default", "doc", "name", "order", "type", "aliases"];
@@ -30,7 +30,7 @@ fn json(text: &str) -> Result<Json, Invalid> {
 
 #[derive(Default)]
 struct Parser {
-    /// A type is `None` while its fields are read: they may use it already.
+    /// The named types. An entry is `None` while its fields are parsed, since they may already refer to it.
     names: Vec<Option<Named>>,
     places: BTreeMap<String, usize>,
 }
@@ -50,7 +50,7 @@ impl Parser {
             return Ok(Node { kind, attributes: Map::new() });
         }
         let inside = self.places.get(&Name::new(text, space).full());
-        // A name without dots may also mean a type without namespace.
+        // An unqualified name may also refer to a type in the null namespace.
         let found = inside.or_else(|| self.places.get(text));
         let place = found.ok_or_else(|| Invalid(format!("Undefined schema: {}", Name::new(text, space).full())))?;
         Ok(Node { kind: Kind::Named(*place), attributes: Map::new() })

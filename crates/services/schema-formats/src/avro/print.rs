@@ -1,4 +1,4 @@
-//! A schema as text, byte for byte as Avro's Java library prints it: registries find a schema again by this text.
+//! Prints a schema byte for byte as Avro's Java library does, because registries look up schemas by this text.
 
 use super::{Body, DEPTH_MAX, Field, Kind, Name, Named, Node, Schema};
 use crate::text::json;
@@ -6,11 +6,11 @@ use serde_json::{Map, Value as Json};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Style {
-    /// As it is registered.
+    /// The form that is registered.
     Kept,
-    /// With attributes of no meaning in the order of their names.
+    /// With custom attributes sorted by name.
     Normalized,
-    /// With the types of references written out.
+    /// With referenced types inlined.
     Resolved,
 }
 
@@ -25,9 +25,9 @@ pub(super) fn print(schema: &Schema, style: Style) -> String {
 struct Printer<'a> {
     schema: &'a Schema,
     is_sorted: bool,
-    /// The named types that were written out: from then on their names stand for them.
+    /// Which named types have been printed. Later uses print only the name.
     printed: Vec<bool>,
-    /// How many named types are written around this place.
+    /// The current nesting depth of named types.
     depth: usize,
     out: String,
 }
@@ -59,7 +59,7 @@ impl Printer<'_> {
     fn named(&mut self, place: usize, space: Option<&str>) {
         let schema = self.schema;
         let named = &schema.names[place];
-        // References can nest types deeper than one text could.
+        // References can nest types deeper than a single schema text could.
         if self.depth > DEPTH_MAX || std::mem::replace(&mut self.printed[place], true) {
             self.text(&qualified(&named.name, space));
             return;
@@ -167,7 +167,7 @@ impl Printer<'_> {
     }
 }
 
-/// A type's name as it is written inside a namespace.
+/// Returns a type's name as written within the namespace `space`.
 fn qualified(name: &Name, space: Option<&str>) -> String {
     if name.space.is_none() || name.space.as_deref() == space { name.name.clone() } else { name.full() }
 }

@@ -1,8 +1,7 @@
-//! A value that was written under one schema becomes one of another schema: "Schema Resolution" of Avro's
-//! specification.
+//! Converts a value from its writer schema to a reader schema, following "Schema Resolution" in the Avro specification.
 //!
-//! Avro's Java library takes the number of a time or a decimal as it is, whatever unit or scale the reader's schema
-//! has. Here the value counts: it is converted, and one that the reader's type cannot hold is an error.
+//! Avro's Java library keeps the raw number of a time or decimal, regardless of the reader's unit or scale. This module
+//! converts the value instead, and fails if the reader's type cannot represent it.
 
 use super::compatibility::is_named_alike;
 use super::logical::Logical;
@@ -10,7 +9,7 @@ use super::{Body, Field, Kind, Node, Schema, Value};
 use crate::parsing::Invalid;
 use std::cell::Cell;
 
-/// A value inside several unions is tried under each branch of each.
+/// Maximum number of resolution steps. A value in nested unions is tried against every branch of each.
 const STEPS_MAX: usize = 10_000_000;
 
 pub(super) fn resolve(reader: &Schema, writer: &Schema, value: Value) -> Result<Value, Invalid> {
@@ -68,7 +67,8 @@ impl Resolver<'_> {
         })
     }
 
-    /// The branch of the same type and name, else one that is named alike, else the first that can read the value.
+    /// Resolves to the branch with the same type and full name, or else one that matches by name or alias, or else the
+    /// first that can read the value.
     fn branch_of(&self, branches: &[Node], writer: &Node, value: Value) -> Result<Value, Invalid> {
         let name = writer.name(self.writer);
         let is_alike = |branch: &Node| match (&branch.kind, &writer.kind) {
@@ -144,8 +144,8 @@ impl Resolver<'_> {
     }
 }
 
-/// The written field that each field is read from. An alias claims a field of its old name, unless a field of the new
-/// name was written as well.
+/// Returns the writer field that each reader field is read from. An alias claims the field with the old name, unless a
+/// field with the new name was also written.
 fn sources(fields: &[Field], written: &[Field]) -> Result<Vec<Option<usize>>, Invalid> {
     let place = |name: &String| written.iter().position(|field| field.name == *name);
     let mut sources: Vec<Option<usize>> = fields

@@ -1,4 +1,4 @@
-//! Our answers beside those of Avro's Java library 1.12.2 and of Confluent's registry 8.5.
+//! Compares this implementation with Avro's Java library 1.12.2 and Confluent Schema Registry 8.5.
 
 use super::{Form, Schema, Value};
 use crate::difference::Roles;
@@ -19,8 +19,8 @@ fn from_hex(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
 }
 
-/// Where the Java library changes a time or a decimal in silence, the value counts here. A float keeps its short
-/// digits.
+/// Deliberate differences from the Java library: times and decimals are converted rather than silently reinterpreted,
+/// and a float keeps its shortest representation.
 const OTHERWISE: [(&str, &str); 5] = [
     ("new field, default: float 0.1", r#"{"a":1,"b":0.1}"#),
     ("timestamp-millis to timestamp-micros", r#"{"t":1767323045123000}"#),
@@ -29,7 +29,7 @@ const OTHERWISE: [(&str, &str); 5] = [
     ("long 2^53+1 to double", "9007199254740992.0"),
 ];
 
-/// The recorded values as our JSON has them: bytes as characters, and whole doubles with a point.
+/// Normalizes recorded values to our JSON form: bytes as characters, and all numbers as doubles.
 fn plain(json: &Json) -> Json {
     match json {
         Json::Object(object) if object.len() == 1 && object.contains_key("hex") => {
@@ -44,7 +44,7 @@ fn plain(json: &Json) -> Json {
 }
 
 #[test]
-fn values_are_read_as_the_java_library_reads_them() {
+fn values_are_decoded_as_in_the_java_library() {
     let mut wrong = Vec::new();
     for (name, row) in rows(include_str!("../../testdata/avro-pairs.jsonl")) {
         let (writer, reader) = (schema(&row["writer"]), schema(&row["reader"]));
@@ -61,7 +61,7 @@ fn values_are_read_as_the_java_library_reads_them() {
 }
 
 #[test]
-fn pairs_get_the_verdict_of_confluents_registry() {
+fn compatibility_results_match_confluent_registry() {
     let mut wrong = Vec::new();
     for (name, row) in rows(include_str!("../../testdata/avro-pairs.jsonl")) {
         let found = super::differences(&schema(&row["reader"]), &schema(&row["writer"]), Roles::BACKWARD);
@@ -73,16 +73,16 @@ fn pairs_get_the_verdict_of_confluents_registry() {
 }
 
 #[test]
-fn a_schema_is_printed_as_the_java_library_prints_it() {
+fn schemas_are_printed_as_in_the_java_library() {
     for (name, row) in rows(include_str!("../../testdata/avro-texts.jsonl")) {
         let parsed = Schema::parse(&row["schema"].to_string(), &[]);
         assert_eq!(parsed.ok().map(|schema| schema.text()).as_deref(), row["text"].as_str(), "{name}");
     }
 }
 
-/// A value that several branches fit becomes the first of them here, and a number that does not fit is refused.
+/// Deliberate differences: a value that fits several branches uses the first, and an out-of-range number is rejected.
 #[test]
-fn values_are_written_as_the_java_library_writes_them() {
+fn values_are_encoded_as_in_the_java_library() {
     let otherwise = [
         ("int 2^31", "error"),
         ("[long,int] 5", "000a"),
@@ -93,11 +93,11 @@ fn values_are_written_as_the_java_library_writes_them() {
         ("[map,A] {x:1}", "000202780200"),
         ("[A,map] {x:1}", "0002"),
         ("[A,map] {z:1}", "0202027a0200"),
-        // JSON has no bytes: a text of characters up to U+00FF is how Avro's JSON encoding writes them.
+        // JSON has no bytes type, so Avro's JSON encoding uses a string of characters up to U+00FF.
         ("bytes given a string", "02e9"),
         ("string given bytes", "046162"),
         ("[string,bytes] bytes", "00046162"),
-        // Nothing is cut off, and a text stays as it is.
+        // Nothing is truncated, and strings are left unchanged.
         ("long from 5.7", "error"),
         ("fixed(2) given 3 bytes", "error"),
         ("uuid as string", "4831323365343536372d453839422d313264332d613435362d343236363134313734303030"),
@@ -116,9 +116,9 @@ fn values_are_written_as_the_java_library_writes_them() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// People can send again what they see.
+/// The displayed form must encode back to the same bytes.
 #[test]
-fn times_decimals_and_uuids_are_shown_as_people_write_them() {
+fn logical_types_round_trip_in_human_readable_form() {
     let logical = |kind: &str, name: &str| json!({"type": kind, "logicalType": name});
     let fixed = |name: &str, size| json!({"type": "fixed", "name": "F", "size": size, "logicalType": name});
     for (schema_json, bytes, shown) in [
@@ -129,7 +129,7 @@ fn times_decimals_and_uuids_are_shown_as_people_write_them() {
         (logical("long", "local-timestamp-millis"), "86b4cccaef66", json!("2026-01-02T03:04:05.123")),
         (logical("int", "date"), "01", json!("1969-12-31")),
         (logical("int", "time-millis"), "86a4c40a", json!("03:04:05.123")),
-        // No clock shows these.
+        // Out-of-range times are shown as plain numbers.
         (logical("int", "time-millis"), "01", json!(-1)),
         (logical("long", "timestamp-millis"), "feffffffffffffffff01", json!(i64::MAX)),
     ] {
@@ -141,7 +141,7 @@ fn times_decimals_and_uuids_are_shown_as_people_write_them() {
 }
 
 #[test]
-fn decimals_get_the_scale_of_the_reader_or_are_refused() {
+fn decimals_are_rescaled_or_rejected() {
     let decimal =
         |scale: u32| schema(&json!({"type": "bytes", "logicalType": "decimal", "precision": 20, "scale": scale}));
     let read = |bytes: &[u8], from, to| decimal(to).resolve(&decimal(from), Value::Bytes(bytes.to_vec()));
@@ -152,7 +152,7 @@ fn decimals_get_the_scale_of_the_reader_or_are_refused() {
 }
 
 #[test]
-fn hostile_bytes_are_refused_before_they_cost_anything() {
+fn malicious_input_is_rejected_before_allocating() {
     let list = schema(&json!({"type": "record", "name": "L", "fields": [{"name": "next", "type": ["null", "L"]}]}));
     assert!(list.decode(&[2; 100_000]).is_err(), "a value of 100,000 levels");
     let nulls = schema(&json!({"type": "array", "items": "null"}));
@@ -162,9 +162,9 @@ fn hostile_bytes_are_refused_before_they_cost_anything() {
     assert!(text.decode(&[1, b'x']).is_err(), "a negative length");
 }
 
-/// A record whose field has the record itself as its default never ends.
+/// A record whose field defaults to the record itself would recurse forever.
 #[test]
-fn defaults_that_contain_themselves_are_refused() {
+fn recursive_defaults_are_rejected() {
     let record = json!({"type": "record", "name": "R", "fields": [{"name": "r", "type": "R", "default": {}}]});
     assert!(schema(&record).encode(&json!({}), Form::Plain).is_err());
 }

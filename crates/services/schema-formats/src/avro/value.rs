@@ -1,51 +1,51 @@
-//! A value of Avro data, and its JSON.
+//! Avro values and their conversion to JSON.
 
 use super::logical::Logical;
 use super::{Body, Kind, Node, Schema};
 use serde_json::{Map, Value as Json};
 
-/// A value as its bytes hold it. A logical type, such as a time, is the number or the bytes that carry it.
+/// A decoded Avro value. A logical type, such as a time, is represented by its underlying number or bytes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// Nothing.
+    /// Null.
     Null,
     /// True or false.
     Boolean(bool),
-    /// 32 bits.
+    /// A 32-bit integer.
     Int(i32),
-    /// 64 bits.
+    /// A 64-bit integer.
     Long(i64),
-    /// 32 bits.
+    /// A 32-bit float.
     Float(f32),
-    /// 64 bits.
+    /// A 64-bit float.
     Double(f64),
-    /// Bytes of any length, or of the length that the schema says.
+    /// A `bytes` or `fixed` value.
     Bytes(Vec<u8>),
-    /// Text.
+    /// A string.
     String(String),
     /// The name of a symbol.
     Enum(String),
-    /// Items.
+    /// An array.
     Array(Vec<Value>),
-    /// Values by their keys, in the order in which they were written.
+    /// Map entries, in the order in which they were written.
     Map(Vec<(String, Value)>),
     /// The fields, in the order of the schema.
     Record(Vec<Value>),
-    /// The place of the branch, and its value.
+    /// The branch index and its value.
     Union(usize, Box<Value>),
 }
 
-/// How values stand in JSON.
+/// How values are represented in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Avro's JSON encoding: `{"string": "x"}` for the value of a union, so that no type is lost.
+    /// Avro's JSON encoding. Union values are tagged, as in `{"string": "x"}`, so no type information is lost.
     Avro,
-    /// The same with `"x"` for the value of a union.
+    /// Avro's JSON encoding with bare union values, such as `"x"`.
     Plain,
-    /// As people read and write it: besides, decimals, times, dates and UUIDs are texts such as `"12.50"` and
-    /// `"2026-01-31T12:00:00Z"`. Read back, they give the same data.
+    /// Human-readable form. Union values are bare, and decimals, times, dates and UUIDs are strings such as `"12.50"`
+    /// and `"2026-01-31T12:00:00Z"` that encode back to the same data.
     People,
-    /// The same with the type of a union's value, as in [`Form::Avro`].
+    /// Human-readable form with tagged union values, as in [`Form::Avro`].
     Exact,
 }
 
@@ -69,7 +69,7 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: Form) -
         (Value::Float(value), _) => float(f64::from(*value), || value.to_string().parse().unwrap_or_default()),
         (Value::Double(value), _) => float(*value, || *value),
         (Value::String(value) | Value::Enum(value), _) => Json::String(value.clone()),
-        // Avro's JSON encoding writes each byte as the character of this number.
+        // Avro's JSON encoding writes each byte as the character with that code point.
         (Value::Bytes(value), _) => Json::String(value.iter().copied().map(char::from).collect()),
         (Value::Array(items), Kind::Array(inner)) => {
             items.iter().map(|item| to_json(schema, inner, item, form)).collect()
@@ -100,7 +100,8 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: Form) -
     }
 }
 
-/// JSON has no infinity and no NaN: they are texts, as in Avro's own encoding. A float keeps its short digits.
+/// Converts a float to JSON. Infinity and NaN become strings, as in Avro's JSON encoding. A 32-bit float keeps its
+/// shortest representation.
 fn float(value: f64, short: impl FnOnce() -> f64) -> Json {
     match value {
         value if value.is_nan() => Json::from("NaN"),

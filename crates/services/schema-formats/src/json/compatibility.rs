@@ -1,4 +1,4 @@
-//! Whether every value that the writer's schema allows is valid under the reader's schema.
+//! Checks whether every value that the writer schema allows is valid under the reader schema.
 
 mod array;
 mod limits;
@@ -9,9 +9,9 @@ use super::shape::{Combination, Part, Place, Shape, Type};
 use crate::difference::{Difference, Roles};
 use std::collections::BTreeMap;
 
-/// Schemas refer to each other, so that a small text can hold a long way down.
+/// Maximum comparison depth. References allow a small schema to nest very deeply.
 const DEPTH_MAX: usize = 150;
-/// Combinations are compared part by part with each other.
+/// Maximum number of comparisons. The subschemas of combinations are compared pairwise.
 const COMPARISONS_MAX: usize = 1_000_000;
 const DIFFERENCES_MAX: usize = 50;
 
@@ -27,8 +27,8 @@ struct Check<'a> {
     reader: &'a Schema,
     writer: &'a Schema,
     roles: Roles,
-    /// Pairs of schemas that were compared, by their addresses. A pair that is still compared counts as compatible: a
-    /// schema that refers to itself would not end otherwise.
+    /// Results for the schema pairs compared so far, keyed by address. A pair in progress counts as compatible, so that
+    /// recursive schemas terminate.
     known: BTreeMap<(usize, usize), Vec<Difference>>,
     depth: usize,
     comparisons_left: usize,
@@ -93,7 +93,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Fewer values may be excluded, but not more: the sides change places.
+    /// Compares two `not` schemas with the sides swapped: the reader may exclude fewer values, but not more.
     fn negations(&mut self, new: Place<'a>, old: Place<'a>, path: &str) {
         let mut turned = Check {
             reader: self.writer,
@@ -111,7 +111,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// A single type that has become a combination.
+    /// Compares a single writer type with a reader combination.
     fn split_up(&mut self, how: Combination, parts: &[Part<'a>], old: &Shape<'a>, path: &str) {
         let before = self.found.len();
         for part in parts {
@@ -128,7 +128,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// A combination that has become a single type.
+    /// Compares a writer combination with a single reader type.
     fn merged(&mut self, new: &Shape<'a>, how: Combination, parts: &[Part<'a>], path: &str) {
         let before = self.found.len();
         for part in parts {
@@ -155,7 +155,8 @@ impl<'a> Check<'a> {
         old: &[Part<'a>],
         path: &str,
     ) {
-        // A value that fits one of the branches, or all of them, fits any of them. No other change is sure to hold.
+        // A value that matches `oneOf` or `allOf` also matches `anyOf`. No other change of combinator is guaranteed to
+        // be safe.
         if reader != writer && reader != Combination::Any {
             return self.add("COMBINED_TYPE_CHANGED", path, "uses a different kind of combination");
         }
@@ -178,8 +179,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// How many parts can be paired so that the new one reads the old one, each used once: a greatest matching, by
-    /// augmenting paths.
+    /// Returns the size of a maximum matching between new and old subschemas in which each new one can read its old
+    /// one. Uses augmenting paths.
     fn matched(&mut self, new: &[Part<'a>], old: &[Part<'a>]) -> usize {
         let before = self.found.len();
         let mut fits = vec![Vec::new(); old.len()];

@@ -1,11 +1,11 @@
-//! One schema of a document in the shape in which it is compared: a single type, a list of values, or a combination.
+//! Reduces a subschema to the shape in which it is compared: a single type, a list of values, or a combination.
 
 use super::Schema;
 use crate::parsing::Invalid;
 use crate::text::decoded;
 use serde_json::{Map, Value as Json};
 
-/// A schema inside one of the documents.
+/// A subschema in one of the documents.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place<'a> {
     pub(super) document: usize,
@@ -37,7 +37,7 @@ pub(super) enum Shape<'a> {
     Any,
     /// `false`: no value.
     Never,
-    /// One type, with its limits among the attributes.
+    /// A single type. Its limits are in the attributes.
     Typed(Type, Place<'a>, &'a Map<String, Json>),
     Const(&'a Json),
     Enum(&'a [Json]),
@@ -45,7 +45,7 @@ pub(super) enum Shape<'a> {
     Combined(Combination, Vec<Part<'a>>),
 }
 
-/// A part of a combination: a schema of its own, or one keyword of the schema around it.
+/// A part of a combination: either a subschema or one keyword of the enclosing schema.
 #[derive(Clone, Debug)]
 pub(super) enum Part<'a> {
     Whole(Place<'a>),
@@ -62,7 +62,7 @@ const TYPES: [(&str, Type); 7] = [
     ("object", Type::Object),
 ];
 
-/// The keywords that say which type is meant where `type` is missing.
+/// The keywords that imply a type when `type` is missing.
 const MEANT: [(Type, &[&str]); 4] = [
     (
         Type::Object,
@@ -87,7 +87,7 @@ const MEANT: [(Type, &[&str]); 4] = [
 const COMBINATIONS: [(&str, Combination); 3] =
     [("allOf", Combination::All), ("anyOf", Combination::Any), ("oneOf", Combination::One)];
 
-/// A chain of references ends after so many.
+/// Maximum length of a `$ref` chain.
 const REFERENCES_MAX: usize = 100;
 
 impl<'a> Place<'a> {
@@ -101,7 +101,7 @@ impl Schema {
         Place { document: 0, json: &self.documents[0].json }
     }
 
-    /// The shape of a schema. References were checked when it was parsed.
+    /// Returns the shape of a subschema. References were validated during parsing.
     pub(super) fn shape<'a>(&'a self, place: Place<'a>) -> Shape<'a> {
         let place = self.follow(place).unwrap_or(place);
         let object = match place.json {
@@ -174,7 +174,7 @@ impl Schema {
             .ok_or_else(|| Invalid(format!("there is nothing at {reference}, which is the target of a $ref")))
     }
 
-    /// A `$ref` that is resolved against `$id` ends with the name of the reference.
+    /// Finds a document by suffix. A `$ref` that was resolved against `$id` ends with the reference's name.
     fn ends_with(&self, name: &str) -> Option<usize> {
         let is_meant = |document: &super::Document| {
             !document.name.is_empty() && name.ends_with(&format!("/{}", document.name.trim_start_matches('/')))
@@ -221,7 +221,8 @@ fn anchored<'a>(json: &'a Json, anchor: &str) -> Option<&'a Json> {
     }
 }
 
-/// Refuses what no validator could work with: unknown types, keywords of the wrong kind, references to nothing.
+/// Rejects schemas that no validator could use: unknown types, keywords with the wrong value type, and dangling
+/// references.
 pub(super) fn check(schema: &Schema) -> Result<(), Invalid> {
     for document in 0..schema.documents.len() {
         check_place(schema, Place { document, json: &schema.documents[document].json })?;

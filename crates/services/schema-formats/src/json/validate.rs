@@ -1,4 +1,4 @@
-//! Whether a value is valid under a JSON Schema.
+//! Validates a value against a JSON Schema.
 //!
 //! Users supply both schemas and values, so validation needs a limit on its work. The `jsonschema` crate (0.68) has
 //! none: one small request could occupy a service's thread for hours. Like most validators, this one does not check
@@ -8,9 +8,9 @@ use super::Schema;
 use super::shape::Place;
 use serde_json::{Map, Value as Json};
 
-/// Schemas and values may be nested so deep.
+/// Maximum nesting depth of schemas and values.
 const DEPTH_MAX: usize = 150;
-/// Combinations are tried one after the other.
+/// Maximum number of validation steps. Every branch of a combination is tried in turn.
 const STEPS_MAX: usize = 1_000_000;
 const NOT_CHECKED: [&str; 4] = ["unevaluatedProperties", "unevaluatedItems", "$dynamicRef", "$recursiveRef"];
 
@@ -230,7 +230,7 @@ fn is_match(pattern: &str, text: &str) -> Result<bool, String> {
     Ok(pattern.is_match(text))
 }
 
-/// JSON Schema knows one kind of number: 1 and 1.0 are equal.
+/// Compares two values. JSON Schema has one number type, so 1 equals 1.0.
 fn equal(one: &Json, other: &Json) -> bool {
     match (one, other) {
         (Json::Number(a), Json::Number(b)) => a == b || a.as_f64() == b.as_f64(),

@@ -1,4 +1,4 @@
-//! Whether a reader's schema understands all that a writer's schema allows. Fields go by their numbers.
+//! Checks whether a reader schema can read everything that a writer schema allows. Fields are matched by number.
 
 use super::Schema;
 use crate::difference::{Difference, Roles};
@@ -14,7 +14,7 @@ pub(crate) fn differences(reader: &Schema, writer: &Schema, roles: Roles) -> Vec
         check.add("PACKAGE_CHANGED", "#/", what);
     }
     check.messages(reader.own.messages().collect(), writer.own.messages().collect(), "#/");
-    // Not by recursion: messages may refer to each other through any number of files.
+    // Iterate rather than recurse, because messages can refer to each other through any number of files.
     while let Some((reader, writer, path)) = check.left.pop() {
         check.message(&reader, &writer, &path);
     }
@@ -23,13 +23,13 @@ pub(crate) fn differences(reader: &Schema, writer: &Schema, roles: Roles) -> Vec
 
 struct Check {
     roles: Roles,
-    /// The writer's messages that were compared, or will be.
+    /// The writer's messages that have been compared or are queued.
     seen: BTreeSet<String>,
     left: Vec<(MessageDescriptor, MessageDescriptor, String)>,
     found: Vec<Difference>,
 }
 
-/// The wire's encodings. A number may change to another one of the same encoding.
+/// Wire encodings. A scalar may change to another type with the same encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
     Varint,
@@ -94,7 +94,7 @@ impl Check {
         }
     }
 
-    /// Fields that were set side by side cannot all be in one oneof, of which only the last one is read.
+    /// Checks a oneof. Fields that could be set together cannot move into one oneof, where only the last is read.
     fn oneof(&mut self, oneof: &OneofDescriptor, writer: &MessageDescriptor, path: &str) {
         let is_old = writer.oneofs().any(|other| other.name() == oneof.name());
         let old: Vec<FieldDescriptor> = oneof.fields().filter_map(|field| writer.get_field(field.number())).collect();
@@ -139,7 +139,7 @@ impl Check {
             (Cardinality::Required, _) => true,
             (_, Cardinality::Required) => is_number,
             (Cardinality::Optional, Cardinality::Repeated) => is_number && !new.is_map(),
-            // Proto3 reads a single number into a list.
+            // Proto3 reads a single number into a repeated field.
             (Cardinality::Repeated, Cardinality::Optional) => is_number && old.parent_file().syntax() == Syntax::Proto2,
             _ => false,
         };
@@ -195,7 +195,7 @@ fn encoding(kind: &Kind) -> Encoding {
     }
 }
 
-/// The oneof that a field is in, other than the one that `optional` makes in proto3.
+/// Returns the field's oneof, excluding the synthetic one that proto3 `optional` creates.
 fn oneof_of(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|oneof| !is_synthetic(oneof))
 }

@@ -1,12 +1,12 @@
-//! Descriptors as others want them: Confluent's clients a binary one, and `normalize=true` one in a fixed order.
+//! Descriptor variants: the binary form for Confluent's clients, and the canonical order for `normalize=true`.
 
 use super::print::{is_in_oneof, is_map_entry, names};
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 
-/// The descriptor byte for byte as Confluent's registry gives it. It differs from a compiler's: the fields of oneofs
-/// come first, only theirs have the label `optional`, and types go by the names that the text uses. `resolved` has the
-/// options.
+/// Returns the descriptor byte for byte as Confluent Schema Registry does. Unlike a compiler's output, oneof fields
+/// come first, only they have the `optional` label, and types keep the names used in the text. Options come from
+/// `resolved`.
 pub(super) fn described(file: &FileDescriptorProto, resolved: &FileDescriptorProto) -> FileDescriptorProto {
     let messages = file.message_type.iter().zip(&resolved.message_type);
     FileDescriptorProto {
@@ -47,7 +47,7 @@ fn described_field(field: &FieldDescriptorProto, resolved: &FieldDescriptorProto
     }
 }
 
-/// The schema with everything in an order of its own, and types by their full names.
+/// Returns the schema in canonical order, with fully qualified type names.
 pub(super) fn normalized(file: &FileDescriptorProto, resolved: &FileDescriptorProto) -> FileDescriptorProto {
     let mut file = FileDescriptorProto { source_code_info: None, ..file.clone() };
     if file.public_dependency.is_empty() && file.weak_dependency.is_empty() {

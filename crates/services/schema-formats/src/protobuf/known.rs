@@ -1,7 +1,7 @@
-//! Files that schemas import without registering them: Google's common types and Confluent's. The types of
-//! `google/protobuf` are those of prost-reflect.
+//! Well-known files that schemas can import without registering them: Google's common types and Confluent's types.
+//! `google/protobuf` comes from `prost-reflect`.
 
-/// The text of the file at this path.
+/// Returns the text of the well-known file at `path`.
 pub(super) fn text(path: &str) -> Option<&'static str> {
     FILES.iter().find(|(known, _)| *known == path).map(|(_, text)| *text)
 }

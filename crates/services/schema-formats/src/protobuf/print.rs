@@ -1,4 +1,4 @@
-//! A schema as text, line by line as Confluent's registry keeps it: a schema is found again by this text.
+//! Prints a schema exactly as Confluent Schema Registry stores it, because schemas are looked up by this text.
 
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Value};
@@ -10,7 +10,7 @@ use prost_types::{
 };
 use std::collections::BTreeMap;
 
-/// The numbers of fields in a descriptor, of which the paths to comments are made.
+/// Descriptor field numbers, which form the source paths of comments.
 mod tag {
     pub(super) const FILE_MESSAGE: i32 = 4;
     pub(super) const FILE_ENUM: i32 = 5;
@@ -23,7 +23,7 @@ mod tag {
     pub(super) const METHOD: i32 = 2;
 }
 
-/// The first number that no field can have.
+/// One past the largest valid field number.
 const NUMBERS_END: i32 = 536_870_912;
 
 pub(super) fn print(file: &FileDescriptorProto) -> String {
@@ -53,19 +53,19 @@ fn imports(file: &FileDescriptorProto) -> String {
     };
     let mut lines: Vec<(&str, &String)> =
         file.dependency.iter().enumerate().map(|(index, path)| (kind(index), path)).collect();
-    // Plain imports stand first.
+    // Plain imports come first.
     lines.sort_by_key(|(kind, _)| *kind);
     lines.iter().map(|(kind, path)| format!("import {kind}\"{path}\";\n")).collect()
 }
 
 struct Printer<'a> {
-    /// Where each part stands in the source, and its comments; nothing for a schema that came as a descriptor.
+    /// Source locations and comments by path. Empty for a schema that was given as a descriptor.
     places: BTreeMap<&'a [i32], &'a Location>,
     is_proto2: bool,
 }
 
 impl Printer<'_> {
-    /// Messages and enums in the order of the source.
+    /// Prints messages and enums in source order.
     fn types(
         &self,
         path: &[i32],
@@ -135,7 +135,7 @@ impl Printer<'_> {
             let is_text = matches!(field.r#type(), Type::String | Type::Bytes) && field.type_name.is_none();
             options.push(format!("default = {}", if is_text { quoted(default) } else { default.clone() }));
         }
-        // A descriptor that a compiler made has every name, also those that follow from the field's own.
+        // A compiler-generated descriptor has a JSON name for every field, so omit the default ones.
         if let Some(json_name) = field.json_name.as_ref().filter(|name| **name != json_name(field.name())) {
             options.push(format!("json_name = {}", quoted(json_name)));
         }
@@ -215,12 +215,12 @@ pub(super) fn is_map_entry(message: &DescriptorProto) -> bool {
     message.options.as_ref().is_some_and(|options| options.map_entry())
 }
 
-/// Whether a field's type is the message of this name inside the field's own message.
+/// Returns whether the field's type is the nested message with this name.
 pub(super) fn names(field: &FieldDescriptorProto, message: &str) -> bool {
     field.type_name().rsplit('.').next() == Some(message)
 }
 
-/// `optional` in proto3 makes a oneof of one field, which no text shows.
+/// Returns whether the field is in a real oneof. Proto3 `optional` creates a synthetic one that is not printed.
 pub(super) fn is_in_oneof(field: &FieldDescriptorProto) -> bool {
     field.oneof_index.is_some() && !field.proto3_optional()
 }
@@ -245,7 +245,7 @@ fn json_name(name: &str) -> String {
     out
 }
 
-/// A range of numbers whose end does not belong to it.
+/// Formats a range of field numbers. `end` is exclusive.
 fn numbers(start: i32, end: i32) -> String {
     match end.saturating_sub(1) {
         last if last == start => start.to_string(),
@@ -292,7 +292,7 @@ fn option_lines<M: Message>(
     options(options_of, kind, raw).into_iter().map(|option| format!("option {option};\n")).collect()
 }
 
-/// Options as they were written, and those of a descriptor by the names of their fields.
+/// Formats options: those from source text as written, and those from a descriptor by field name.
 fn options<M: Message>(options: Option<&M>, kind: &str, raw: impl Fn(&M) -> &Vec<UninterpretedOption>) -> Vec<String> {
     let Some(options) = options else { return Vec::new() };
     let written = raw(options).iter().map(written_option);
@@ -332,7 +332,7 @@ fn written_option(option: &UninterpretedOption) -> String {
     format!("{} = {value}", name.join("."))
 }
 
-/// Parts with an empty line between them.
+/// Joins the non-empty parts with blank lines.
 fn sections(parts: &[String]) -> String {
     let parts: Vec<&str> = parts.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
     parts.join("\n")
@@ -346,7 +346,7 @@ fn block(head: &str, parts: &[String]) -> String {
     }
 }
 
-/// Indents each line, also the empty ones of a message inside: that is how Confluent's registry keeps them.
+/// Indents every line, including blank lines in nested messages, as Confluent Schema Registry does.
 fn indented(text: &str) -> String {
     text.lines().map(|line| format!("  {line}\n")).collect()
 }

@@ -6,15 +6,16 @@ const TWO: &str = "syntax = \"proto3\";
 message A { string name = 1; }
 message B { string x = 1; message C { string y = 1; } message D { string z = 1; } }";
 
-/// The guid that Confluent's Python client put into a header, which is the MD5 of the text that the registry kept.
+/// The expected GUID comes from a header written by Confluent's Python client. It is the MD5 of the text that the
+/// registry stored.
 #[test]
-fn messages_inside_messages_are_laid_out_as_by_confluents_registry() {
+fn nested_messages_are_printed_as_in_confluent_registry() {
     let text = Schema::parse(TWO, &[]).expect("a schema").text();
     assert_eq!(Guid::of(&text, &[], None).to_string(), "1128000d-1988-93e7-9647-0273270c6ddd", "{text}");
 }
 
 #[test]
-fn a_schema_that_was_printed_is_printed_alike() {
+fn printing_is_idempotent() {
     let source = r#"// Of the fleet.
         syntax = "proto2"; package a.b; import "google/protobuf/timestamp.proto"; option java_package = "x";
         // A ride.
@@ -43,7 +44,7 @@ fn a_schema_that_was_printed_is_printed_alike() {
 }
 
 #[test]
-fn messages_go_to_json_and_back_by_their_place() {
+fn messages_round_trip_through_json_by_index() {
     let schema = Schema::parse(TWO, &[]).expect("a schema");
     assert_eq!(schema.indexes("B.D"), Some(vec![1, 1]));
     assert_eq!(schema.indexes("E"), None);

@@ -1,5 +1,5 @@
-//! Which subject holds the schemas of a topic, where it is not `TOPIC-value` and `TOPIC-key`. Newer clients of
-//! Confluent ask before they write or read.
+//! Associations, which map a topic to subjects other than `TOPIC-value` and `TOPIC-key`. Newer Confluent clients query
+//! them before producing or consuming.
 
 use super::record::{Key, TENANT};
 use super::state::State;
@@ -8,27 +8,27 @@ use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
 use types::Timestamp;
 
-/// A request that names the subjects of a topic.
+/// A request to associate subjects with a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewAssociation {
     /// The topic.
     pub name: String,
-    /// Its cluster, or `-`.
+    /// The topic's cluster, or `-`.
     pub namespace: String,
-    /// Its id.
+    /// The topic ID.
     pub id: String,
-    /// `topic`.
+    /// The resource type, `topic`.
     pub kind: String,
-    /// Subjects with what they are for, `key` or `value`, and whether they live as long as the topic: `STRONG` or
-    /// `WEAK`.
+    /// Each subject with its association type (`key` or `value`) and lifecycle: `STRONG` if it lives as long as the
+    /// topic, or `WEAK`.
     pub subjects: Vec<(String, String, String)>,
 }
 
 impl NewAssociation {
-    /// From the body of a request.
+    /// Parses a request body.
     ///
     /// # Errors
-    /// When something is missing.
+    /// Returns an error if a required field is missing.
     pub fn from_json(json: &Json) -> Result<NewAssociation, Refusal> {
         let text = |json: &Json, name: &str, default: Option<&str>| {
             let given = json.get(name).and_then(Json::as_str).or(default).filter(|text| !text.is_empty());
@@ -81,7 +81,7 @@ impl AssociationKey {
     }
 }
 
-/// The value of an association as the topic has it.
+/// An association's value as stored in the `_schemas` topic.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Association {
     value: Map<String, Json>,
@@ -127,7 +127,7 @@ impl State {
         self.associations.insert(key, Arc::new(Association { value, created, updated: written }));
     }
 
-    /// The subject that a topic's schemas of a purpose, `key` or `value`, belong to.
+    /// Returns the subject for a topic's `key` or `value` schemas.
     #[must_use]
     pub fn subject_of(&self, topic: &str, purpose: &str) -> String {
         let is_meant = |key: &&AssociationKey| key.name == topic && key.kind == "topic" && key.purpose == purpose;
@@ -137,7 +137,7 @@ impl State {
         }
     }
 
-    /// The associations of a resource by its id, or by namespace and name, or of a subject.
+    /// Returns the associations that match a resource ID, a namespace and name, or a subject.
     #[must_use]
     pub fn associations_json(&self, by: &[(&str, &str)], kinds: &[String]) -> Json {
         let is_meant = |association: &&Arc<Association>| {

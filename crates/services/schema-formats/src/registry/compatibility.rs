@@ -1,4 +1,4 @@
-//! Which versions a new schema is compared with, and in which direction.
+//! Compatibility levels: which versions a new schema is checked against, and in which direction.
 
 use super::metadata::Metadata;
 use super::state::{State, Version};
@@ -7,22 +7,22 @@ use crate::difference::{Difference, Roles};
 use crate::schema::{Schema, SchemaType};
 use std::sync::Arc;
 
-/// How compatible the versions of a subject have to be.
+/// A subject's compatibility level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// Not at all.
+    /// No compatibility check.
     None,
-    /// The new version reads data of the latest one.
+    /// The new version can read data written with the latest version.
     Backward,
-    /// The new version reads data of all.
+    /// The new version can read data written with all versions.
     BackwardTransitive,
-    /// The latest version reads data of the new one.
+    /// The latest version can read data written with the new version.
     Forward,
-    /// All versions read data of the new one.
+    /// All versions can read data written with the new version.
     ForwardTransitive,
-    /// Both, with the latest version.
+    /// Backward and forward compatible with the latest version.
     Full,
-    /// Both, with all versions.
+    /// Backward and forward compatible with all versions.
     FullTransitive,
 }
 
@@ -37,7 +37,7 @@ impl Level {
         Level::FullTransitive,
     ];
 
-    /// As the REST API has it.
+    /// Returns the name used in the REST API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -51,7 +51,7 @@ impl Level {
         }
     }
 
-    /// The level of this name, in letters of any size.
+    /// Parses a level name, ignoring case.
     #[must_use]
     pub fn parse(name: &str) -> Option<Level> {
         Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
@@ -77,25 +77,25 @@ impl Level {
 }
 
 impl State {
-    /// The schema of a version with all that it refers to.
+    /// Parses a version's schema, including its references.
     ///
     /// # Errors
-    /// When a reference is gone, or the text is no schema for this registry.
+    /// Returns an error if a reference no longer exists or the text cannot be parsed.
     pub fn schema(&self, version: &Version) -> Result<Schema, Refusal> {
         self.parse(version.kind, &version.text, &version.references)
     }
 
-    /// Parses a schema whose references are versions of this registry.
+    /// Parses a schema whose references are versions in this registry.
     ///
     /// # Errors
-    /// When the text is no schema, or a reference is not there.
+    /// Returns an error if the text is invalid or a reference is missing.
     pub fn parse(&self, kind: SchemaType, text: &str, references: &[Reference]) -> Result<Schema, Refusal> {
         let imports = self.imports(references)?;
         Schema::parse(kind, text, &imports)
             .map_err(|why| Refusal::invalid(format!("Invalid schema of type {}, details: {why}", kind.name())))
     }
 
-    /// The newest version that a schema does not go with, of those that the subject's level demands.
+    /// Returns the newest incompatible version among those that the subject's compatibility level covers.
     pub(super) fn first_conflict(
         &self,
         subject: &str,
@@ -113,7 +113,7 @@ impl State {
         self.compare(schema, earlier.take(count), level)
     }
 
-    /// Compares a schema with versions, until one does not go with it.
+    /// Checks a schema against `versions` and returns the first conflict.
     pub(super) fn compare<'a>(
         &self,
         schema: &Schema,
@@ -138,21 +138,21 @@ impl State {
     }
 }
 
-/// A version that a new schema does not go with.
+/// An existing version that a new schema is incompatible with.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Conflict {
     /// The version.
     pub version: Arc<Version>,
-    /// The level that the subject demands.
+    /// The subject's compatibility level.
     pub level: Level,
-    /// The reasons; `None` when the two are of different formats.
+    /// The incompatibilities; `None` if the two have different schema types.
     pub differences: Option<Vec<Difference>>,
 }
 
 const OTHER_FORMAT: &str = "Incompatible because of different schema type";
 
 impl Conflict {
-    /// The reasons as sentences.
+    /// Returns the incompatibilities as human-readable sentences.
     #[must_use]
     pub fn sentences(&self) -> Vec<String> {
         let sentence = |difference: &Difference| match &difference.detail {
@@ -167,7 +167,7 @@ impl Conflict {
         }
     }
 
-    /// The reasons and the old schema, as Confluent's registry lists them.
+    /// Returns the incompatibilities and the old schema in Confluent Schema Registry's format.
     #[must_use]
     pub fn messages(&self) -> Vec<String> {
         let settings = format!("{{validateFields: 'false', compatibility: '{}'}}", self.level.name());

@@ -1,4 +1,5 @@
-//! Deletion in two steps: first a version is only hidden, and data that has its id can still be read; then it goes.
+//! Two-step deletion. A soft delete hides a version, but data with its ID stays readable. A permanent delete then
+//! removes it.
 
 use super::record::{Key, version_record};
 use super::settings::Mode;
@@ -59,7 +60,8 @@ impl State {
             (_, None, true) => {
                 all.iter().try_for_each(|version| self.check_referrers(version, true))?;
                 let key = |version: &&Arc<Version>| Key::Schema { subject: name.clone(), version: version.version };
-                // The highest first: a registry that stops half-way still knows which numbers are taken.
+                // Delete the highest version first, so that after a partial write the registry still knows which
+                // numbers are taken.
                 let records = all.iter().rev().map(|version| key(version).removed()).collect();
                 Ok(Decision { records, reply: numbers(&all) })
             }
@@ -85,8 +87,8 @@ impl State {
         }
     }
 
-    /// A schema that others refer to stays. One that is only hidden still has to be read, so that for good it goes
-    /// last.
+    /// Rejects the deletion of a referenced schema. Soft-deleted referrers must stay readable, so they block a
+    /// permanent delete.
     fn check_referrers(&self, version: &Version, permanent: bool) -> Result<(), Refusal> {
         if self.referrers(version, permanent).is_empty() {
             return Ok(());

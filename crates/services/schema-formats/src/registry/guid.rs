@@ -1,4 +1,4 @@
-//! The name of a schema by what it says: the same in every registry.
+//! Content-based schema GUIDs, which are the same in every registry.
 
 use super::metadata::Metadata;
 use super::state::Reference;
@@ -9,7 +9,7 @@ use std::fmt;
 pub struct Guid(pub u128);
 
 impl Guid {
-    /// Of a schema as it is kept.
+    /// Computes the GUID of a schema in its stored form.
     #[must_use]
     pub fn of(text: &str, references: &[Reference], metadata: Option<&Metadata>) -> Guid {
         let mut hash = md5::Context::new();
@@ -26,7 +26,7 @@ impl Guid {
         Guid(u128::from_be_bytes(hash.finalize().0))
     }
 
-    /// The guid with this text.
+    /// Parses a GUID in UUID notation.
     #[must_use]
     pub fn parse(text: &str) -> Option<Guid> {
         let digits: String = text.split('-').collect();

@@ -1,4 +1,5 @@
-//! Properties and tags that a schema is registered with. They count: the same text with others is another version.
+//! Properties and tags registered with a schema. They are part of its identity: the same text with different metadata
+//! is a new version.
 
 use serde_json::{Map, Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,16 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The metadata of a schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
-    /// Tags by the path of what they are for.
+    /// Tags, keyed by the path of the element that they apply to.
     pub tags: BTreeMap<String, BTreeSet<String>>,
     /// Properties by name.
     pub properties: BTreeMap<String, String>,
-    /// The names of properties that are secret.
+    /// The names of sensitive properties.
     pub sensitive: BTreeSet<String>,
 }
 
 impl Metadata {
-    /// From JSON; `None` when there is nothing in it.
+    /// Parses metadata from JSON. Returns `None` if it is empty.
     #[must_use]
     pub fn from_json(json: &Json) -> Option<Metadata> {
         let texts =
@@ -32,7 +33,7 @@ impl Metadata {
         (metadata != Metadata::default()).then_some(metadata)
     }
 
-    /// As JSON, in the order in which the registry keeps it.
+    /// Converts to JSON, in the order that the registry stores.
     #[must_use]
     pub fn to_json(&self) -> Json {
         let mut json = Map::new();
@@ -52,7 +53,7 @@ impl Metadata {
         Json::Object(json)
     }
 
-    /// These with those of `over`, which win.
+    /// Merges `over` into this metadata. Its entries take precedence.
     #[must_use]
     pub fn merged(mut self, over: Option<&Metadata>) -> Metadata {
         if let Some(over) = over {
@@ -63,7 +64,7 @@ impl Metadata {
         self
     }
 
-    /// All texts in the order in which the guid has them.
+    /// Returns all strings in the order in which the GUID hashes them.
     pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
         let tags = self.tags.iter().flat_map(|(path, tags)| std::iter::once(path).chain(tags));
         let properties = self.properties.iter().flat_map(|(name, value)| [name, value]);

@@ -1,23 +1,23 @@
-//! Records of `_schemas`, as Confluent's registry writes them. Compaction goes by the bytes of a key, so each kind of
-//! key has one text.
+//! Records of the `_schemas` topic, in Confluent Schema Registry's format. Compaction compares key bytes, so each key
+//! type has exactly one serialization.
 
 use super::associations::AssociationKey;
 use super::state::Version;
 use serde_json::{Map, Value as Json, json};
 
-/// The tenant of a registry for one organisation.
+/// The tenant name of a single-tenant registry.
 pub(super) const TENANT: &str = "default";
 
 /// A record to be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its key.
+    /// The record key.
     pub key: String,
-    /// Its value; `None` removes what the key names.
+    /// The record value; `None` is a tombstone.
     pub value: Option<String>,
 }
 
-/// The thing that a key names.
+/// A parsed record key.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Key {
     Schema { subject: String, version: i32 },
@@ -30,7 +30,8 @@ pub(super) enum Key {
 }
 
 impl Key {
-    /// Reads a key. `None` for one that says nothing about the state, such as NOOP, or that a newer registry wrote.
+    /// Parses a key. Returns `None` for keys that do not affect the state, such as NOOP, and for unknown key types from
+    /// a newer registry.
     pub(super) fn parse(key: &[u8]) -> Option<Key> {
         let json: Json = serde_json::from_slice(key).ok()?;
         let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
@@ -69,24 +70,24 @@ impl Key {
         json.to_string()
     }
 
-    /// A record that sets the thing.
+    /// Returns a record with this key and `value`.
     pub(super) fn with(&self, value: &Json) -> Record {
         Record { key: self.text(), value: Some(value.to_string()) }
     }
 
-    /// A record that removes the thing.
+    /// Returns a tombstone for this key.
     pub(super) fn removed(&self) -> Record {
         Record { key: self.text(), value: None }
     }
 
-    /// A record of settings, which repeat the subject of their key.
+    /// Returns a config or mode record, whose value repeats the key's subject.
     pub(super) fn with_settings(&self, subject: Option<&str>, settings: Map<String, Json>) -> Record {
         let subject = subject.map(|subject| ("subject".to_owned(), Json::from(subject)));
         self.with(&Json::Object(subject.into_iter().chain(settings).collect()))
     }
 }
 
-/// The record of a version.
+/// Returns the record for a schema version.
 pub(super) fn version_record(version: &Version) -> Record {
     let mut value = Map::new();
     value.insert("subject".to_owned(), json!(version.subject));

@@ -1,24 +1,24 @@
-//! The refusals of the REST API. Clients match on the code, some on the text, so both are Confluent's.
+//! REST API errors. Clients match on the code, and some on the message, so both are the same as Confluent's.
 
 use super::subject;
 
 /// An error for the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Confluent's code: an HTTP status, or one with two more digits.
+    /// Confluent's error code: an HTTP status, optionally followed by two more digits.
     pub code: u32,
-    /// Why not.
+    /// The error message.
     pub message: String,
 }
 
 impl Refusal {
-    /// An error with this code.
+    /// Creates an error with this code.
     #[must_use]
     pub fn new(code: u32, message: impl Into<String>) -> Refusal {
         Refusal { code, message: message.into() }
     }
 
-    /// The HTTP status.
+    /// Returns the HTTP status.
     #[must_use]
     pub fn status(&self) -> u16 {
         let status = if self.code >= 1000 { self.code / 100 } else { self.code };
@@ -41,7 +41,8 @@ impl Refusal {
         Refusal::new(42201, why)
     }
 
-    /// The subject's mode does not allow it. `what` reads on, as `is in read-only mode`.
+    /// Creates the error for an operation that the subject's mode forbids. `what` completes the sentence, as in
+    /// `is in read-only mode`.
     pub(super) fn mode(name: &str, what: &str) -> Refusal {
         let context = subject::shown(subject::context_of(name));
         Refusal::new(42205, format!("Subject {name} in context {context} {what}"))

@@ -1,4 +1,4 @@
-//! Registering a schema, looking one up, and asking whether one could be registered.
+//! Schema registration, lookup and compatibility testing.
 
 use super::compatibility::Conflict;
 use super::guid::Guid;
@@ -12,31 +12,31 @@ use serde_json::{Value as Json, json};
 use std::sync::Arc;
 use types::Timestamp;
 
-/// The property that a schema gets when its version is given.
+/// The property that is added to a schema registered with an explicit version.
 pub(super) const VERSION_PROPERTY: &str = "confluent:version";
 
 /// A schema in a request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NewSchema {
-    /// Its text; an empty one means the latest version.
+    /// The schema text. Empty means the latest version.
     pub text: String,
-    /// Its format; Avro when none is given.
+    /// The schema type; Avro by default.
     pub kind: Option<String>,
-    /// The schemas that it refers to.
+    /// The schema's references.
     pub references: Vec<Reference>,
-    /// Its metadata.
+    /// The schema's metadata.
     pub metadata: Option<Metadata>,
-    /// The version that it has to become.
+    /// The required version number.
     pub version: Option<i32>,
-    /// The id that it has elsewhere, for an import.
+    /// The schema's existing ID, for an import.
     pub id: Option<i32>,
 }
 
 impl NewSchema {
-    /// From the body of a request. Rules are left out, as by Confluent's free registry.
+    /// Parses a request body. Rules are ignored, as in Confluent's free registry.
     ///
     /// # Errors
-    /// When a part of it is of another kind.
+    /// Returns an error if a field has the wrong type.
     pub fn from_json(json: &Json) -> Result<NewSchema, Refusal> {
         let wrong = |name: &str| Refusal::new(400, format!("`{name}` has a value of the wrong type"));
         let part = |name: &str| json.get(name).filter(|value| !value.is_null());
@@ -66,7 +66,7 @@ impl NewSchema {
     }
 }
 
-/// A schema of a request as the registry would keep it.
+/// A request's schema in the form that the registry would store.
 #[derive(Clone, Debug)]
 pub struct Registered {
     kind: SchemaType,
@@ -77,7 +77,7 @@ pub struct Registered {
 }
 
 impl State {
-    /// Parses a schema of a request in the way in which a subject keeps it.
+    /// Parses a request's schema into the form that the subject stores.
     fn read(&self, name: &str, new: &NewSchema, normalize: bool) -> Result<Registered, Refusal> {
         let kind = new.kind.as_deref().unwrap_or("AVRO");
         let kind = SchemaType::from_name(&kind.to_ascii_uppercase())
@@ -95,7 +95,7 @@ impl State {
         Ok(Registered { kind, schema, text, references, metadata })
     }
 
-    /// The newest version that says the same. Metadata counts only when the request has some.
+    /// Returns the newest identical version. Metadata is compared only if the request has any.
     fn find(&self, name: &str, wanted: &Registered, deleted_too: bool) -> Option<&Arc<Version>> {
         let is_meant = |version: &&Arc<Version>| {
             (deleted_too || !version.is_deleted)
@@ -106,7 +106,7 @@ impl State {
         self.versions(name).rev().filter(is_meant).find(|version| version.text == wanted.text)
     }
 
-    /// The newest version that says the same in other words: a text that another registry wrote, or a normalised one.
+    /// Returns the newest equivalent version with different text: one written by another registry, or a normalized one.
     fn find_alike(&self, name: &str, wanted: &Registered, deleted_too: bool) -> Option<&Arc<Version>> {
         let normalized = wanted.schema.normalized();
         let is_alike = |version: &&Arc<Version>| {
@@ -169,7 +169,7 @@ impl State {
         Err(Refusal::new(40901, format!("{what} \"{name}\", details: [{reasons}]")))
     }
 
-    /// Writes a version. One that says the same and was deleted goes for good.
+    /// Returns the records for a new version. An identical soft-deleted version is deleted permanently.
     fn add(&self, name: &str, schema: Registered, version: i32, id: Option<i32>) -> Result<Decision, Refusal> {
         let context = subject::context_of(name);
         let guid = Guid::of(&schema.text, &schema.references, schema.metadata.as_ref());
@@ -207,10 +207,10 @@ impl State {
         Ok(Decision { records, reply: registered(&version, false) })
     }
 
-    /// Looks a schema up in a subject.
+    /// Looks up a schema under a subject.
     ///
     /// # Errors
-    /// When the subject does not have it, or it is no schema.
+    /// Returns an error if the schema is invalid or the subject does not have it.
     pub fn look_up(&self, name: &str, new: &NewSchema, normalize: bool, deleted_too: bool) -> Result<Json, Refusal> {
         let name = self.resolve(name);
         if !self.versions(&name).any(|version| deleted_too || !version.is_deleted) {
@@ -226,10 +226,11 @@ impl State {
         Ok(json)
     }
 
-    /// The version that a schema does not go with: `which`, or the first of all that the subject's level demands.
+    /// Tests a schema's compatibility with version `which`, or with all versions that the subject's level covers.
+    /// Returns the first conflict.
     ///
     /// # Errors
-    /// When the version is not there, or it is no schema.
+    /// Returns an error if the version does not exist or the schema is invalid.
     pub fn conflict(
         &self,
         name: &str,
@@ -251,7 +252,7 @@ impl State {
     }
 }
 
-/// The answer to a registration.
+/// Returns the response to a registration.
 fn registered(version: &Version, with_time: bool) -> Json {
     let mut json = super::view::json(version, with_time);
     if let Some(json) = json.as_object_mut() {

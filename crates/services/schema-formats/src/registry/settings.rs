@@ -1,4 +1,4 @@
-//! Configs and modes: of a subject, of its context, or of all, the nearest one counting.
+//! Configs and modes at the subject, context and global levels. The most specific level applies.
 
 use super::compatibility::Level;
 use super::metadata::Metadata;
@@ -8,8 +8,8 @@ use super::{Decision, Refusal, subject};
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
 
-/// The configs that are kept, in the order in which they are written. Those of rules are not: a rule that is kept and
-/// not followed would deceive the user who set it.
+/// The stored configs, in serialization order. Rule configs are not stored, because storing a rule without enforcing it
+/// would mislead the user.
 const NAMES: [&str; 6] =
     ["alias", "normalize", "compatibilityLevel", "compatibilityGroup", "defaultMetadata", "overrideMetadata"];
 const LEVEL: &str = "compatibilityLevel";
@@ -17,22 +17,22 @@ const LEVEL: &str = "compatibilityLevel";
 /// The changes that a subject allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Everything but import.
+    /// All changes except imports.
     ReadWrite,
-    /// Nothing is registered or deleted.
+    /// No registrations or deletions.
     ReadOnly,
-    /// The same, and subjects cannot differ.
+    /// Read-only, overriding the modes of individual subjects.
     ReadOnlyOverride,
-    /// Schemas are registered with the ids that they have elsewhere.
+    /// Schemas are registered with their existing IDs.
     Import,
-    /// Another registry is the one to write to.
+    /// Writes must go to another registry.
     Forward,
 }
 
 impl Mode {
     const ALL: [Mode; 5] = [Mode::ReadWrite, Mode::ReadOnly, Mode::ReadOnlyOverride, Mode::Import, Mode::Forward];
 
-    /// As the REST API has it.
+    /// Returns the name used in the REST API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -44,19 +44,19 @@ impl Mode {
         }
     }
 
-    /// The mode of this name, in letters of any size.
+    /// Parses a mode name, ignoring case.
     #[must_use]
     pub fn parse(name: &str) -> Option<Mode> {
         Mode::ALL.into_iter().find(|mode| mode.name().eq_ignore_ascii_case(name))
     }
 }
 
-/// Configs of one level, each only if it is set there.
+/// The configs that are explicitly set at one level.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Config(Map<String, Json>);
 
 impl Config {
-    /// As the topic has them.
+    /// Parses configs as stored in the topic.
     pub(super) fn from_kept(value: &Json) -> Config {
         let known = |name: &&str| value.get(*name).filter(|value| !value.is_null()).cloned();
         Config(NAMES.iter().filter_map(|name| Some(((*name).to_owned(), known(name)?))).collect())
@@ -74,7 +74,7 @@ impl Config {
         self.text("compatibilityGroup")
     }
 
-    /// As an answer to a request that changed them, where the level has another name.
+    /// Formats the configs for an update response, where `compatibilityLevel` is named `compatibility`.
     fn echo(&self) -> Json {
         let rename = |(name, value): (&String, &Json)| {
             (if name == LEVEL { "compatibility".to_owned() } else { name.clone() }, value.clone())
@@ -83,7 +83,7 @@ impl Config {
     }
 }
 
-/// The names of the levels that count for a subject, the nearest first.
+/// Returns the levels that apply to a subject, most specific first.
 fn levels(name: Option<&str>) -> Vec<String> {
     let context = name.map(subject::context_of).and_then(subject::level_of);
     let mut levels: Vec<String> = name.map(str::to_owned).into_iter().chain(context).collect();
@@ -93,12 +93,12 @@ fn levels(name: Option<&str>) -> Vec<String> {
 }
 
 impl State {
-    /// The nearest config that says something, for a subject or for all.
+    /// Returns the most specific value of a config, for a subject or globally.
     fn nearest<T>(&self, name: Option<&str>, pick: impl Fn(&Config) -> Option<T>) -> Option<T> {
         levels(name).iter().find_map(|level| self.configs.get(level.as_str()).and_then(|config| pick(config)))
     }
 
-    /// How compatible the versions of a subject have to be.
+    /// Returns the effective compatibility level of a subject.
     #[must_use]
     pub fn level(&self, subject: Option<&str>) -> Level {
         self.nearest(subject, Config::level).unwrap_or(Level::Backward)
@@ -112,14 +112,14 @@ impl State {
         self.nearest(Some(subject), |config| config.0.get("normalize").and_then(Json::as_bool)).unwrap_or(false)
     }
 
-    /// The metadata that a schema gets: defaults, then its own, then what always counts.
+    /// Merges a schema's metadata: the defaults, then its own, then the overrides.
     pub(super) fn merged_metadata(&self, subject: &str, own: Option<&Metadata>) -> Option<Metadata> {
         let of = |name: &str| self.nearest(Some(subject), |config| config.0.get(name).and_then(Metadata::from_json));
         let merged = of("defaultMetadata").unwrap_or_default().merged(own).merged(of("overrideMetadata").as_ref());
         (merged != Metadata::default()).then_some(merged)
     }
 
-    /// The subject that a name means: its own, or the one that it is an alias of.
+    /// Resolves a subject name, following its alias if it has one.
     #[must_use]
     pub fn resolve(&self, name: &str) -> String {
         let name = subject::kept(name);
@@ -129,7 +129,7 @@ impl State {
         }
     }
 
-    /// The mode that counts for a subject, or for all.
+    /// Returns the effective mode of a subject, or the global mode.
     #[must_use]
     pub fn mode(&self, subject: Option<&str>) -> Mode {
         let set = |name: &String| self.modes.get(name.as_str()).copied();
@@ -139,10 +139,10 @@ impl State {
         levels(subject).iter().find_map(set).unwrap_or(Mode::ReadWrite)
     }
 
-    /// The configs of a subject, of a context or of all, as JSON.
+    /// Returns the subject, context or global configs as JSON.
     ///
     /// # Errors
-    /// When a subject has none, unless those of the level above are asked for.
+    /// Returns an error if the subject has no configs and `default_to_global` is false.
     pub fn config_json(&self, subject: Option<&str>, default_to_global: bool) -> Result<Json, Refusal> {
         let own = self.configs.get(subject.unwrap_or_default());
         let Some(name) = subject.filter(|_| own.is_none() && !default_to_global) else {
@@ -154,10 +154,10 @@ impl State {
         Err(Refusal::new(40408, why))
     }
 
-    /// The mode of a subject, of a context or of all, as JSON.
+    /// Returns the subject, context or global mode as JSON.
     ///
     /// # Errors
-    /// When a subject has none, unless that of the level above is asked for.
+    /// Returns an error if the subject has no mode and `default_to_global` is false.
     pub fn mode_json(&self, subject: Option<&str>, default_to_global: bool) -> Result<Json, Refusal> {
         match subject {
             Some(name) if !default_to_global && !self.modes.contains_key(name) => {
@@ -214,7 +214,7 @@ impl State {
             if self.subjects.keys().any(|subject| is_meant(subject) && self.live(subject).next().is_some()) {
                 return Err(Refusal::new(42205, "Cannot import since found existing subjects"));
             }
-            // Deleted versions would stand in the way of the numbers that are imported.
+            // Soft-deleted versions would conflict with the imported version numbers.
             if let Some(subject) = name {
                 let key = Key::ClearSubject { subject: subject.to_owned() };
                 records.push(key.with_settings(name, Map::new()));

@@ -1,7 +1,7 @@
-//! The state, and how each record of the topic changes it.
+//! The registry state, and how each record of the topic changes it.
 //!
-//! A clone costs nothing: a reader goes on with the state that it began with. Nothing that a record says is
-//! trusted: one that makes no sense is left out, as Confluent's registry does.
+//! Cloning is cheap, so a reader keeps the state that it started with. Records are untrusted: a malformed one is
+//! skipped, as in Confluent Schema Registry.
 
 use super::associations::{Association, AssociationKey};
 use super::guid::Guid;
@@ -17,47 +17,47 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::Timestamp;
 
-/// Schemas refer to so many others at most, directly or not.
+/// Maximum number of direct and transitive references of a schema.
 const IMPORTS_MAX: usize = 1000;
 
 /// A version of a subject.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Version {
-    /// Its subject, with the context unless that is the default one.
+    /// The subject, qualified with its context unless that is the default.
     pub subject: String,
-    /// Its number, from 1 on.
+    /// The version number, starting at 1.
     pub version: i32,
-    /// The id of its text within the context.
+    /// The schema ID, unique within the context.
     pub id: i32,
-    /// Its format.
+    /// The schema type.
     pub kind: SchemaType,
-    /// The schemas that it refers to.
+    /// The schema's references.
     pub references: Vec<Reference>,
-    /// Its metadata.
+    /// The schema's metadata.
     pub metadata: Option<Metadata>,
-    /// Its text.
+    /// The schema text.
     pub text: String,
-    /// Whether it was deleted, but not for good.
+    /// Whether the version is soft-deleted.
     pub is_deleted: bool,
-    /// Its meaning, as one number.
+    /// The hash of the schema's content.
     pub guid: Guid,
-    /// When it was written.
+    /// The timestamp of the version's record.
     pub written: Timestamp,
 }
 
 /// A schema that another one refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reference {
-    /// The name by which the text refers to it.
+    /// The name that the schema text uses for the reference.
     pub name: String,
-    /// Its subject.
+    /// The referenced subject.
     pub subject: String,
-    /// Its version; -1 in a request means the latest.
+    /// The referenced version; -1 in a request means the latest.
     pub version: i32,
 }
 
 impl Reference {
-    /// From JSON.
+    /// Parses a reference from JSON.
     #[must_use]
     pub fn from_json(json: &Json) -> Option<Reference> {
         let text = |name: &str| json.get(name).and_then(Json::as_str).map(str::to_owned);
@@ -65,27 +65,27 @@ impl Reference {
         Some(Reference { name: text("name")?, subject: text("subject")?, version: i32::try_from(version).ok()? })
     }
 
-    /// As JSON.
+    /// Converts the reference to JSON.
     #[must_use]
     pub fn to_json(&self) -> Json {
         json!({"name": self.name, "subject": self.subject, "version": self.version})
     }
 }
 
-/// A version as it is asked for.
+/// A version selector in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhichVersion {
-    /// The highest that is not deleted.
+    /// The highest version that is not deleted.
     Latest,
-    /// This one.
+    /// A specific version number.
     Number(i32),
 }
 
 impl WhichVersion {
-    /// `latest`, -1 or a number.
+    /// Parses `latest`, -1 or a positive number.
     ///
     /// # Errors
-    /// For anything else.
+    /// Returns an error for anything else.
     pub fn parse(text: &str) -> Result<WhichVersion, Refusal> {
         match text.parse() {
             _ if text == "latest" => Ok(WhichVersion::Latest),
@@ -101,20 +101,20 @@ impl WhichVersion {
     }
 }
 
-/// A subject and the number of its version.
+/// A subject and a version number.
 type Place = (Arc<str>, i32);
 
-/// All that a registry knows.
+/// The complete state of a registry.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub(super) subjects: OrdMap<Arc<str>, OrdMap<i32, Arc<Version>>>,
-    /// The versions that have an id, by context and id.
+    /// The versions that use each ID, keyed by context and ID.
     pub(super) ids: OrdMap<(Arc<str>, i32), OrdSet<Place>>,
-    /// The ids of what a schema says, by context; the last one is given to the next version that says it.
+    /// The IDs of each schema GUID, by context. The last one is reused for the next identical schema.
     ids_of: OrdMap<(Arc<str>, Guid), Vec<i32>>,
-    /// The highest id that each context has seen: an id is never given again.
+    /// The highest ID seen in each context. IDs are never reassigned.
     pub(super) highest: OrdMap<Arc<str>, i32>,
-    /// By subject or context; those of all stand under the empty name.
+    /// Configs by subject or context. The empty name holds the global configs.
     pub(super) configs: OrdMap<Arc<str>, Arc<Config>>,
     pub(super) modes: OrdMap<Arc<str>, Mode>,
     pub(super) contexts: OrdSet<Arc<str>>,
@@ -122,7 +122,7 @@ pub struct State {
 }
 
 impl State {
-    /// Takes a record of the topic in.
+    /// Applies a record from the topic.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>, written: Timestamp) {
         let Some(key) = Key::parse(key) else { return };
         let value: Option<Json> = value.and_then(|value| serde_json::from_slice(value).ok());
@@ -165,7 +165,7 @@ impl State {
         }
     }
 
-    /// Keeps the id of a record that was written and never committed from being given to another schema.
+    /// Reserves the ID in a record that was written but never committed, so that no other schema gets it.
     pub fn reserve(&mut self, key: &[u8], value: &[u8]) {
         let Some(Key::Schema { subject, .. }) = Key::parse(key) else { return };
         let value: Option<Json> = serde_json::from_slice(value).ok();
@@ -180,7 +180,7 @@ impl State {
         let context: Arc<str> = Arc::from(subject::context_of(&version.subject));
         let place = (Arc::from(&*version.subject), version.version);
         let used = self.ids.get(&(Arc::clone(&context), version.id));
-        // Two texts under one id would make old data unreadable: the first one stays.
+        // Two schemas with one ID would make existing data unreadable, so keep the first.
         let is_taken = used.is_some_and(|places| {
             places.iter().any(|used| *used != place && self.at(used).is_some_and(|other| other.guid != version.guid))
         });
@@ -232,22 +232,22 @@ impl State {
         self.subjects.get(subject)?.get(version)
     }
 
-    /// All versions of a subject in their order, deleted ones included.
+    /// Returns all versions of a subject in order, including soft-deleted ones.
     pub fn versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<Version>> {
         self.subjects.get(subject).into_iter().flat_map(|versions| versions.values())
     }
 
-    /// The versions of a subject that are not deleted.
+    /// Returns the versions of a subject that are not deleted.
     pub fn live(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Arc<Version>> {
         self.versions(subject).filter(|version| !version.is_deleted)
     }
 
-    /// The id that a schema of this meaning has in a context, if any.
+    /// Returns the ID of the schema with this GUID in a context, if any.
     pub(super) fn id_of(&self, context: &str, guid: Guid) -> Option<i32> {
         self.ids_of.get(&(Arc::from(context), guid))?.last().copied()
     }
 
-    /// The versions that have an id, in the order of their subjects.
+    /// Returns the versions that use an ID, ordered by subject.
     pub(super) fn with_id(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<Version>> {
         self.ids.get(&(Arc::from(context), id)).into_iter().flatten().filter_map(|place| self.at(place))
     }
@@ -266,14 +266,14 @@ impl State {
         seen.into_iter().map(|(subject, _)| subject).collect()
     }
 
-    /// The schemas that `references` lead to, each after those that it needs itself.
+    /// Returns the schemas that `references` lead to, in dependency order.
     ///
     /// # Errors
-    /// When one is not there.
+    /// Returns an error if a reference is missing or there are too many.
     pub fn imports(&self, references: &[Reference]) -> Result<Vec<Import>, Refusal> {
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
-        // An entry is visited twice: first its own references are put on top of it, then it is taken.
+        // Each entry is visited twice: first to push its references, then to emit it.
         let mut stack: Vec<(&Reference, bool)> = references.iter().rev().map(|reference| (reference, false)).collect();
         while let Some((reference, is_ready)) = stack.pop() {
             let place = (Arc::from(subject::kept(&reference.subject)), reference.version);

@@ -1,19 +1,19 @@
-//! Subjects and contexts. `:.team:orders-value` is the subject orders-value of the context `.team`, in which ids are
-//! counted anew; a subject without such a prefix belongs to the context `.`.
+//! Subjects and contexts. `:.team:orders-value` is the subject `orders-value` in the context `.team`, which has its own
+//! ID sequence. A subject without such a prefix is in the default context `.`.
 
-/// The context of subjects that name none.
+/// The context of unqualified subjects.
 pub const DEFAULT_CONTEXT: &str = ".";
-/// The prefix that stands for every context.
+/// The prefix that matches every context.
 pub const ALL_CONTEXTS: &str = ":*:";
 
-/// The context of a subject.
+/// Returns the context of a subject.
 #[must_use]
 pub fn context_of(subject: &str) -> &str {
     split(subject).0
 }
 
-/// The topic whose records a subject's schemas are for: its name without `-key` or `-value`. Other subjects, such as
-/// those of imported files, have rights like a topic of their name.
+/// Returns the topic that a subject describes: its name without `-key` or `-value`. Other subjects, such as those of
+/// imported files, are authorized as a topic with the same name.
 #[must_use]
 pub fn topic_of(subject: &str) -> &str {
     let name = split(subject).1;
@@ -26,7 +26,7 @@ pub fn is_context(name: &str) -> bool {
     split(name).1.is_empty()
 }
 
-/// The subject's name in a context, as it is kept. `context` may be written as `.team` or `:.team:`.
+/// Qualifies a subject with a context, in stored form. `context` may be written as `.team` or `:.team:`.
 #[must_use]
 pub fn in_context(context: &str, subject: &str) -> String {
     let context = context.trim_matches(':');
@@ -36,7 +36,7 @@ pub fn in_context(context: &str, subject: &str) -> String {
     }
 }
 
-/// A subject as it is kept: the default context is not written.
+/// Returns a subject's stored form, which omits the default context.
 #[must_use]
 pub(super) fn kept(subject: &str) -> String {
     match split(subject) {
@@ -45,18 +45,18 @@ pub(super) fn kept(subject: &str) -> String {
     }
 }
 
-/// The context and the name within it.
+/// Splits a subject into its context and unqualified name.
 pub(super) fn split(subject: &str) -> (&str, &str) {
     let qualified = subject.strip_prefix(':').filter(|rest| rest.starts_with('.'));
     qualified.and_then(|rest| rest.split_once(':')).unwrap_or((DEFAULT_CONTEXT, subject))
 }
 
-/// The level above a subject that has settings of its own: its context, as `:.team:`.
+/// Returns the name of a context's config level, such as `:.team:`, or `None` for the default context.
 pub(super) fn level_of(context: &str) -> Option<String> {
     (context != DEFAULT_CONTEXT).then(|| format!(":{context}:"))
 }
 
-/// The context in messages of Confluent's registry: nothing for the default one.
+/// Formats a context as in Confluent's error messages, where the default context is empty.
 pub(super) fn shown(context: &str) -> String {
     level_of(context).unwrap_or_default()
 }
@@ -66,14 +66,14 @@ mod tests {
     use super::{in_context, kept, split, topic_of};
 
     #[test]
-    fn a_subject_is_about_a_topic() {
+    fn subject_maps_to_its_topic() {
         assert_eq!(topic_of("orders-value"), "orders");
         assert_eq!(topic_of(":.team:orders-key"), "orders");
         assert_eq!(topic_of("common.proto"), "common.proto");
     }
 
     #[test]
-    fn a_context_begins_with_a_dot() {
+    fn context_name_starts_with_a_dot() {
         assert_eq!(split(":.team:orders"), (".team", "orders"));
         assert_eq!(split(":team:orders"), (".", ":team:orders"));
         assert_eq!(split("orders"), (".", "orders"));

@@ -1,4 +1,4 @@
-//! Tags on records and fields: a new version of the schema that has them.
+//! Tags on Avro records and fields. Changing them registers a new version of the schema.
 
 use super::register::{NewSchema, VERSION_PROPERTY};
 use super::state::{State, WhichVersion};
@@ -62,7 +62,7 @@ fn set(entity: &mut Map<String, Json>, tags: &[Json], is_added: bool) {
     }
 }
 
-/// The record or field at a path such as `ns.Order.total`.
+/// Finds the record or field at a path such as `ns.Order.total`.
 fn find<'a>(json: &'a mut Json, space: &str, path: &str) -> Option<&'a mut Map<String, Json>> {
     match json {
         Json::Array(branches) => branches.iter_mut().find_map(|branch| find(branch, space, path)),

@@ -1,4 +1,4 @@
-//! Two hundred questions that Confluent's registry 8.5 was asked, and its verdicts.
+//! Replays two hundred checks that were recorded against Confluent Schema Registry 8.5.
 
 use super::{Change, NewSchema, Reference, State};
 use crate::avro::Form;
@@ -10,7 +10,7 @@ fn rows(text: &'static str) -> impl Iterator<Item = Json> {
     text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON"))
 }
 
-/// Decides on a change and writes it; false when it is refused as incompatible.
+/// Applies a change. Returns false if it is rejected as incompatible.
 fn make(state: &mut State, change: &Change) -> bool {
     match state.decide(change) {
         Ok(decision) => {
@@ -37,7 +37,7 @@ fn set_level(state: &mut State, subject: &str, level: &str) {
     assert!(make(state, &Change::SetConfig { subject: Some(subject.to_owned()), config }));
 }
 
-/// The files that the matrix imports, in two versions of which the second changes a type.
+/// Registers the files that the matrix imports, each in two versions; the second changes a type.
 fn with_imports() -> State {
     let mut state = State::default();
     let avro = |kind: &str| json!({"type": "record", "name": "C", "fields": [{"name": "x", "type": kind}]}).to_string();
@@ -55,10 +55,10 @@ fn with_imports() -> State {
     state
 }
 
-/// Records as clients of six families write them. Some cannot be read, as in Confluent's clients: those without the
-/// place of their message, and those that name their schema as only Apicurio's registry knows it.
+/// Uses records written by six client families. As in Confluent's clients, some are unreadable: those without Protobuf
+/// message indexes, and those that use Apicurio-specific schema identifiers.
 #[test]
-fn records_of_all_clients_are_read_by_the_schema_that_they_name() {
+fn records_from_all_clients_decode_with_their_schema() {
     let from_hex = |hex: &Json| -> Vec<u8> {
         let hex = hex.as_str().unwrap_or_default();
         (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
@@ -68,7 +68,7 @@ fn records_of_all_clients_are_read_by_the_schema_that_they_name() {
         let (kind, text) = (row["kind"].as_str().expect("a kind"), row["schema"].as_str().expect("a schema"));
         assert!(register(&mut state, "rides-value", kind, text, &Json::Null));
         let (mut value, mut header) = (from_hex(&row["value"]), from_hex(&row["header"]));
-        // The registries of the records had given other ids, and kept other attributes of some schemas.
+        // The original registries assigned different IDs, and stored different attributes for some schemas.
         if let Some(guid) = header.get_mut(1..17) {
             let version = state.by_id(1, None).expect("it was registered");
             guid.copy_from_slice(&version.guid.0.to_be_bytes());
@@ -83,7 +83,7 @@ fn records_of_all_clients_are_read_by_the_schema_that_they_name() {
 }
 
 #[test]
-fn each_mode_lets_pass_what_confluents_registry_lets_pass() {
+fn compatibility_levels_match_confluent_registry() {
     let base = with_imports();
     let mut wrong = Vec::new();
     for row in rows(include_str!("../../testdata/matrix.jsonl")) {
@@ -110,7 +110,7 @@ fn each_mode_lets_pass_what_confluents_registry_lets_pass() {
 }
 
 #[test]
-fn json_and_protobuf_schemas_are_refused_for_the_reason_that_confluents_registry_names() {
+fn json_and_protobuf_error_types_match_confluent_registry() {
     let mut wrong = Vec::new();
     for row in rows(include_str!("../../testdata/pairs.jsonl")) {
         let text = |json: &Json| match (row["type"].as_str(), json) {

@@ -1,4 +1,4 @@
-//! The answers of the REST API to questions.
+//! Responses to the REST API's read requests.
 
 use super::state::{State, Version, WhichVersion};
 use super::{ALL_CONTEXTS, DEFAULT_CONTEXT, Guid, Refusal, subject};
@@ -9,32 +9,32 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The form in which a schema's text is wanted.
+/// The requested format of a schema's text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// As it is kept.
+    /// The stored text.
     #[default]
     Kept,
-    /// An Avro schema with the types of its references written out.
+    /// An Avro schema with its referenced types inlined.
     Resolved,
     /// A Protobuf schema as a binary descriptor in base64.
     Serialized,
 }
 
-/// Which versions or subjects a question is about.
+/// A filter and page for listing versions or subjects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// Subjects that begin so: `:.team:` for a context, `:*:` for all.
+    /// The subject prefix. `:.team:` selects one context, and `:*:` selects all.
     pub prefix: Option<String>,
-    /// Deleted ones too.
+    /// Whether to include soft-deleted entries.
     pub deleted: bool,
-    /// Deleted ones alone.
+    /// Whether to return only soft-deleted entries.
     pub deleted_only: bool,
     /// Only the latest version of each subject.
     pub latest_only: bool,
-    /// Leaves out so many.
+    /// The number of results to skip.
     pub offset: usize,
-    /// At most so many.
+    /// The maximum number of results.
     pub limit: Option<usize>,
 }
 
@@ -61,11 +61,11 @@ impl Selection {
     }
 }
 
-/// A version as answers show it. The one that clients ask for most, by an id, is written as text at once.
+/// Serializes a version for a response. The most common request, lookup by ID, is serialized directly to text.
 struct Shown<'a> {
     version: &'a Version,
     text: &'a str,
-    /// Parts that the answer does not have.
+    /// The fields to omit.
     without: &'a [&'a str],
     with_time: bool,
 }
@@ -101,7 +101,7 @@ impl Serialize for Shown<'_> {
     }
 }
 
-/// A version as JSON.
+/// Converts a version to JSON.
 pub(super) fn json(version: &Version, with_time: bool) -> Json {
     tree(&Shown { version, text: &version.text, without: &[], with_time })
 }
@@ -110,11 +110,11 @@ fn tree(shown: &Shown<'_>) -> Json {
     serde_json::to_value(shown).expect("the names of its parts are text, and so are they")
 }
 
-/// A schema, with the contexts that have it and its id in each.
+/// A schema, with each context that has it and its ID there.
 pub type Named<'a> = (&'a Arc<Version>, Vec<(String, i32)>);
 
 impl State {
-    /// The subjects that have a version of the wanted kind.
+    /// Returns the subjects that have a version matching `selection`.
     #[must_use]
     pub fn subjects_json(&self, selection: &Selection) -> Json {
         let is_meant = |subject: &&Arc<str>| {
@@ -123,14 +123,14 @@ impl State {
         json!(selection.page(self.subjects.keys().filter(is_meant).map(|subject| subject.to_string())))
     }
 
-    /// The contexts.
+    /// Returns all contexts.
     #[must_use]
     pub fn contexts_json(&self) -> Json {
         let others = self.contexts.iter().map(|context| context.to_string()).filter(|name| name != DEFAULT_CONTEXT);
         json!(std::iter::once(DEFAULT_CONTEXT.to_owned()).chain(others).collect::<Vec<_>>())
     }
 
-    /// All versions of all subjects.
+    /// Returns the versions of all subjects that match `selection`.
     #[must_use]
     pub fn schemas_json(&self, selection: &Selection) -> Json {
         let versions = |subject: &Arc<str>| {
@@ -144,10 +144,10 @@ impl State {
         Json::Array(selection.page(subjects.flat_map(versions).map(|version| json(version, true))))
     }
 
-    /// The numbers of a subject's versions.
+    /// Returns a subject's version numbers.
     ///
     /// # Errors
-    /// When there is none.
+    /// Returns an error if no version matches.
     pub fn versions_json(&self, name: &str, selection: &Selection) -> Result<Json, Refusal> {
         let name = self.resolve(name);
         let taken: Vec<i32> =
@@ -158,10 +158,10 @@ impl State {
         }
     }
 
-    /// One version of a subject.
+    /// Returns one version of a subject.
     ///
     /// # Errors
-    /// When there is no such subject or version.
+    /// Returns an error if the subject or version does not exist.
     pub fn version(&self, name: &str, which: WhichVersion, deleted_too: bool) -> Result<&Arc<Version>, Refusal> {
         let name = self.resolve(name);
         let mut versions = self.versions(&name).filter(|version| deleted_too || !version.is_deleted).peekable();
@@ -176,27 +176,27 @@ impl State {
         }
     }
 
-    /// A version as JSON.
+    /// Converts a version to JSON.
     ///
     /// # Errors
-    /// When its text cannot be had in this form.
+    /// Returns an error if its text cannot be converted to `format`.
     pub fn version_json(&self, version: &Version, format: Format) -> Result<Json, Refusal> {
         Ok(tree(&Shown { version, text: &self.text_as(version, format)?, without: &[], with_time: true }))
     }
 
-    /// The same as text, without some of its parts.
+    /// Serializes a version to JSON text, omitting the fields in `without`.
     ///
     /// # Errors
-    /// As [`State::version_json`].
+    /// See [`State::version_json`].
     pub fn version_text(&self, version: &Version, format: Format, without: &[&str]) -> Result<String, Refusal> {
         let shown = Shown { version, text: &self.text_as(version, format)?, without, with_time: true };
         Ok(serde_json::to_string(&shown).expect("the names of its parts are text, and so are they"))
     }
 
-    /// The text of a version in a form. A form that its format does not have is the text as it is kept.
+    /// Returns a version's text in `format`, or the stored text if the format does not apply to its schema type.
     ///
     /// # Errors
-    /// When its references are gone.
+    /// Returns an error if its references no longer exist.
     pub fn text_as<'v>(&self, version: &'v Version, format: Format) -> Result<Cow<'v, str>, Refusal> {
         if format == Format::Kept {
             return Ok(Cow::Borrowed(&version.text));
@@ -208,11 +208,11 @@ impl State {
         })
     }
 
-    /// The schema with an id. `name` says in which context, and which version is shown when it has the id; a subject
-    /// that names no context is looked for in the others too.
+    /// Returns the schema with an ID. The subject `name` selects the context, and its version is preferred if it uses
+    /// the ID. An unqualified subject is also looked up in the other contexts.
     ///
     /// # Errors
-    /// When there is none.
+    /// Returns an error if there is no such schema.
     pub fn by_id(&self, id: i32, name: Option<&str>) -> Result<&Arc<Version>, Refusal> {
         let context = name.map_or(DEFAULT_CONTEXT, subject::context_of);
         let of = |name: &str, context: &str| {
@@ -228,23 +228,23 @@ impl State {
         found.ok_or_else(|| Refusal::new(40403, format!("Schema {id} not found")))
     }
 
-    /// Whether a subject has a version with this id that is not deleted.
+    /// Returns whether a subject has a non-deleted version with this ID.
     #[must_use]
     pub fn has(&self, subject: &str, id: i32) -> bool {
         let mut versions = self.with_id(subject::context_of(subject), id);
         versions.any(|version| !version.is_deleted && version.subject == subject)
     }
 
-    /// The highest id of the context in which `name` is.
+    /// Returns the highest ID in the context of the subject `name`.
     #[must_use]
     pub fn highest_id(&self, name: Option<&str>) -> i32 {
         self.highest.get(name.map_or(DEFAULT_CONTEXT, subject::context_of)).copied().unwrap_or(0)
     }
 
-    /// The versions that have an id, as subjects and numbers.
+    /// Returns the subject and version number of each version that uses an ID.
     ///
     /// # Errors
-    /// When there is no such id.
+    /// Returns an error if the ID does not exist.
     pub fn uses(&self, id: i32, name: Option<&str>, deleted_too: bool) -> Result<Vec<(String, i32)>, Refusal> {
         let context = name.map_or(DEFAULT_CONTEXT, subject::context_of);
         let mut all = self.with_id(context, id).peekable();
@@ -255,14 +255,14 @@ impl State {
         Ok(live.map(|version| (version.subject.clone(), version.version)).collect())
     }
 
-    /// The subjects that have the schema which [`State::by_id`] finds.
+    /// Returns the subjects that use the schema found by [`State::by_id`].
     #[must_use]
     pub fn subjects_with(&self, id: i32, name: Option<&str>) -> BTreeSet<String> {
         let Ok(found) = self.by_id(id, name) else { return BTreeSet::new() };
         self.with_id(subject::context_of(&found.subject), id).map(|version| version.subject.clone()).collect()
     }
 
-    /// The subjects that have the schema with a guid, in any context.
+    /// Returns the subjects, in any context, that use the schema with a GUID.
     #[must_use]
     pub fn subjects_with_guid(&self, guid: &str) -> BTreeSet<String> {
         let ids = self.by_guid(guid).map(|(_, ids)| ids).unwrap_or_default();
@@ -270,10 +270,10 @@ impl State {
         subjects.map(|version| version.subject.clone()).collect()
     }
 
-    /// The schema with a guid, with its id in each context that has it.
+    /// Returns the schema with a GUID, and its ID in each context that has it.
     ///
     /// # Errors
-    /// When there is none.
+    /// Returns an error if there is no such schema.
     pub fn by_guid(&self, guid: &str) -> Result<Named<'_>, Refusal> {
         let unknown = || Refusal::new(40403, format!("Schema {guid} not found"));
         let wanted = Guid::parse(guid).ok_or_else(unknown)?;
@@ -289,10 +289,11 @@ impl State {
         found.map(|version| (version, ids)).ok_or_else(unknown)
     }
 
-    /// The newest version whose metadata has all these properties; a property without a value only has to be there.
+    /// Returns the newest version whose metadata has all the `wanted` properties. A property without a value only has
+    /// to exist.
     ///
     /// # Errors
-    /// When there is none.
+    /// Returns an error if no version matches.
     pub fn latest_with(
         &self,
         name: &str,
@@ -309,7 +310,7 @@ impl State {
         versions.find(|version| wanted.iter().all(|property| has(version, property))).ok_or_else(Refusal::no_schema)
     }
 
-    /// The ids of the schemas that refer to a version.
+    /// Returns the IDs of the schemas that reference a version.
     #[must_use]
     pub fn referrers(&self, version: &Version, deleted_too: bool) -> Vec<i32> {
         let refers = |other: &&Arc<Version>| {

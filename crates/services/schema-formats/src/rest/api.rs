@@ -1,11 +1,11 @@
-//! The calls of the registry, for its OpenAPI document and its router.
+//! The registry's endpoints, used for routing and for the OpenAPI document.
 
 use super::request::{JSON, OLDER, V1};
 use crate::openapi::{Call, document as describe};
 use serde_json::{Value as Json, json};
 
 const TYPES: &[&str] = &[V1, OLDER, JSON];
-/// Which versions or subjects are meant.
+/// Query parameters that select versions or subjects.
 const SELECTION: &[&str] = &["deleted:boolean", "deletedOnly:boolean", "offset:integer", "limit:integer"];
 const SUBJECTS: &[&str] =
     &["subjectPrefix", "deleted:boolean", "deletedOnly:boolean", "offset:integer", "limit:integer"];
@@ -26,7 +26,7 @@ const fn call(method: &'static str, path: &'static str, summary: &'static str) -
     Call::new(method, path, summary)
 }
 
-/// Every call. Each path but that of a context itself also stands under `/contexts/{context}`.
+/// All endpoints. Every path except that of a context itself is also served under `/contexts/{context}`.
 #[rustfmt::skip] // one line a call
 pub(super) const CALLS: &[Call] = &[
     call("GET", "/", "Checks that the registry is running").answer("Anything", TYPES),

@@ -1,4 +1,4 @@
-//! A request taken apart, and an answer put together.
+//! Request parsing and response building.
 
 use crate::registry::Refusal;
 use crate::text::decoded;
@@ -7,17 +7,17 @@ use serde_json::{Map, Value as Json, json};
 pub(super) const V1: &str = "application/vnd.schemaregistry.v1+json";
 pub(super) const OLDER: &str = "application/vnd.schemaregistry+json";
 pub(super) const JSON: &str = "application/json";
-/// All that is taken and given.
+/// The accepted and produced content types.
 const TYPES: [&str; 3] = [V1, OLDER, JSON];
 
-/// A request as it came.
+/// A raw HTTP request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Request<'a> {
-    /// The method, in capitals.
+    /// The uppercase HTTP method.
     pub method: &'a str,
-    /// The path, still encoded.
+    /// The percent-encoded path.
     pub path: &'a str,
-    /// The part after `?`.
+    /// The query string.
     pub query: &'a str,
     /// `Content-Type`.
     pub content_type: Option<&'a str>,
@@ -27,7 +27,7 @@ pub struct Request<'a> {
     pub body: &'a [u8],
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     /// The HTTP status.
@@ -43,26 +43,26 @@ impl Response {
         Response { status, content_type: Some(content_type), body: json.to_string() }
     }
 
-    /// An error, with its code in the body.
+    /// Creates an error response with the error code in its body.
     #[must_use]
     pub fn refusal(content_type: &'static str, refusal: &Refusal) -> Response {
         let json = json!({"error_code": refusal.code, "message": refusal.message});
         Response::json(refusal.status(), content_type, &json)
     }
 
-    /// An error before any path has taken the request.
+    /// Creates an error response for a request that reached no endpoint.
     pub(super) fn plain(status: u16, message: &str) -> Response {
         let body = json!({"error_code": status, "message": message}).to_string();
         Response { status, content_type: None, body }
     }
 }
 
-/// A request in parts.
+/// A parsed request.
 pub(super) struct Asked<'a> {
     pub(super) method: &'a str,
     pub(super) path: Vec<String>,
     query: Vec<(String, String)>,
-    /// Of the answer.
+    /// The content type of the response.
     pub(super) content_type: &'static str,
     body: &'a [u8],
 }
@@ -96,12 +96,12 @@ impl<'a> Asked<'a> {
         self.queries(name).next().filter(|value| !value.is_empty())
     }
 
-    /// `true` in letters of any size: Python's clients send `True`.
+    /// Returns whether a parameter is `true`, ignoring case, because Python clients send `True`.
     pub(super) fn flag(&self, name: &str) -> bool {
         self.query(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// A number that is not negative; -1 stands for none.
+    /// Parses a non-negative numeric parameter. -1 means unset.
     pub(super) fn number(&self, name: &str) -> Result<Option<usize>, Refusal> {
         match self.query(name) {
             None | Some("-1") => Ok(None),
@@ -109,7 +109,7 @@ impl<'a> Asked<'a> {
         }
     }
 
-    /// The body as JSON. `what` is the name that Confluent's registry has for the request.
+    /// Parses the body as JSON. `what` is Confluent's name for the request, used in the error message.
     pub(super) fn body(&self, what: &str) -> Result<Json, Refusal> {
         if self.body.is_empty() {
             return Err(Refusal::new(422, format!("{what}: the body must not be null (was null)")));
@@ -125,18 +125,18 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// The parts of a path, with their percent encoding undone.
+/// Splits a path into percent-decoded segments.
 #[must_use]
 pub fn segments(path: &str) -> Vec<String> {
     path.split('/').filter(|part| !part.is_empty()).map(decoded).collect()
 }
 
-/// A media type without its parameters.
+/// Strips the parameters from a media type.
 fn bare(media: &str) -> &str {
     media.split(';').next().unwrap_or_default().trim()
 }
 
-/// The first type that a client takes and we give.
+/// Returns the first supported content type in an `Accept` header.
 fn accepted(accept: &str) -> Option<&'static str> {
     accept.split(',').map(bare).find_map(|wanted| match wanted {
         "*/*" | "application/*" => Some(V1),

@@ -11,10 +11,10 @@ use authorizer::Operation;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-/// A schema that more subjects have is looked up by the rights on the first ones.
+/// Maximum number of subjects to check when authorizing a schema that many subjects share.
 const SUBJECTS_MAX: usize = 100;
 
-/// Something that there are rights on.
+/// A resource that permissions apply to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Of {
     /// A topic of this name, whether it exists or not.
@@ -23,12 +23,12 @@ pub enum Of {
     Cluster,
 }
 
-/// A right that a request needs, on any one of several things.
+/// A permission that a request requires on at least one of several resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Needed {
     /// The operation.
     pub operation: Operation,
-    /// Never empty.
+    /// The resources, any one of which suffices. Never empty.
     pub any_of: Vec<Of>,
 }
 
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_authorized_as_the_topic_that_it_acts_on() {
+    fn path_is_authorized_as_its_topic() {
         let state = registered();
         let guid = format!("GET /schemas/guids/{}", state.by_id(1, None).expect("registered").guid);
         for (line, expected) in [
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn references_aliases_and_imports_require_more() {
+    fn references_aliases_and_imports_need_extra_permissions() {
         let state = registered();
         for (line, body, expected) in [
             ("POST /subjects/new-value/versions", REFERS, "DESCRIBE ids"),

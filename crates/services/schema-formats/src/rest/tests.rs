@@ -1,12 +1,12 @@
-//! Two stories that were played to Confluent's registry 8.5: each call with its whole answer, and the records that
-//! they left.
+//! Replays two sessions recorded against Confluent Schema Registry 8.5, and compares each response and the resulting
+//! records.
 
 use super::{Outcome, Request, Response, respond};
 use crate::registry::{Record, State};
 use serde_json::{Value as Json, json};
 use types::Timestamp;
 
-/// The registry without its topic: records are only kept.
+/// An in-memory registry that collects records instead of writing them to a topic.
 #[derive(Default)]
 struct Registry {
     state: State,
@@ -28,7 +28,7 @@ impl Registry {
     }
 }
 
-/// An answer without what differs from run to run, and without the text of an error.
+/// Removes nondeterministic fields and error messages from a response.
 fn comparable(json: &Json) -> Json {
     match json {
         Json::Object(object) => {
@@ -87,18 +87,18 @@ fn play(story: &'static str, topic: &'static str) {
 }
 
 #[test]
-fn a_story_is_answered_and_written_down_as_by_confluents_registry() {
+fn responses_and_records_match_confluent_registry() {
     play(include_str!("../../testdata/story.jsonl"), include_str!("../../testdata/topic.jsonl"));
 }
 
 #[test]
-fn metadata_contexts_and_associations_are_answered_as_by_confluents_registry() {
+fn metadata_contexts_and_associations_match_confluent_registry() {
     play(include_str!("../../testdata/story-2.jsonl"), include_str!("../../testdata/topic-2.jsonl"));
 }
 
-/// A call that is described and not served would be answered like a path that nobody knows.
+/// An endpoint that is documented but not routed would respond like an unknown path.
 #[test]
-fn every_call_of_the_openapi_document_is_served() {
+fn every_documented_endpoint_is_served() {
     for (method, path) in super::api::CALLS.iter().map(crate::openapi::Call::place) {
         let path = path.replace("{id}", "1").replace("{version}", "1").replace(['{', '}'], "");
         let request = Request { method, path: &path, body: b"{}", ..Request::default() };

@@ -1,6 +1,5 @@
-//! Changes are written one transaction after another. The first write takes the transactional id over, which fences
-//! every other registry that writes; one that finds itself fenced takes it back, reads what it missed, and decides
-//! again.
+//! Writes changes in consecutive transactions. The first write takes over the transactional ID, which fences all other
+//! registries. A fenced registry takes the ID back, reads what it missed, and reevaluates its changes.
 
 use crate::topic::{TOPIC, Topic};
 use client::{Error, Producer, ProducerOptions, ToSend, Transactional};
@@ -12,27 +11,27 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use types::{SeededRng, Timestamp};
 
-/// A request is answered within this time, whatever the cluster does.
+/// Deadline for responding to a request, regardless of the cluster's state.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
-/// All registries of a cluster share it.
+/// The transactional ID shared by all registries of a cluster.
 const TRANSACTIONAL_ID: &str = "thalweg-schema-registry";
-/// Changes that go into one transaction.
+/// Maximum number of changes in one transaction.
 const TOGETHER_MAX: usize = 100;
-/// Registries that write at the same time wait for up to this long before they take over again, twice as long after
-/// each vain attempt, so that one of them gets on.
+/// Initial upper bound of the random backoff before a fenced registry takes over again, in ms. It doubles after each
+/// failed attempt, so that one of several competing writers makes progress.
 const PAUSE_MS: u64 = 100;
-/// No registry waits longer than this.
+/// Maximum backoff, in ms.
 const PAUSE_MAX_MS: u64 = 1_600;
 
 type Reply = Result<Json, Refusal>;
 
-/// A change that somebody waits for.
+/// A queued change and the channel for its result.
 pub(crate) struct Ask {
     pub(crate) change: Change,
     pub(crate) reply: oneshot::Sender<Reply>,
 }
 
-/// Writes what is asked for, until nobody can ask any more.
+/// Writes queued changes until all senders are dropped.
 pub(crate) async fn run(topic: Rc<Topic>, mut asks: mpsc::Receiver<Ask>) {
     let mut writer = Writer { topic, producer: None, unsure: None, rng: SeededRng::new(now().0.unsigned_abs()) };
     while let Some(first) = asks.recv().await {
@@ -40,13 +39,13 @@ pub(crate) async fn run(topic: Rc<Topic>, mut asks: mpsc::Receiver<Ask>) {
         let changes: Vec<Change> = together.iter().map(|ask| ask.change.clone()).collect();
         let replies = writer.make(&changes).await;
         for (ask, reply) in together.into_iter().zip(replies) {
-            // A client that has gone away needs no answer.
+            // Ignore the error if the client has disconnected.
             drop(ask.reply.send(reply));
         }
     }
 }
 
-/// The first change with others that are there already, as many as one transaction takes. The rest stays in the queue.
+/// Batches `first` with the changes that are already queued, up to the transaction limit. The rest stay in the queue.
 fn with_those_that_wait<T>(first: T, queue: &mut mpsc::Receiver<T>) -> Vec<T> {
     let mut together = vec![first];
     while together.len() < TOGETHER_MAX
@@ -59,9 +58,9 @@ fn with_those_that_wait<T>(first: T, queue: &mut mpsc::Receiver<T>) -> Vec<T> {
 
 struct Writer {
     topic: Rc<Topic>,
-    /// Held as long as no other registry has written.
+    /// The transactional producer, kept until another registry fences it.
     producer: Option<Producer>,
-    /// The offset of a record whose commit was not answered, with the replies that it was written for.
+    /// The last offset of a transaction whose commit was not acknowledged, and the responses to send if it did commit.
     unsure: Option<(i64, Vec<Reply>)>,
     rng: SeededRng,
 }
@@ -115,7 +114,7 @@ impl Writer {
         Ok(replies)
     }
 
-    /// Writes records in one transaction; returns the offset of the last one.
+    /// Writes records in one transaction and returns the last offset.
     async fn write(&mut self, records: &[Record], replies: &[Reply]) -> Result<i64, Error> {
         let producer = self.producer.as_ref().expect("the producer was initialized at takeover");
         producer.begin()?;
@@ -138,7 +137,7 @@ impl Writer {
     }
 }
 
-/// Decides on changes one after the other, each knowing those before it.
+/// Evaluates changes in order, each against the state left by the previous ones.
 fn decide(mut state: State, changes: &[Change]) -> (Vec<Record>, Vec<Reply>) {
     let mut records = Vec::new();
     let mut replies = Vec::with_capacity(changes.len());
@@ -166,7 +165,7 @@ mod tests {
     use super::{TOGETHER_MAX, with_those_that_wait};
     use tokio::sync::mpsc;
 
-    /// The first change over the limit was taken out of the queue and forgotten: an import of 34 subjects failed.
+    /// Regression test: the first change over the limit was dequeued and lost, which failed an import of 34 subjects.
     #[test]
     fn no_change_is_lost_between_two_transactions() {
         let (sender, mut queue) = mpsc::channel(1000);

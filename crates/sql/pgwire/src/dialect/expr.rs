@@ -1,4 +1,4 @@
-//! Expressions: names are found, texts take the type of what they meet.
+//! Compiles expressions: resolves names, and infers the types of string literals from their context.
 
 use super::functions::call_with;
 use super::names::kind_of;
@@ -13,7 +13,7 @@ use sqlparser::ast::{
 };
 use std::rc::Rc;
 
-/// An operator as Postgres writes it.
+/// Returns an operator's Postgres spelling.
 fn operator_of(operator: &BinaryOperator) -> String {
     match operator {
         BinaryOperator::PGCustomBinaryOperator(path) => path.last().cloned().unwrap_or_default(),
@@ -23,7 +23,7 @@ fn operator_of(operator: &BinaryOperator) -> String {
 }
 
 impl Code {
-    /// The value in another type.
+    /// Casts the expression to another type.
     pub(super) fn cast(self, to: Kind) -> Code {
         if let Some(parameter) = &self.parameter
             && parameter.get() == Kind::UNKNOWN
@@ -45,7 +45,7 @@ impl Code {
             let cast = match (&value, to.is_reg()) {
                 (Datum::Null, _) => Some(Datum::Null),
                 (value, true) => env.data.catalog.named(value, to),
-                // The text of a vector has no brackets.
+                // A vector's text form has no braces.
                 (Datum::Array(items), false) if matches!(from, Kind::INT2VECTOR | Kind::OIDVECTOR) && to.is_text() => {
                     Some(Datum::text(items.iter().map(Datum::to_text).collect::<Vec<_>>().join(" ")))
                 }
@@ -65,7 +65,7 @@ impl Code {
     }
 }
 
-/// Two values that meet: a text in quotes takes the type of the other.
+/// Coerces two operands to comparable types. A string literal takes the type of the other operand.
 fn alike(a: Code, b: Code) -> (Code, Code) {
     let wanted = |of: Kind| if of.is_reg() { Kind::OID } else { of };
     match (a.of, b.of) {
@@ -185,7 +185,7 @@ impl Compiler<'_> {
                 }))
             }
             Expr::CompoundFieldAccess { root, access_chain } => {
-                // `i.indkey[0]` begins with the column of a table.
+                // `i.indkey[0]` starts with a qualified column name.
                 let (root, rest) = match (&**root, &access_chain[..]) {
                     (Expr::Identifier(table), [AccessExpr::Dot(Expr::Identifier(name)), rest @ ..]) => {
                         (self.column(Some(&name_of(table)), &name_of(name), scope)?, rest)
@@ -198,7 +198,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// Functions whose arguments have words between them.
+    /// Compiles functions that have keyword syntax, such as `EXTRACT` and `SUBSTRING`.
     fn spelled(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<Code> {
         match expr {
             Expr::Extract { field, expr, .. } => {
@@ -240,7 +240,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// A parameter whose type is looked for; it has no value.
+    /// Compiles a parameter for type inference only. It has no value.
     fn parameter(&self, name: &str) -> Result<Code> {
         let number = name.trim_start_matches('$').parse::<usize>().ok().and_then(|number| number.checked_sub(1));
         let Some(of) = number.and_then(|at| self.parameters.get(at)) else {
@@ -249,7 +249,7 @@ impl Compiler<'_> {
         Ok(Code { parameter: Some(Rc::clone(of)), ..Code::constant(of.get(), Datum::Null) })
     }
 
-    /// Finds a column, also of the queries around.
+    /// Resolves a column in this query or an enclosing one.
     fn column(&mut self, table: Option<&str>, name: &str, scope: &Scope<'_>) -> Result<Code> {
         let (mut depth, mut at) = (0, Some(scope));
         while let Some(scope) = at {
@@ -418,7 +418,7 @@ impl Compiler<'_> {
         }))
     }
 
-    /// `= ANY (..)` and `<> ALL (..)`, of an array or a query.
+    /// Compiles `= ANY (..)` and `<> ALL (..)` over an array or a subquery.
     fn any(
         &mut self,
         left: &Expr,
@@ -493,13 +493,13 @@ impl Compiler<'_> {
         }))
     }
 
-    /// `x[1]` and `(x).name`.
+    /// Compiles `x[1]` and `(x).name`.
     fn access(&mut self, value: Code, access: &AccessExpr, scope: &Scope<'_>) -> Result<Code> {
         match access {
             AccessExpr::Subscript(Subscript::Index { index }) => {
                 let index = self.expr(index, scope)?;
                 let of = value.of.item().unwrap_or(Kind::TEXT);
-                // Vectors are counted from 0.
+                // Vectors are indexed from 0.
                 let first = if matches!(value.of, Kind::INT2VECTOR | Kind::OIDVECTOR) { 0 } else { 1 };
                 Ok(Code::new(of, move |env| {
                     let at =
@@ -534,7 +534,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// The arguments of a call; `None` for `*`.
+    /// Compiles a call's arguments. Returns `None` for `*`.
     pub(super) fn arguments(&mut self, arguments: &FunctionArguments, scope: &Scope<'_>) -> Result<Option<Vec<Code>>> {
         let FunctionArguments::List(list) = arguments else {
             let FunctionArguments::Subquery(query) = arguments else { return Ok(Some(Vec::new())) };

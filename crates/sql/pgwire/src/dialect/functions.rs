@@ -1,5 +1,5 @@
-//! Functions: aggregates, those that give sets, and those about one row.
-// tidy: table, because each function stands here with its type
+//! Aggregate, set-returning and scalar functions.
+// tidy: table, because each function is listed here with its type
 
 use super::limits::{check_size, check_total};
 use super::names::last_name;
@@ -16,10 +16,10 @@ use sqlparser::ast::{
 const AGGREGATES: &[&str] =
     &["count", "sum", "min", "max", "avg", "array_agg", "string_agg", "bool_and", "bool_or", "json_agg"];
 
-/// The code of an aggregate where rows are not put together.
+/// The SQLSTATE for an aggregate outside a grouped query.
 pub(super) const NOT_GROUPED: &str = "42803";
 
-/// Names that are calls without brackets.
+/// Returns whether `name` is a function that is called without parentheses.
 pub(super) fn is_bare(name: &str) -> bool {
     matches!(
         name,
@@ -35,7 +35,7 @@ pub(super) fn is_bare(name: &str) -> bool {
     )
 }
 
-/// The columns of functions whose rows have several.
+/// Returns the columns of a function that returns multi-column rows.
 pub(super) fn record_of(name: &str) -> Option<&'static [(&'static str, Kind)]> {
     Some(match name {
         "_pg_expandarray" => &[("x", Kind::INT2), ("n", Kind::INT4)],
@@ -51,7 +51,7 @@ pub(super) fn record_of(name: &str) -> Option<&'static [(&'static str, Kind)]> {
     })
 }
 
-/// The type of a record's field.
+/// Returns the type of a record field.
 pub(super) fn field_of(name: &str) -> Kind {
     match name {
         "n" => Kind::INT4,
@@ -60,7 +60,8 @@ pub(super) fn field_of(name: &str) -> Kind {
     }
 }
 
-/// The type of a function's result, and its work: the arguments are all there, and none is `NULL`.
+/// A function's name, result type and implementation. The implementation receives all required arguments, none of them
+/// `NULL`.
 type Scalar = (&'static str, Kind, fn(&[Datum], &Data<'_>) -> Option<Datum>);
 
 fn text(text: impl Into<std::sync::Arc<str>>) -> Option<Datum> {
@@ -116,7 +117,7 @@ fn series(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
     Some(Datum::Array(std::iter::successors(Some(from), next).take_while(is_in).map(Datum::Int).collect()))
 }
 
-/// The start of the hour, day, month .. of a time.
+/// Implements `date_trunc`: truncates a timestamp to the hour, day, month and so on.
 fn truncated(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
     let Some(Datum::Timestamp(at)) = a[1].cast(Kind::TIMESTAMPTZ) else { return None };
     let unit = a[0].to_text().to_lowercase();
@@ -126,7 +127,7 @@ fn truncated(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
         "hour" => 3_600_000_000,
         "day" => 86_400_000_000,
         "week" => {
-            // 1970 began on a Thursday.
+            // The Unix epoch was a Thursday.
             let days = at.div_euclid(86_400_000_000) + 3;
             return (days - days.rem_euclid(7) - 3).checked_mul(86_400_000_000).map(Datum::Timestamp);
         }
@@ -140,7 +141,7 @@ fn truncated(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
     at.checked_sub(at.rem_euclid(size)).map(Datum::Timestamp)
 }
 
-/// `epoch`, `hour` and the like, of a time.
+/// Returns the function that extracts a field such as `epoch` or `hour` from a time.
 fn extracted(field: &'static str) -> fn(&[Datum], &Data<'_>) -> Option<Datum> {
     fn seconds(value: &Datum) -> Option<f64> {
         match value {
@@ -159,7 +160,7 @@ fn extracted(field: &'static str) -> fn(&[Datum], &Data<'_>) -> Option<Datum> {
     }
 }
 
-/// `'5 minutes'`, in microseconds.
+/// Parses an interval such as `'5 minutes'` into microseconds.
 fn interval(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
     let text = format!("{} {}", a[0].to_text(), a[1].to_text()).to_lowercase();
     let (mut words, mut micros) = (text.split_whitespace(), 0.0);
@@ -320,7 +321,7 @@ const SCALARS: &[Scalar] = &[
     ("abs", Kind::NUMERIC, |a, _| Some(Datum::Float(a[0].as_float()?.abs()))),
 ];
 
-/// Functions that give sets.
+/// Set-returning functions.
 const SETS: &[Scalar] = &[
     ("generate_series", Kind::INT4, series),
     ("pg_partition_ancestors", Kind::REGCLASS, |_, _| Some(Datum::Array([].into()))),
@@ -400,7 +401,7 @@ impl Compiler<'_> {
     }
 
     fn aggregate(&mut self, name: &str, function: &Function, scope: &Scope<'_>) -> Result<Code> {
-        // Its arguments are about each row of the group.
+        // The arguments are evaluated for each row of the group.
         let rows = Scope::new(scope.columns, scope.outer);
         let arguments = self.arguments(&function.args, &rows)?;
         let (mut is_distinct, mut by) = (false, Vec::new());
@@ -466,7 +467,7 @@ impl Compiler<'_> {
     }
 }
 
-/// Calls a function that is no aggregate.
+/// Compiles a call to a non-aggregate function.
 pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
     if arguments.len() < required_arguments(name) {
         return refuse("42883", format!("function {name} takes at least {} arguments", required_arguments(name)));
@@ -485,7 +486,7 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
             let Some(array) = arguments.into_iter().next() else {
                 return refuse("42883", "generate_subscripts requires an array argument");
             };
-            // Vectors are counted from 0.
+            // Vectors are indexed from 0.
             let first = i64::from(!matches!(array.of, Kind::INT2VECTOR | Kind::OIDVECTOR));
             let run = move |env: &Env<'_>| {
                 let value = array.value(env)?;
@@ -527,7 +528,7 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
         return refuse("42883", format!("function {name} does not exist"));
     };
     let (is_set, run, of) = (set.is_some(), *run, *of);
-    // Some give what they are given.
+    // Some functions return the type of their first argument.
     let of = match (name, arguments.first()) {
         ("array_remove" | "abs", Some(first)) if first.of != Kind::UNKNOWN => first.of,
         _ => of,
@@ -621,7 +622,7 @@ fn chosen(name: &str, arguments: Vec<Code>) -> Result<Code> {
     }))
 }
 
-/// The value of an aggregate.
+/// Computes an aggregate from its input values.
 fn together(name: &str, values: Vec<Datum>, of: Kind, between: Option<Datum>) -> Result<Datum> {
     let sum = |of: Kind| {
         let mut values = values.iter();
@@ -656,7 +657,7 @@ mod tests {
     use super::{Datum, json};
 
     #[test]
-    fn texts_are_valid_json_whatever_is_in_them() {
+    fn strings_are_escaped_as_valid_json() {
         let text = "a \"quote\", a \\, a tab\t and a bell\u{7}";
         let read: String = serde_json::from_str(&json(&Datum::Text(text.into()))).expect("it is JSON");
         assert_eq!(read, text);

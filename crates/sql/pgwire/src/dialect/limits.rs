@@ -8,7 +8,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// The most tokens in a query.
+/// Maximum number of tokens in a query.
 const TOKENS_MAX: usize = 100_000;
 /// The limit on [`syntax_depth`].
 const SYNTAX_DEPTH_MAX: usize = 400;
@@ -18,7 +18,7 @@ const COMPILED_DEPTH_MAX: usize = 200;
 const COMPILED_SIZE_MAX: usize = 500_000;
 /// The limit on one computed value, in bytes. An array of a million numbers fits.
 const VALUE_BYTES_MAX: usize = 64 << 20;
-/// The limit on arrays and records inside each other, as in Postgres.
+/// Maximum nesting depth of arrays and records, as in Postgres.
 const VALUE_DEPTH_MAX: usize = 6;
 /// The work that a query may do: one unit for each evaluated expression and for each byte that it allocates.
 const WORK_MAX: usize = 2 << 30;

@@ -1,20 +1,20 @@
-//! The names of columns and types.
+//! Derives result column names and resolves type names.
 
 use super::select::name_of;
 use crate::types::Kind;
 use sqlparser::ast::{AccessExpr, DataType, Expr, ObjectName, TrimWhereField};
 
-/// The last part of a name, in small letters unless it is in quotes.
+/// Returns the last part of a qualified name, lowercased unless it is quoted.
 pub(super) fn last_name(name: &ObjectName) -> String {
     name.0.last().and_then(|part| part.as_ident()).map(name_of).unwrap_or_default()
 }
 
-/// The part before the last.
+/// Returns the schema part of a qualified name.
 pub(super) fn schema_of(name: &ObjectName) -> Option<String> {
     name.0.iter().rev().nth(1).and_then(|part| part.as_ident()).map(name_of)
 }
 
-/// The name that a column has without `AS`.
+/// Returns the name of a result column that has no `AS` alias.
 pub(super) fn own_name(expr: &Expr) -> String {
     match expr {
         Expr::Identifier(ident) => name_of(ident),
@@ -62,7 +62,8 @@ pub(super) fn own_name(expr: &Expr) -> String {
     }
 }
 
-/// `'rides'::regclass`: the last type names the column.
+/// Returns whether the expression is a cast of a literal, such as `'rides'::regclass`. The outermost type then names
+/// the column.
 fn is_cast_value(expr: &Expr) -> bool {
     match expr {
         Expr::Cast { expr, .. } => matches!(**expr, Expr::Value(_)) || is_cast_value(expr),
@@ -70,12 +71,12 @@ fn is_cast_value(expr: &Expr) -> bool {
     }
 }
 
-/// The type that a cast names.
+/// Resolves the target type of a cast.
 pub(super) fn kind_of(of: &DataType) -> Option<Kind> {
     let text = of.to_string().to_lowercase();
     let is_char = text == "\"char\"" || text.ends_with(".\"char\"");
     let text = text.rsplit('.').next().unwrap_or(&text).replace('"', "");
-    // Lengths mean nothing here.
+    // Length modifiers are ignored.
     let text = match (text.find('('), text.find(')')) {
         (Some(from), Some(to)) => format!("{}{}", &text[..from], &text[to + 1..]),
         _ => text,

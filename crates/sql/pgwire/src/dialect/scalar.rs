@@ -1,4 +1,4 @@
-//! Operators on values.
+//! Arithmetic and comparison operators.
 
 use super::{Result, refuse};
 use crate::datum::{Datum, SCALE_MAX};
@@ -6,10 +6,10 @@ use crate::types::Kind;
 use regex::RegexBuilder;
 use std::cmp::Ordering;
 
-/// Digits after the point of a quotient.
+/// The scale of a `numeric` division result.
 const QUOTIENT_SCALE: u32 = 16;
 
-/// The type of a calculation.
+/// Returns the result type of an arithmetic operator.
 pub(super) fn calculated(operator: &str, a: Kind, b: Kind) -> Kind {
     let is_time = |of: Kind| matches!(of, Kind::TIMESTAMP | Kind::TIMESTAMPTZ | Kind::DATE);
     match (a, b) {
@@ -41,7 +41,7 @@ fn too_large<T>() -> Result<T> {
     refuse("22003", "the result is out of range")
 }
 
-/// Both numbers with the same digits after the point.
+/// Rescales two numbers to a common scale.
 fn aligned(a: &Datum, b: &Datum) -> Option<(i128, i128, u32)> {
     let parts = |value: &Datum| match value {
         Datum::Numeric(unscaled, scale) => Some((*unscaled, *scale)),
@@ -54,7 +54,7 @@ fn aligned(a: &Datum, b: &Datum) -> Option<(i128, i128, u32)> {
     Some((up(a, s)?, up(b, t)?, scale))
 }
 
-/// `+`, `-`, `*`, `/` and `%`, and those on bits.
+/// Evaluates `+`, `-`, `*`, `/`, `%` and the bitwise operators.
 pub(super) fn calculate(operator: &str, a: &Datum, b: &Datum, of: Kind) -> Result<Datum> {
     let is_zero = |value: &Datum| value.as_float() == Some(0.0);
     if matches!(operator, "/" | "%") && is_zero(b) {
@@ -116,7 +116,7 @@ pub(super) fn calculate(operator: &str, a: &Datum, b: &Datum, of: Kind) -> Resul
     }))
 }
 
-/// Whether an operator is a comparison, or another test.
+/// Returns whether an operator is a comparison or another predicate.
 pub(super) fn is_test(operator: &str) -> bool {
     matches!(
         operator,
@@ -140,7 +140,7 @@ pub(super) fn is_test(operator: &str) -> bool {
     )
 }
 
-/// `NULL` where one of the values is.
+/// Evaluates a predicate operator. Returns `NULL` if either operand is `NULL`.
 pub(super) fn test(operator: &str, a: &Datum, b: &Datum) -> Result<Datum> {
     if a.is_null() || b.is_null() {
         return Ok(Datum::Null);
@@ -183,7 +183,7 @@ fn matches(text: &str, pattern: &str, ignores_case: bool) -> Result<bool> {
     }
 }
 
-/// `%` stands for any text, `_` for any character.
+/// Evaluates `LIKE`, where `%` matches any string and `_` any character.
 pub(super) fn is_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut regex = String::from("^(?s:");
     let mut letters = pattern.chars();

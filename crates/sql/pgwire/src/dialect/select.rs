@@ -1,4 +1,4 @@
-//! `SELECT`: sources, joins, conditions, groups, order.
+//! Compiles and runs `SELECT`: sources, joins, filters, grouping and ordering.
 
 use super::functions::NOT_GROUPED;
 use super::sets::union;
@@ -14,19 +14,19 @@ use std::cell::Cell;
 use std::cmp::Ordering;
 use std::rc::Rc;
 
-/// Rows that a query may hold at a time.
+/// Maximum number of rows that a query may hold at a time.
 pub(super) const ROWS_MAX: usize = 5_000_000;
 
-/// The most columns in a result or a join, as in Postgres.
+/// Maximum number of columns in a result or a join, as in Postgres.
 pub(super) const COLUMNS_MAX: usize = 1664;
 
-/// A query takes as much stack as this many expressions.
+/// The stack cost of a query, in units of nested expressions.
 const QUERY_DEPTH: usize = 4;
 
-/// The columns at hand, and those of the queries around.
+/// The columns in scope, including those of enclosing queries.
 pub(crate) struct Scope<'a> {
     pub(crate) columns: &'a [Named],
-    /// Aggregates may stand here.
+    /// Whether aggregates are allowed here.
     pub(crate) is_grouped: bool,
     /// Set when one of the columns is used.
     pub(crate) is_used: Cell<bool>,
@@ -39,11 +39,11 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// A query in `WITH`.
+/// A common table expression (CTE).
 #[derive(Clone)]
 pub(super) enum Common {
     Query(Rc<Query>),
-    /// WITH RECURSIVE: its columns, and the code that makes its rows.
+    /// A recursive CTE: its columns, and the code that produces its rows.
     Rows(Vec<Named>, RunRows),
 }
 
@@ -52,29 +52,29 @@ pub(crate) struct Compiler<'c> {
     pub(crate) scans: Vec<Scan>,
     pub(super) common: Vec<(String, Vec<String>, Common)>,
     pub(super) recursive: usize,
-    /// The types of parameters, where a query is asked for them.
+    /// The parameter types, when they are being inferred.
     pub(super) parameters: Vec<Rc<Cell<Kind>>>,
-    /// Window functions of the `SELECT` at hand: what they partition and order by.
+    /// The partition and order keys of the current `SELECT`'s window functions.
     pub(crate) windows: Vec<Window>,
     /// See [`Compiler::nested`] and [`Compiler::grow`].
     pub(super) depth: usize,
     pub(super) size: usize,
 }
 
-/// Names without quotes are in small letters.
+/// Returns an identifier's name, lowercased unless it is quoted.
 pub(crate) fn name_of(ident: &Ident) -> String {
     if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() }
 }
 
-/// A row of the result with the keys that it is ordered by.
+/// A result row with its sort keys.
 type Keyed = (Row, Vec<Datum>);
 
 type RunKeyed = Rc<dyn Fn(&Env<'_>) -> Result<Vec<Keyed>>>;
 
-/// The parts of a window function, and its order; true for the keys that descend.
+/// A window function's partition keys and sort keys. The flag is true for descending order.
 pub(crate) type Window = (Vec<Code>, Vec<(Code, bool)>);
 
-/// A compiled `SELECT` without its order.
+/// A compiled `SELECT`, before sorting.
 struct Selected {
     columns: Vec<Named>,
     run: RunKeyed,
@@ -136,7 +136,7 @@ impl<'c> Compiler<'c> {
                 Selected { columns, run: Rc::new(run) }
             }
         };
-        // The first rows are enough where nothing changes their number or order.
+        // Push the limit down to the scan if nothing changes the number or order of rows.
         let is_plain = by.is_empty() && matches!(&*query.body, SetExpr::Select(select) if is_plain(select));
         if let (Some(limit), true, 1) = (limit.as_ref(), is_plain, self.scans.len() - first_scan)
             && let Some(count) = limit.constant.as_ref().and_then(Datum::as_int)
@@ -159,7 +159,7 @@ impl<'c> Compiler<'c> {
         Ok(Node { columns: selected.columns, run: Rc::new(run) })
     }
 
-    /// `LIMIT` and `OFFSET`.
+    /// Compiles `LIMIT` and `OFFSET`.
     fn limits(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<(Option<Code>, Option<Code>)> {
         let scope = Scope::new(&[], outer);
         let mut code = |expr: Option<&Expr>| expr.map(|expr| Ok(self.expr(expr, &scope)?.cast(Kind::INT8))).transpose();
@@ -172,7 +172,7 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    /// The keys that rows are ordered by: a column of the result by its number or name, or any expression.
+    /// Compiles the sort keys. Each is a result column, by position or name, or an arbitrary expression.
     fn keys_of(&mut self, by: &[OrderByExpr], result: &[Named], input: &[Named]) -> Result<Vec<Code>> {
         let scope = Scope::new(input, None);
         by.iter()
@@ -183,7 +183,7 @@ impl<'c> Compiler<'c> {
             .collect()
     }
 
-    /// The column of the result that an expression of `ORDER BY` or `GROUP BY` names.
+    /// Returns the result column that an `ORDER BY` or `GROUP BY` expression refers to.
     fn result_column(&self, expr: &Expr, result: &[Named]) -> Result<Option<usize>> {
         match expr {
             Expr::Value(value) => match value.value.to_string().parse::<usize>() {
@@ -212,7 +212,7 @@ impl<'c> Compiler<'c> {
         scope.is_grouped = !group_by.is_empty() || select.having.is_some();
         let mut codes = items.iter().map(|(_, expr)| self.expr(expr, &scope)).collect::<Result<Vec<Code>>>();
         if codes.as_ref().is_err_and(|refusal| refusal.code == NOT_GROUPED) {
-            // An aggregate puts all rows together.
+            // An aggregate without `GROUP BY` makes all rows one group.
             scope.is_grouped = true;
             self.scans.truncate(scans);
             self.windows.clear();
@@ -228,7 +228,7 @@ impl<'c> Compiler<'c> {
         let groups = group_by
             .iter()
             .map(|one| match self.result_column(one, &columns) {
-                // A column of the source with this name comes first.
+                // An input column with this name takes precedence.
                 Ok(Some(at)) if !matches!(one, Expr::Identifier(_)) || self.expr(one, &plain).is_err() => {
                     self.expr(&items[at].1, &plain)
                 }
@@ -253,7 +253,7 @@ impl<'c> Compiler<'c> {
     }
 }
 
-/// Whether a `SELECT` gives a row for each of its source.
+/// Returns whether a `SELECT` yields exactly one row for each source row.
 fn is_plain(select: &Select) -> bool {
     let has_calls = select.projection.iter().any(|item| match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => {
@@ -266,7 +266,7 @@ fn is_plain(select: &Select) -> bool {
     is_one && is_free && !has_calls && matches!(&select.group_by, GroupByExpr::Expressions(by, _) if by.is_empty())
 }
 
-/// The conditions that all have to hold.
+/// Splits a condition into its `AND` terms.
 fn conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
     match test {
         Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
@@ -278,7 +278,7 @@ fn conjuncts<'e>(test: &'e Expr, found: &mut Vec<&'e Expr>) {
     }
 }
 
-/// The items of a list with their names; stars are all columns.
+/// Expands a select list into named expressions, replacing `*` with all columns.
 fn expand(items: &[SelectItem], columns: &[Named]) -> Result<Vec<(String, Expr)>> {
     let column = |column: &Named| {
         let quoted = |name: &str| Ident::with_quote('"', name);
@@ -331,7 +331,7 @@ fn compare(a: &[Datum], b: &[Datum], directions: &[(bool, Option<bool>)]) -> Ord
     by.fold(Ordering::Equal, Ordering::then)
 }
 
-/// A `SELECT` at work.
+/// The execution steps of a `SELECT`.
 struct Steps {
     from: Node,
     tests: Vec<Code>,
@@ -339,7 +339,7 @@ struct Steps {
     is_grouped: bool,
     having: Option<Code>,
     codes: Vec<Code>,
-    /// The keys of the order; a number is a column of the result.
+    /// The sort keys. An index refers to a result column.
     keys: Vec<std::result::Result<Code, usize>>,
     is_distinct: bool,
     windows: Vec<Window>,
@@ -408,7 +408,7 @@ impl Steps {
         Ok(groups)
     }
 
-    /// The results of a row: several where functions give sets.
+    /// Evaluates the select list for one input row. Set-returning functions yield several rows.
     fn items(&self, env: &Env<'_>, made: &mut Vec<Keyed>) -> Result<()> {
         let row = self.codes.iter().map(|code| code.value(env)).collect::<Result<Row>>()?;
         let keys = |row: &Row| {
@@ -442,7 +442,7 @@ impl Steps {
         Ok(())
     }
 
-    /// For each window function the number that each row gets.
+    /// Computes each window function's row number for every row.
     fn numbers(&self, env: &Env<'_>, rows: &[Row]) -> Result<Vec<Vec<i64>>> {
         let mut all = Vec::new();
         for (parts, by) in &self.windows {
@@ -468,7 +468,7 @@ impl Steps {
     }
 }
 
-/// A column that is compared with a constant, where the owner can look for it.
+/// Extracts a comparison of a column with a constant, which can be pushed down to the scan.
 pub(super) fn condition(
     test: &Expr,
     columns: &[Named],
@@ -496,7 +496,7 @@ pub(super) fn condition(
         (None, Some(at)) => (at, turned, constant(left)?),
         _ => return None,
     };
-    // Of others the engine's order may differ.
+    // The engine may order other types differently.
     let of = columns[at].of;
     let is_sound = matches!(of, Kind::INT4 | Kind::INT8) || of == Kind::TEXT && operator == "=";
     let value = if is_sound { value.cast(of)? } else { return None };

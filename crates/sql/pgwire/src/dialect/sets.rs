@@ -1,4 +1,4 @@
-//! Where rows come from: tables, functions, joins, `UNION`, `VALUES` and `WITH`.
+//! Row sources: tables, functions, joins, `UNION`, `VALUES` and `WITH`.
 
 use super::functions::items;
 use super::names::{last_name, schema_of};
@@ -14,10 +14,10 @@ use sqlparser::ast::{
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// Rounds of a recursive query.
+/// Maximum number of iterations of a recursive query.
 const ROUNDS_MAX: usize = 10_000;
 
-/// A row as a key of a set.
+/// A row used as a set key.
 #[derive(PartialEq)]
 struct Whole<'r>(&'r Row);
 
@@ -36,13 +36,13 @@ impl Ord for Whole<'_> {
     }
 }
 
-/// For each row whether it is the first of its kind.
+/// Returns, for each row, whether it is the first occurrence of its value.
 pub(super) fn union<'r>(rows: impl Iterator<Item = &'r Row>) -> Vec<bool> {
     let mut seen = BTreeSet::new();
     rows.map(|row| seen.insert(Whole(row))).collect()
 }
 
-/// Takes the names of an alias.
+/// Applies a table alias and its column names.
 fn renamed(mut columns: Vec<Named>, alias: Option<&TableAlias>, otherwise: &str) -> Vec<Named> {
     let table = alias.map_or_else(|| otherwise.to_owned(), |alias| name_of(&alias.name));
     columns.iter_mut().for_each(|column| column.table.clone_from(&table));
@@ -53,7 +53,7 @@ fn renamed(mut columns: Vec<Named>, alias: Option<&TableAlias>, otherwise: &str)
 }
 
 impl Compiler<'_> {
-    /// All that stands after `FROM`. Takes those conditions that can be checked on the way.
+    /// Compiles the `FROM` clause. Removes from `tests` the conditions that it can apply early.
     pub(super) fn from(
         &mut self,
         from: &[TableWithJoins],
@@ -74,7 +74,7 @@ impl Compiler<'_> {
         })
     }
 
-    /// Checks the conditions that are about the columns at hand alone.
+    /// Applies the conditions that refer only to this node's columns.
     fn filtered(&mut self, node: Node, tests: &mut Vec<&Expr>) -> Result<Node> {
         let mut ready = Vec::new();
         tests.retain(|test| {
@@ -258,13 +258,13 @@ impl Compiler<'_> {
         Ok(Node { columns, run: Rc::new(move |_| Ok(rows.clone())) })
     }
 
-    /// A query of `WITH` by its place.
+    /// Compiles a reference to the CTE at index `at`.
     fn named_query(&mut self, at: usize, alias: Option<&TableAlias>, name: &str) -> Result<Node> {
         let (_, names, common) = self.common[at].clone();
         let mut node = match common {
             Common::Rows(columns, run) => Node { columns, run },
             Common::Query(query) => {
-                // It sees only those before it.
+                // A CTE sees only the CTEs defined before it.
                 let later = self.common.split_off(at);
                 let node = self.query(&query, None);
                 self.common.extend(later);
@@ -275,7 +275,7 @@ impl Compiler<'_> {
         Ok(Node { columns: renamed(node.columns, alias, name), run: node.run })
     }
 
-    /// A query of `WITH`.
+    /// Registers a CTE, compiling it now if it is recursive.
     pub(super) fn common_table(&mut self, table: &Cte, may_recur: bool) -> Result<()> {
         let name = name_of(&table.alias.name);
         let names: Vec<String> = table.alias.columns.iter().map(|column| name_of(&column.name)).collect();
@@ -306,7 +306,7 @@ impl Compiler<'_> {
         Ok(())
     }
 
-    /// Rows of two queries, of values, or of one query in brackets.
+    /// Compiles a set operation, a `VALUES` list or a parenthesized query.
     pub(super) fn set(&mut self, body: &SetExpr, outer: Option<&Scope<'_>>) -> Result<Node> {
         match body {
             SetExpr::Query(query) => self.query(query, outer),
@@ -365,7 +365,7 @@ impl Compiler<'_> {
         Ok(Node { columns, run: Rc::new(run) })
     }
 
-    /// A function in `FROM`: each item of its set is a row; any other value is one row.
+    /// Compiles a function in `FROM`. Each element of a set becomes a row; any other value becomes one row.
     fn rows_of(
         &mut self,
         name: &ObjectName,
@@ -402,14 +402,14 @@ impl Compiler<'_> {
     }
 }
 
-/// Where the arguments of a function in `FROM` are worked out: over the rows that stand before it.
+/// Returns the context for the arguments of a function in `FROM`: the row of the preceding sources.
 fn beside<'e>(env: &'e Env<'_>) -> &'e Env<'e> {
     env.outer.unwrap_or(env)
 }
 
-/// The items of several sets beside each other.
+/// Zips the elements of several sets into rows.
 fn set_rows(name: &str, sets: Vec<(Kind, Code)>, alias: Option<&TableAlias>, with_ordinality: bool) -> Node {
-    // A column alone has the name of its table.
+    // A single column takes the name of its table.
     let own = alias.map_or_else(|| name.to_owned(), |alias| name_of(&alias.name));
     let column = |(of, _): &(Kind, Code)| Named { table: String::new(), name: own.clone(), of: *of };
     let mut columns: Vec<Named> = sets.iter().map(column).collect();
@@ -433,7 +433,7 @@ fn set_rows(name: &str, sets: Vec<(Kind, Code)>, alias: Option<&TableAlias>, wit
     Node { columns: renamed(columns, alias, name), run: Rc::new(run) }
 }
 
-/// A `SELECT` as a query without order.
+/// Wraps a `SELECT` in a query without `ORDER BY`.
 fn alone(body: SetExpr) -> Query {
     Query {
         with: None,
@@ -449,7 +449,7 @@ fn alone(body: SetExpr) -> Query {
     }
 }
 
-/// Runs the second query on the rows that it found last, until there are none.
+/// Evaluates a recursive CTE: runs `next` on the previous iteration's rows until it yields none.
 fn recur(env: &Env<'_>, first: &Node, next: &Node, number: usize, is_all: bool) -> Result<Rows> {
     let set = |data: &Data<'_>, rows: Rows| {
         let mut working = data.working.borrow_mut();

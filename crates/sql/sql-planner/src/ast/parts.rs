@@ -1,8 +1,8 @@
-//! Walks over expressions as they were written.
+//! Traversal of the syntax tree.
 
 use super::{Expression, Item, Kind, Select};
 
-/// Hands the parts of an expression to `$look`, borrowed as `$kind` is.
+/// Calls `$look` on each child expression, borrowed in the same way as `$kind`.
 macro_rules! visit_parts {
     ($kind:expr, $look:ident) => {
         match $kind {
@@ -78,7 +78,7 @@ impl Expression {
         visit_parts!(&mut self.kind, look);
     }
 
-    /// The query of `value IN (SELECT ..)` with the value, or that of `(SELECT ..)` alone.
+    /// Returns the value and subquery of `value IN (SELECT ..)`, or only the subquery of `(SELECT ..)`.
     pub(crate) fn as_subquery(&self) -> Option<(Option<&Expression>, &Select)> {
         match &self.kind {
             Kind::Query(select) => Some((None, select)),
@@ -90,7 +90,7 @@ impl Expression {
         }
     }
 
-    /// The first part that is a subquery. One in the value before `IN` comes before that `IN`.
+    /// Returns the first subquery expression. A subquery in the left operand of `IN` comes before that `IN`.
     pub(crate) fn first_subquery(&mut self) -> Option<&mut Expression> {
         let is_first = self.as_subquery().is_some_and(|(value, _)| !value.is_some_and(Expression::has_subquery));
         if is_first {
@@ -120,7 +120,8 @@ impl Expression {
 }
 
 impl Select {
-    /// Visits the queries that stand for values, also those in queries that it reads. Others within them are theirs.
+    /// Visits the subquery expressions, including those of queries in `FROM`. Does not descend into the visited
+    /// subqueries.
     pub(crate) fn each_query(&mut self, see: &mut dyn FnMut(&mut Expression)) {
         let Select { items, from, joins, filter, group_by, partition_by, having, order_by, .. } = self;
         from.queries.iter_mut().for_each(|query| query.each_query(see));

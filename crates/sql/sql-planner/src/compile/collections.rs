@@ -1,4 +1,4 @@
-//! Arrays, maps and structs that are written out, and values that have to share a type.
+//! Array, map and struct constructors, and coercion of values to a common type.
 
 use super::{Compiler, cast_to, number_in};
 use crate::ast::{Expression, Kind as Written};
@@ -55,7 +55,7 @@ impl Compiler<'_> {
         Ok(Expr { kind, of })
     }
 
-    /// An expression whose texts in quotes become values of this type, also within arrays, maps and structs.
+    /// Compiles an expression, parsing string literals nested in arrays, maps and structs as the matching part of `of`.
     pub(super) fn like(&mut self, written: &Expression, of: &Type) -> Result<Expr> {
         let part = |parser: &mut Self, written: &Expression, of: &Type| match &written.kind {
             Written::Text(text) if of.is_number() || *of == Type::Boolean => parser.literal(written.at, text, of),
@@ -101,14 +101,14 @@ impl Compiler<'_> {
         }
     }
 
-    /// Expressions in the one type that holds them all. Texts in quotes take the type of the others.
+    /// Compiles expressions and coerces them to a common type. String literals take the type of the other expressions.
     pub(super) fn alike(&mut self, written: &[Expression]) -> Result<(Vec<Expr>, Type)> {
         let mut found = written.iter().map(|item| self.compile(item)).collect::<Result<Vec<_>>>()?;
         let is_text = |written: &Expression| matches!(written.kind, Written::Text(_));
         let has_string = found.iter().zip(written).any(|(item, written)| item.of == Type::String && !is_text(written));
         let mut of = if has_string { Type::String } else { Type::Null };
         for (item, written) in found.iter_mut().zip(written).filter(|(_, written)| !is_text(written)) {
-            // A number that is written beside texts is one, too.
+            // A non-string literal next to string expressions is cast to a string.
             if has_string && matches!(item.kind, Kind::Literal(_)) && item.of != Type::Null {
                 *item = cast_to(item.clone(), &Type::String);
             }

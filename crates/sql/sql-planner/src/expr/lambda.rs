@@ -3,7 +3,7 @@
 use crate::expr::{Expr, Scope, Walk};
 use crate::value::Value;
 
-/// `values` are the collection and, for `REDUCE`, the start.
+/// Evaluates a higher-order function. `values` holds the collection and, for `REDUCE`, the initial value.
 pub(crate) fn walk(walk: Walk, values: &[Value], lambdas: &[Expr], scope: Scope<'_>) -> Value {
     let call = |lambda: &Expr, parameters: &[&Value]| -> Value {
         let mut locals = scope.locals.to_vec();

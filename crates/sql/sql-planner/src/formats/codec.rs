@@ -1,7 +1,8 @@
-//! Converts between the data of one schema and SQL's values.
+//! Converts between schema-encoded data and SQL values.
 //!
-//! The crate `schemas` turns data into JSON and back, but each format has its own JSON for bytes, decimals and times.
-//! This module translates: data is read as the JSON that the format `JSON` has, and columns are taken from that.
+//! The `schema-formats` crate converts data to JSON and back, but each format represents bytes, decimals and times
+//! differently in JSON. This module translates them to the representation of the `JSON` format, from which columns are
+//! then read.
 
 mod scalar;
 
@@ -16,10 +17,10 @@ use schema_formats::{Schema, SchemaType, wire};
 use serde_json::Value as Json;
 use std::sync::Arc;
 
-/// A schema, and in Protobuf one of its messages.
+/// A schema and, for Protobuf, one of its messages.
 pub(crate) struct Codec {
     schema: Arc<Schema>,
-    /// The place of the Protobuf message in the schema.
+    /// The Protobuf message indexes.
     message: Vec<usize>,
     pub(crate) shape: Shape,
 }
@@ -32,7 +33,7 @@ impl Codec {
         Ok(Codec { shape: Shape::of(&schema, &message)?, schema, message })
     }
 
-    /// The name of its format in statements.
+    /// Returns the format name used in statements.
     pub(crate) fn format(&self) -> &'static str {
         match self.schema.kind() {
             SchemaType::Avro => "AVRO",
@@ -41,7 +42,7 @@ impl Codec {
         }
     }
 
-    /// The bytes that come before the data in a record: the schema's id, and the place of a Protobuf message.
+    /// Returns the bytes that precede the data in a record: the schema ID and, for Protobuf, the message indexes.
     pub(super) fn prefix(&self, id: i32) -> Vec<u8> {
         match self.schema.kind() {
             SchemaType::Protobuf => wire::frame(id, &wire::indexes(&self.message)),
@@ -49,7 +50,7 @@ impl Codec {
         }
     }
 
-    /// Data without its prefix as JSON; `None` if it was not written with this schema.
+    /// Decodes unprefixed data to JSON. Returns `None` if it was not written with this schema.
     pub(super) fn read(&self, data: &[u8]) -> Option<String> {
         let decoded = match &*self.schema {
             // Parsing and printing it again would round long decimals.
@@ -98,14 +99,14 @@ impl Codec {
         Some(())
     }
 
-    /// The data of one value, without a prefix. The error says what does not fit the schema.
+    /// Encodes one value, without a prefix. The error describes what does not fit the schema.
     pub(super) fn write_value(&self, value: &Value, of: &Type) -> Result<Vec<u8>, FormatError> {
         let mut text = String::new();
         self.write_part(value, of, &self.shape, &mut text)?;
         self.encode(text)
     }
 
-    /// The same for columns, which become the fields of a record.
+    /// Encodes columns as the fields of a record, without a prefix.
     pub(super) fn write_columns(&self, columns: &[(String, Type)], values: &[Value]) -> Result<Vec<u8>, FormatError> {
         let mut text = String::with_capacity(16 * values.len());
         let cells: Vec<Cell<'_>> = columns.iter().zip(values).collect();
@@ -183,13 +184,14 @@ impl Codec {
     }
 }
 
-/// The place of the field that a column is written to: that of the same name, or else of the same name in any case.
+/// Returns the index of the field that a column is written to. Prefers an exact name match, then a case-insensitive
+/// one.
 pub(crate) fn field_of(fields: &[Field], column: &str) -> Option<usize> {
     let exact = fields.iter().position(|field| field.name == column);
     exact.or_else(|| fields.iter().position(|field| field.name.eq_ignore_ascii_case(column)))
 }
 
-/// A value for which the schema has no field is an error, since it would be lost.
+/// Matches values to fields. A non-null value without a field is an error, because it would be lost.
 fn cells_by_field<'a>(cells: &[Cell<'a>], fields: &[Field]) -> Result<Vec<Option<Cell<'a>>>, FormatError> {
     let mut found = vec![None; fields.len()];
     for cell @ ((name, _), value) in cells {

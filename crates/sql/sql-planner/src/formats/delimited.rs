@@ -1,8 +1,8 @@
-//! Values in a line, with a character between them.
+//! The `DELIMITED` format: one line of values separated by a delimiter character.
 //!
-//! Values are quoted where other writers of this format do it, so that lines are equal to the byte. The first is quoted
-//! unless it begins with a letter or digit. Others are where they begin with one of the signs up to `#`, or hold the
-//! delimiter, a quote or the end of a line.
+//! Quoting follows other writers of this format, so that the output is byte-identical. The first value is quoted unless
+//! it starts with a letter or digit. Any value is quoted if it starts with a character up to `#` in ASCII order, or
+//! contains the delimiter, a quote or a line break.
 
 use crate::cast::{double_text, read as read_value};
 use crate::encoding::{base64, read_base64};
@@ -33,7 +33,7 @@ pub(super) fn read(
     Some(())
 }
 
-/// The next value's text; true when the line ends after it.
+/// Consumes the next field and returns its text and whether it was the last in the line.
 fn field(rest: &mut &str, delimiter: char) -> Option<(String, bool)> {
     let mut text = String::new();
     if let Some(mut inner) = rest.strip_prefix('"') {

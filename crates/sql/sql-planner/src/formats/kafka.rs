@@ -1,4 +1,4 @@
-//! One value as Kafka's own serializers write it.
+//! The `KAFKA` format: a single value encoded as by Kafka's built-in serializers.
 
 use crate::types::Type;
 use crate::value::Value;

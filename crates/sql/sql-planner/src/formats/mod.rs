@@ -1,4 +1,4 @@
-//! How keys and values stand in topics.
+//! Serialization formats for record keys and values.
 
 mod codec;
 mod delimited;
@@ -24,27 +24,27 @@ pub(crate) use shape::{Case, Field, Shape};
 use std::sync::{Arc, Mutex};
 pub use test_registry::TestRegistry;
 
-/// A format of keys or values.
+/// Serialization format of record keys or values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// An object, or one value where [`Layout::is_wrapped`] is false.
+    /// A JSON object, or a single value if [`Layout::is_wrapped`] is false.
     Json,
-    /// Values with this character between them.
+    /// Values separated by the given character.
     Delimited(char),
-    /// One value, as Kafka's own serializers write it.
+    /// A single value encoded as by Kafka's built-in serializers.
     Kafka,
-    /// Data that is read and written by a schema: AVRO, JSON_SR, PROTOBUF or PROTOBUF_NOSR.
+    /// A schema-based format: `AVRO`, `JSON_SR`, `PROTOBUF` or `PROTOBUF_NOSR`.
     WithSchema(&'static str),
     /// No value.
     None,
 }
 
 pub(crate) const PROTOBUF: &str = "PROTOBUF";
-/// Protobuf without a registry: the fields are numbered in the order of the columns.
+/// Protobuf without a schema registry. Fields are numbered in column order.
 pub(crate) const PROTOBUF_NOSR: &str = "PROTOBUF_NOSR";
 const WITH_SCHEMA: [&str; 4] = ["AVRO", "JSON_SR", PROTOBUF, PROTOBUF_NOSR];
 
-/// The keys or the values of a topic.
+/// Selects the key or the value of a topic's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Key,
@@ -59,12 +59,12 @@ impl Side {
         }
     }
 
-    /// The subject of its schemas in a registry.
+    /// Returns the schema registry subject for this side of `topic`.
     pub(crate) fn subject(self, topic: &str) -> String {
         format!("{topic}-{}", self.name())
     }
 
-    /// The names of the options in [`SchemaOptions`], in the order of its fields.
+    /// Returns the SQL option names for [`SchemaOptions`], in field order.
     pub(crate) fn schema_options(self) -> [&'static str; 3] {
         match self {
             Side::Key => ["KEY_SCHEMA_ID", "KEY_SCHEMA_FULL_NAME", "KEY_PROTOBUF_NULLABLE_REPRESENTATION"],
@@ -73,19 +73,19 @@ impl Side {
     }
 }
 
-/// Named columns in a format.
+/// The columns of a key or value, together with their serialization format.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Layout {
     pub(crate) format: Format,
     pub(crate) columns: Vec<(String, Type)>,
-    /// A single column of JSON stands in an object.
+    /// Whether a single column is wrapped in an object.
     pub(crate) is_wrapped: bool,
-    /// Set for the keys or values of a topic whose format has schemas.
+    /// Schemas of the topic's keys or values. Set only for schema-based formats.
     pub(crate) schemas: Option<Arc<TopicSchemas>>,
 }
 
 impl Format {
-    /// A format by its name.
+    /// Parses a format name, ignoring case.
     pub(crate) fn named(at: usize, name: &str) -> Result<Format> {
         Ok(match name.to_uppercase().as_str() {
             "JSON" => Format::Json,
@@ -112,17 +112,17 @@ impl Format {
         }
     }
 
-    /// Whether its records carry the id of a schema in a registry.
+    /// Returns whether records in this format carry a schema registry ID.
     pub(crate) fn needs_registry(self) -> bool {
         matches!(self, Format::WithSchema(name) if name != PROTOBUF_NOSR)
     }
 
-    /// Protobuf has nothing but messages, so even a single column is wrapped.
+    /// Returns whether even a single column is wrapped. True for Protobuf, which can only encode messages.
     pub(crate) fn always_wraps(self) -> bool {
         matches!(self, Format::WithSchema(PROTOBUF | PROTOBUF_NOSR))
     }
 
-    /// Refuses a format whose schemas nobody has.
+    /// Rejects a format that needs a schema registry if none is configured.
     pub(crate) fn served(self, at: usize, has_registry: bool) -> Result<Format> {
         match self {
             Format::WithSchema(name) if self.needs_registry() && !has_registry => {
@@ -135,18 +135,18 @@ impl Format {
 }
 
 impl Layout {
-    /// Keys: a single column is not wrapped.
+    /// Creates a key layout, in which a single column is unwrapped if the format allows it.
     pub(crate) fn of_keys(format: Format, columns: Vec<(String, Type)>) -> Layout {
         Layout::new(format, columns, false)
     }
 
-    /// `wraps_one` says whether a single column is wrapped, where the format leaves the choice.
+    /// Creates a layout. `wraps_one` selects whether a single column is wrapped, if the format allows both.
     pub(crate) fn new(format: Format, columns: Vec<(String, Type)>, wraps_one: bool) -> Layout {
         let is_wrapped = wraps_one || columns.len() != 1 || format.always_wraps();
         Layout { format, columns, is_wrapped, schemas: None }
     }
 
-    /// The same with the schemas of a subject, if the format has schemas.
+    /// Attaches the schemas of `subject` if the format is schema-based.
     pub(crate) fn with_schemas(self, registry: Option<&Registry>, subject: String, options: SchemaOptions) -> Layout {
         let Format::WithSchema(format) = self.format else { return self };
         let own = schema::of(format, &self, &subject, &options);
@@ -155,7 +155,8 @@ impl Layout {
         Layout { schemas: Some(Arc::new(schemas)), ..self }
     }
 
-    /// The same format and options with other columns. Its schema is looked up again when it is first written.
+    /// Returns a layout with the same format and options but different columns. The schema is looked up again on the
+    /// first write.
     pub(crate) fn with_columns(&self, columns: Vec<(String, Type)>) -> Layout {
         let layout = Layout::new(self.format, columns, self.is_wrapped);
         match self.schemas.as_deref() {
@@ -164,7 +165,8 @@ impl Layout {
         }
     }
 
-    /// The form in which the engine compares keys: data that names a schema may be equal in different bytes.
+    /// Returns the layout in which the engine compares keys. Schema-based formats use JSON, because equal keys written
+    /// with different schemas can have different bytes.
     pub(crate) fn own(&self) -> Layout {
         match self.format {
             Format::WithSchema(_) => Layout::of_keys(Format::Json, self.columns.clone()),
@@ -172,13 +174,13 @@ impl Layout {
         }
     }
 
-    /// The schema that has to be registered before records are written.
+    /// Returns the schema that must be registered before records are written.
     pub(crate) fn schema(&self) -> Option<&WrittenSchema> {
         let schemas = self.schemas.as_ref().filter(|schemas| schemas.registry.is_some())?;
         schemas.own.as_ref().filter(|_| schemas.options.id.is_none())
     }
 
-    /// Refuses columns from which no schema can be made, unless the statement names a schema.
+    /// Rejects columns from which no schema can be derived, unless the statement specifies a schema ID.
     pub(crate) fn check_written(&self, at: usize) -> Result<()> {
         let lacks_schema = |schemas: &TopicSchemas| schemas.own.is_none() && schemas.options.id.is_none();
         if self.columns.is_empty() || !self.schemas.as_deref().is_some_and(lacks_schema) {
@@ -189,7 +191,7 @@ impl Layout {
         refuse(at, format!("{name} has no place for a name or type in ({columns}); rename or CAST it, or write JSON"))
     }
 
-    /// Says why columns have no place in their format.
+    /// Checks that the format can represent the columns.
     pub(crate) fn check(&self, at: usize, is_key: bool) -> Result<()> {
         let what = if is_key { "key" } else { "value" };
         let Layout { format, columns, .. } = self;
@@ -232,13 +234,13 @@ impl Layout {
         }
     }
 
-    /// Fetches the schema that these bytes name, if they name one. [`Layout::decode`] finds it in the cache then.
+    /// Fetches the schema that `bytes` refers to, if any, so that [`Layout::decode`] finds it in the cache.
     pub(crate) fn fetch_schema(&self, bytes: Option<&[u8]>) -> std::result::Result<(), FormatError> {
         let registry = self.schemas.as_ref().and_then(|schemas| schemas.registry.as_ref());
         registry.zip(bytes).map_or(Ok(()), |(registry, bytes)| registry.fetch(bytes))
     }
 
-    /// Reads those columns that `wants` asks for; `None` when the bytes are something else.
+    /// Decodes the columns selected by `wants`. Returns `None` if the bytes do not match the layout.
     pub(crate) fn decode(
         &self,
         bytes: &[u8],
@@ -277,10 +279,11 @@ impl Layout {
         Some(())
     }
 
-    /// Writes the columns' values as they stand in their topic, by its schema.
+    /// Serializes column values for the topic, using its schema if it has one.
     ///
     /// # Errors
-    /// Says why it cannot be done.
+    ///
+    /// Fails if the schema cannot be found or the values do not match it.
     pub(crate) fn write(&self, values: &[Value]) -> std::result::Result<Option<Vec<u8>>, FormatError> {
         let Some(schemas) = self.schemas.as_ref().filter(|_| !self.columns.is_empty()) else {
             return Ok(self.encode(values));
@@ -289,7 +292,7 @@ impl Layout {
             |why: String| format!("a record cannot be written with the schema of subject {}: {why}", schemas.subject);
         let target = schemas.target().map_err(|error| in_subject(error.into()))?;
         let data = match &self.columns[..] {
-            // Serializers write a single null as no bytes at all.
+            // Serializers encode an unwrapped `NULL` as a null key or value.
             [_] if !self.is_wrapped && values[0].is_null() => return Ok(None),
             [(_, of)] if !self.is_wrapped => target.codec.write_value(&values[0], of),
             columns => target.codec.write_columns(columns, values),
@@ -297,11 +300,11 @@ impl Layout {
         Ok(Some([&target.prefix[..], &data.map_err(|error| in_subject(error.into()))?].concat()))
     }
 
-    /// Writes the columns' values in a format that needs no schema; `None` for a key that is no key at all.
+    /// Serializes column values in a format that needs no schema. Returns `None` for a null key.
     pub(crate) fn encode(&self, values: &[Value]) -> Option<Vec<u8>> {
         match self.format {
             Format::None => None,
-            // A topic whose keys nobody has named has none.
+            // Without declared key columns, the key is null.
             Format::WithSchema(_) if self.columns.is_empty() => None,
             Format::Kafka => kafka::write(values.first()?),
             Format::Delimited(delimiter) => Some(delimited::write(values, delimiter, &self.columns)),
@@ -320,7 +323,7 @@ impl Layout {
         }
     }
 
-    /// The bytes of a value that is given as JSON; a text in DELIMITED is the line itself.
+    /// Serializes a value given as JSON. For `DELIMITED`, a JSON string is used as the line itself.
     pub(crate) fn bytes_of_json(&self, text: &str) -> Option<Vec<u8>> {
         let mut reader = Reader::new(text);
         match self.format {
@@ -337,7 +340,7 @@ impl Layout {
         }
     }
 
-    /// The JSON for which [`Layout::bytes_of_json`] gives these bytes.
+    /// Converts bytes to JSON. The inverse of [`Layout::bytes_of_json`].
     pub(crate) fn json_of_bytes(&self, bytes: &[u8]) -> Option<String> {
         let mut text = String::new();
         match self.format {
@@ -363,7 +366,7 @@ fn has_map(of: &Type) -> bool {
     }
 }
 
-/// A map whose keys are no texts.
+/// Returns whether the type contains a map with non-string keys.
 fn has_odd_map(of: &Type) -> bool {
     match of {
         Type::Map(key, value) => **key != Type::String || has_odd_map(value),

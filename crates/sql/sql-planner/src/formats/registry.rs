@@ -1,8 +1,8 @@
-//! Finds the schemas that records are read and written with.
+//! Resolves the schemas used to read and write records.
 //!
-//! A record is read with the schema whose id it carries. It is written with the schema that `KEY_SCHEMA_ID` or
-//! `VALUE_SCHEMA_ID` names. Without such an option that is the schema made from the columns, if the topic's subject has
-//! it. Otherwise it is the subject's latest schema, which another writer has registered.
+//! A record is read with the schema whose ID it carries. It is written with the schema given by `KEY_SCHEMA_ID` or
+//! `VALUE_SCHEMA_ID`. Without that option, it is written with the schema derived from the columns if that is registered
+//! under the topic's subject, and otherwise with the subject's latest schema, registered by another writer.
 
 use super::codec::Codec;
 use super::schema::WrittenSchema;
@@ -12,26 +12,26 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The cache of codecs is emptied when it has this many.
+/// Capacity of the codec cache. The cache is cleared when full.
 const CODECS_MAX: usize = 1000;
 
-/// A schema registry. Each error says why the registry cannot be asked.
+/// Schema registry client. Methods fail if the registry cannot be queried.
 #[expect(clippy::missing_errors_doc, reason = "the errors are the same for all methods")]
 pub trait Schemas: Send + Sync {
-    /// The schema with this id. It is called for each record, so known schemas have to come from a cache.
+    /// Returns the schema with this ID. Called for every record, so implementations must cache known schemas.
     fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError>;
 
-    /// The id of the latest version of a subject.
+    /// Returns the schema ID of the subject's latest version.
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError>;
 
-    /// The id of a schema, if it is registered under its subject.
+    /// Returns the ID of `schema` if it is registered under its subject.
     fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError>;
 }
 
-/// A schema's id, and the place of a Protobuf message in it.
+/// A schema ID and, for Protobuf, the index path of a message in that schema.
 type CodecKey = (i32, Vec<usize>);
 
-/// A registry with a cache of codecs.
+/// A schema registry client with a codec cache.
 #[derive(Clone)]
 pub(crate) struct Registry {
     schemas: Arc<dyn Schemas>,
@@ -49,12 +49,13 @@ impl Registry {
         Registry { schemas, codecs: Arc::default() }
     }
 
-    /// Fails if the registry cannot say whether it has the schema that a key or value names.
+    /// Looks up the schema that a key or value refers to. Fails if the registry cannot be queried.
     pub(crate) fn fetch(&self, bytes: &[u8]) -> Result<(), FormatError> {
         wire::unframe(bytes).map_or(Ok(()), |(id, _)| self.schemas.by_id(id).map(drop))
     }
 
-    /// A key or value as JSON, with the codec of its schema. `None` for bytes that are not the data of a known schema.
+    /// Decodes a key or value and returns its codec and JSON text. Returns `None` if the bytes are not valid data for a
+    /// known schema.
     pub(crate) fn read(&self, bytes: &[u8]) -> Option<(Arc<Codec>, String)> {
         let (id, data) = wire::unframe(bytes)?;
         let schema = self.schemas.by_id(id).ok()??;
@@ -65,13 +66,14 @@ impl Registry {
         Some((codec, json))
     }
 
-    /// The schema that the options name, or else the latest one of a subject; `None` if the subject has none.
+    /// Returns the codec for the schema ID in `options`, or else for the subject's latest schema. Returns `None` if the
+    /// subject has no schema.
     pub(crate) fn declared(&self, subject: &str, options: &SchemaOptions) -> Result<Option<Arc<Codec>>, FormatError> {
         let id = options.id.map_or_else(|| self.schemas.latest_id(subject), |id| Ok(Some(id)))?;
         id.map(|id| self.named(id, options)).transpose()
     }
 
-    /// In Protobuf the options may name a message; the first one is the default.
+    /// Returns the codec for schema `id`. For Protobuf, `options` can select a message; the default is the first.
     fn named(&self, id: i32, options: &SchemaOptions) -> Result<Arc<Codec>, FormatError> {
         let unknown = || format!("the registry has no schema with the id {id}; `thalweg schema list` shows the ids");
         let schema = self.schemas.by_id(id)?.ok_or_else(unknown)?;
@@ -100,32 +102,32 @@ impl Registry {
     }
 }
 
-/// The options of `WITH (..)` about the schema of keys, or of values.
+/// The `WITH (..)` options that configure the key schema or the value schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SchemaOptions {
     /// `.._SCHEMA_ID`.
     pub(crate) id: Option<i32>,
     /// `.._SCHEMA_FULL_NAME`: the name of the Avro record or Protobuf message.
     pub(crate) full_name: Option<String>,
-    /// `.._PROTOBUF_NULLABLE_REPRESENTATION = 'WRAPPER'`: scalars are Google's wrapper messages, and not `optional`.
+    /// `.._PROTOBUF_NULLABLE_REPRESENTATION = 'WRAPPER'`: scalars use Google's wrapper messages instead of `optional`.
     pub(crate) has_wrappers: bool,
 }
 
-/// A codec with the bytes that come before its data in each record.
+/// The codec used for writing, and the wire format prefix that precedes the data in each record.
 pub(super) struct Target {
     pub(super) codec: Arc<Codec>,
     pub(super) prefix: Vec<u8>,
 }
 
-/// The schemas of a topic's keys, or of its values.
+/// The key schemas or value schemas of a topic.
 pub(crate) struct TopicSchemas {
-    /// `None` for `PROTOBUF_NOSR`, whose records carry no id and are always those of `own`.
+    /// The schema registry. `None` for `PROTOBUF_NOSR`, whose records carry no schema ID and always use `own`.
     pub(super) registry: Option<Registry>,
     pub(super) subject: String,
     pub(crate) options: SchemaOptions,
-    /// The schema made from the columns; `None` if the format cannot express them.
+    /// The schema derived from the columns. `None` if the format cannot represent them.
     pub(super) own: Option<WrittenSchema>,
-    /// It is looked up for the first record, since a query is planned before its schema is registered.
+    /// The writer schema. Resolved on the first record, because a query is planned before its schema is registered.
     pub(super) target: Mutex<Option<Arc<Target>>>,
 }
 
@@ -142,7 +144,7 @@ impl fmt::Debug for TopicSchemas {
 }
 
 impl TopicSchemas {
-    /// A key or value as JSON; `None` for bytes that are something else.
+    /// Decodes a key or value to JSON. Returns `None` if the bytes are invalid.
     pub(super) fn read(&self, bytes: &[u8]) -> Option<String> {
         match &self.registry {
             Some(registry) => registry.read(bytes).map(|(_, json)| json),
@@ -150,7 +152,7 @@ impl TopicSchemas {
         }
     }
 
-    /// The schema to write with.
+    /// Returns the writer schema, resolving it on first use.
     pub(super) fn target(&self) -> Result<Arc<Target>, FormatError> {
         let mut target = self.target.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = &*target {

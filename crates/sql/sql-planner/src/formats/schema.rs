@@ -1,26 +1,26 @@
-//! The schemas that queries write their values by, made from columns.
+//! Derives Avro, JSON Schema and Protobuf schemas from the columns that a query writes.
 
 use super::{Layout, SchemaOptions};
 use crate::types::Type;
 use schema_formats::SchemaType;
 use std::collections::BTreeSet;
 
-/// A schema that a registry has to know before values of a topic are written.
+/// A schema that must be registered before records are written to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrittenSchema {
     /// The subject in the registry.
     pub subject: String,
-    /// Its format.
+    /// The schema type.
     pub kind: SchemaType,
-    /// The schema.
+    /// The schema definition.
     pub text: String,
 }
 
-/// The default names of Avro records and Protobuf messages are those that ksqlDB gives them.
+/// The default Avro record name and Protobuf message name match those of ksqlDB.
 const RECORD: &str = "io.confluent.ksql.avro_schemas.KsqlDataSourceSchema";
 const MESSAGE: &str = "ConnectDefault1";
 
-/// The schema of a layout's columns; `None` where the format has no place for one of them.
+/// Derives a schema from a layout's columns. Returns `None` if the format cannot represent one of them.
 pub(super) fn of(format: &str, layout: &Layout, subject: &str, options: &SchemaOptions) -> Option<WrittenSchema> {
     let of = match &layout.columns[..] {
         [] => return None,
@@ -38,12 +38,12 @@ pub(super) fn of(format: &str, layout: &Layout, subject: &str, options: &SchemaO
     Some(WrittenSchema { subject: subject.to_owned(), kind, text })
 }
 
-/// The namespace or package of a full name, and the rest.
+/// Splits a fully qualified name into its namespace or package and its simple name.
 fn split(full_name: &str) -> (Option<&str>, &str) {
     full_name.rsplit_once('.').map_or((None, full_name), |(namespace, name)| (Some(namespace), name))
 }
 
-/// Whether Avro and Protobuf allow a name.
+/// Returns whether `name` is a valid identifier in Avro and Protobuf.
 pub(crate) fn is_name(name: &str) -> bool {
     !name.starts_with(|c: char| c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
@@ -73,7 +73,7 @@ fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
     Some(format!("{{\"type\":\"record\",\"name\":\"{name}\",{namespace}\"fields\":[{fields}]}}"))
 }
 
-/// `name` is for a record that stands here.
+/// Returns the Avro schema for a type. `name` is used if the type is or contains a record.
 fn avro(of: &Type, name: &str) -> Option<String> {
     let logical = |of: &str, logical: &str| format!("{{\"type\":\"{of}\",\"logicalType\":\"{logical}\"}}");
     Some(match of {
@@ -107,14 +107,15 @@ fn protobuf(full_name: &str, fields: &[(String, Type)], has_wrappers: bool) -> O
     Some(format!("syntax = \"proto3\";\n{package}{imports}\n{message}"))
 }
 
-/// A Protobuf file while it is written.
+/// Builder for a `.proto` file.
 struct ProtoFile {
     imports: BTreeSet<&'static str>,
     has_wrappers: bool,
 }
 
 impl ProtoFile {
-    /// Scalars are `optional` or wrapped, so that a reader can tell `NULL` from zero.
+    /// Returns a message definition. Scalars are `optional` or wrapped, so that readers can distinguish `NULL` from
+    /// zero.
     fn message(&mut self, name: &str, fields: &[(String, Type)]) -> Option<String> {
         let mut body = String::new();
         for (number, (field, of)) in (1..).zip(fields) {
@@ -142,7 +143,7 @@ impl ProtoFile {
         Some(format!("message {name} {{\n{body}}}\n"))
     }
 
-    /// `None` for arrays and maps, which Protobuf cannot nest.
+    /// Returns the Protobuf type name, or `None` for arrays and maps, which Protobuf cannot nest.
     fn type_name(&mut self, of: &Type, field: &str) -> Option<String> {
         Some(match of {
             Type::Decimal(..) => self.imported("confluent/type/decimal", "confluent.type.Decimal"),
@@ -159,7 +160,7 @@ impl ProtoFile {
         name.to_owned()
     }
 
-    /// Kafka Connect reads a decimal's precision and scale from an option of its field.
+    /// Returns the field options from which Kafka Connect reads a decimal's precision and scale.
     fn options(&mut self, of: &Type) -> String {
         let Type::Decimal(precision, scale) = of else { return String::new() };
         self.imports.insert("confluent/meta");
@@ -169,7 +170,7 @@ impl ProtoFile {
     }
 }
 
-/// The name of a Protobuf scalar, and that of its wrapper message.
+/// Returns the names of the Protobuf scalar type and of its wrapper message.
 fn scalar(of: &Type) -> Option<(&'static str, &'static str)> {
     Some(match of {
         Type::Boolean => ("bool", "BoolValue"),

@@ -1,7 +1,7 @@
-//! The structure of a schema's data in SQL's types, the same for Avro, JSON Schema and Protobuf.
+//! Describes a schema's structure in SQL types, uniformly for Avro, JSON Schema and Protobuf.
 //!
-//! Names are spelled as in the schema. A part that SQL has no type for, such as a union of several types or a record
-//! that contains itself, is [`Shape::Json`].
+//! Names keep their spelling from the schema. Anything without a SQL equivalent, such as a union of several types or a
+//! recursive record, becomes [`Shape::Json`].
 
 mod avro;
 mod json;
@@ -12,20 +12,21 @@ use crate::error::FormatError;
 use crate::types::Type;
 use schema_formats::Schema;
 
-/// Parts that are nested deeper are read as JSON text.
+/// Maximum nesting depth. Anything deeper is read as JSON text.
 const DEPTH_MAX: usize = 32;
-/// A few named types that use each other can expand to billions of parts. Larger schemas are refused.
+/// Maximum number of nodes in an expanded schema. Larger schemas are rejected, because a few named types that refer to
+/// each other can expand to billions of nodes.
 const PARTS_MAX: usize = 100_000;
 
 #[derive(Debug)]
 pub(crate) enum Shape {
-    /// A type without parts.
+    /// A scalar type.
     Scalar(Type),
     Array(Box<Shape>),
-    /// The type of the keys, and the shape of the values.
+    /// A map, with its key type and value shape.
     Map(Type, Box<Shape>),
     Record(Vec<Field>),
-    /// A `STRING` column that holds the JSON of the data.
+    /// A `STRING` column that contains the data as JSON.
     Json,
 }
 
@@ -33,23 +34,23 @@ pub(crate) enum Shape {
 pub(crate) struct Field {
     pub(crate) name: String,
     pub(crate) shape: Shape,
-    /// `NULL` is written as JSON's null. Otherwise the field is left out.
+    /// Whether `NULL` is written as JSON null. If false, the field is omitted.
     pub(crate) is_nullable: bool,
-    /// The field is left out where no column has its name, since the schema has a default or does not require it.
+    /// Whether the field is optional or has a default, so that it can be omitted if no column matches its name.
     pub(crate) has_default: bool,
 }
 
-/// How the names of fields become the names of columns.
+/// How field names are converted to column names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Case {
-    /// In capitals, so that statements need no quotes.
+    /// Converted to uppercase, so that statements need not quote them.
     Upper,
-    /// As the schema spells them.
+    /// Spelled exactly as in the schema.
     Exact,
 }
 
 impl Shape {
-    /// `message` is the place of a Protobuf message in its schema; other formats ignore it.
+    /// Returns the shape of `schema`. `message` is the index path of a Protobuf message; other formats ignore it.
     pub(super) fn of(schema: &Schema, message: &[usize]) -> Result<Shape, FormatError> {
         let parsed = |text: String| serde_json::from_str(&text).map_err(|error| error.to_string());
         let mut walk = Walk::default();
@@ -68,7 +69,7 @@ impl Shape {
         }
     }
 
-    /// The type of a column that holds such data.
+    /// Returns the SQL column type for this shape.
     pub(crate) fn to_type(&self, case: Case) -> Type {
         match self {
             Shape::Scalar(of) => of.clone(),
@@ -80,7 +81,7 @@ impl Shape {
     }
 }
 
-/// Fields whose names differ only in case keep their spelling, so that no two columns have one name.
+/// Converts fields to columns. Names that differ only in case keep their spelling, so that column names stay unique.
 fn columns(fields: &[Field], case: Case) -> Vec<(String, Type)> {
     let column = |field: &Field| {
         let is_unique = fields.iter().filter(|other| other.name.eq_ignore_ascii_case(&field.name)).count() == 1;
@@ -90,7 +91,8 @@ fn columns(fields: &[Field], case: Case) -> Vec<(String, Type)> {
     fields.iter().map(column).collect()
 }
 
-/// A schema may allow more digits than SQL has. A value that really has more cannot be read.
+/// Returns the shape of a decimal. A schema may allow more digits than SQL supports; a value that actually has more
+/// cannot be read.
 fn decimal(precision: Option<u32>, scale: u32) -> Shape {
     if scale > DIGITS_MAX {
         return Shape::Json;
@@ -98,22 +100,22 @@ fn decimal(precision: Option<u32>, scale: u32) -> Shape {
     Shape::Scalar(crate::types::decimal(precision.unwrap_or(DIGITS_MAX), scale))
 }
 
-/// An attribute that is a number, with or without quotes.
+/// Reads a numeric attribute, which may be quoted.
 fn number(of: &serde_json::Value, name: &str) -> Option<u32> {
     let number = of.get(name)?;
     number.as_u64().and_then(|number| u32::try_from(number).ok()).or_else(|| number.as_str()?.parse().ok())
 }
 
-/// Bounds the walk through a schema.
+/// Traversal state that limits the depth and size of a schema.
 #[derive(Default)]
 struct Walk {
-    /// The parts that enclose the current one, each with the name of its type if it has one.
+    /// The ancestors of the current node, each with its type name if it has one.
     enclosing: Vec<Option<String>>,
     parts: usize,
 }
 
 impl Walk {
-    /// Visits a part, unless it contains itself or lies beyond a limit.
+    /// Visits a node, unless it is recursive or exceeds a limit.
     fn enter(&mut self, name: Option<&str>, visit: impl FnOnce(&mut Walk) -> Shape) -> Shape {
         self.parts += 1;
         let is_recursive = name.is_some() && self.enclosing.iter().any(|outer| outer.as_deref() == name);

@@ -1,28 +1,29 @@
-//! A schema registry in memory, for tests of statements. It checks no compatibility.
+//! In-memory schema registry for testing SQL statements. Does not check compatibility.
 
 use super::{Schemas, WrittenSchema};
 use schema_formats::{Invalid, Schema};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A schema registry in memory.
+/// An in-memory schema registry.
 #[derive(Default)]
 pub struct TestRegistry(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
     schemas: BTreeMap<i32, Arc<Schema>>,
-    /// The ids of each subject, oldest first.
+    /// Schema IDs of each subject, oldest first.
     subjects: BTreeMap<String, Vec<i32>>,
 }
 
 impl TestRegistry {
-    /// Adds a version to the schema's subject, with this id or the next free one, and returns the id.
+    /// Registers a new version under the schema's subject and returns its ID, which is `id` or else the next free one.
     ///
     /// # Errors
-    /// When the text is no schema.
+    ///
+    /// Fails if the schema cannot be parsed.
     pub fn register(&self, schema: &WrittenSchema, id: Option<i32>) -> Result<i32, Invalid> {
-        // A real registry keeps its own spelling of the text, which has to mean the same.
+        // A real registry stores a normalized form of the schema, which must be equivalent.
         let kept = Schema::parse(schema.kind, &schema.text, &[])?.text();
         let parsed = Schema::parse(schema.kind, &kept, &[])?;
         let mut known = self.known();
@@ -32,10 +33,12 @@ impl TestRegistry {
         Ok(id)
     }
 
-    /// Registers the schemas of a stream or table whose subjects have none, as an engine does when it makes the topic.
+    /// Registers the schemas of a stream or table under subjects that have none yet, as the engine does when it creates
+    /// the topic.
     ///
     /// # Errors
-    /// When a text is no schema.
+    ///
+    /// Fails if a schema cannot be parsed.
     pub fn register_absent(&self, source: &crate::Source) -> Result<(), Invalid> {
         let mut absent = source.written_schemas().filter(|schema| !self.known().subjects.contains_key(&schema.subject));
         absent.try_for_each(|schema| self.register(schema, None).map(drop))

@@ -1,11 +1,12 @@
-//! Formats with schemas, by the bytes that other programs write and read. `testdata/schemas.sql` has the statements.
+//! Tests schema-based formats against the bytes that other applications write and read. Statement-level tests are in
+//! `testdata/schemas.sql`.
 
 use crate::{Catalog, Inserted, Outcome, TestRegistry, WrittenSchema};
 use schema_formats::SchemaType;
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
 
-/// A catalog whose registry has these Avro schemas, with ids from 1 on.
+/// Returns a catalog whose registry contains these Avro schemas, with IDs starting at 1.
 fn catalog(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>) {
     let registry = Arc::new(TestRegistry::default());
     for (subject, text) in schemas {
@@ -21,12 +22,12 @@ fn run(catalog: &mut Catalog, statement: &str) -> Outcome {
 
 const FARE: &str = r#"{"type": "record", "name": "R", "fields": [
     {"name": "fare", "type": {"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}}]}"#;
-/// Schema 1, and two bytes of the unscaled number 1250.
+/// Schema ID 1, followed by the two-byte unscaled value 1250.
 const FARE_12_50: [u8; 8] = [0, 0, 0, 0, 1, 4, 0x04, 0xe2];
 
-/// The column's scale was taken for the schema's, which made 0.1250 of 12.50.
+/// Regression test: the column's scale was used instead of the schema's, which turned 12.50 into 0.1250.
 #[test]
-fn a_decimal_of_avro_has_the_scale_of_its_schema() {
+fn avro_decimal_uses_schema_scale() {
     let (mut catalog, _) = catalog(&[("r-value", FARE)]);
     run(&mut catalog, "CREATE STREAM r (fare DECIMAL(10, 4)) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
     let Outcome::Answer(answer) = run(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5") else { panic!("a query") };
@@ -38,7 +39,7 @@ fn a_decimal_of_avro_has_the_scale_of_its_schema() {
 }
 
 #[test]
-fn decimals_and_times_of_protobuf_are_the_messages_of_kafka_connect() {
+fn protobuf_decimals_and_times_use_kafka_connect_messages() {
     let (mut catalog, registry) = catalog(&[]);
     let columns = "d DECIMAL(4, 2), day DATE, t TIME, ts TIMESTAMP";
     run(&mut catalog, &format!("CREATE STREAM p ({columns}) WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')"));
@@ -55,25 +56,26 @@ fn decimals_and_times_of_protobuf_are_the_messages_of_kafka_connect() {
     assert_eq!(value, Some(wanted.concat()));
     run(&mut catalog, "CREATE STREAM again WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')");
     assert_eq!(catalog.source("AGAIN").expect("declared").schema(), catalog.source("P").expect("declared").schema());
-    // The fields of a key are columns also where nothing is declared, since a kept declaration can say nothing else.
+    // Key fields also become columns for an undeclared topic, because a stored declaration cannot express anything
+    // else.
     catalog.guess("GUESSED", "p", &[(value.as_deref(), value.as_deref())]).expect("the registry answers");
     assert!(catalog.source("GUESSED").expect("guessed").schema().starts_with("`D` DECIMAL(4, 2) KEY, `DAY` DATE KEY"));
 }
 
 #[test]
-fn a_topic_that_is_not_declared_has_the_columns_of_its_schemas() {
+fn undeclared_topic_infers_columns_from_schemas() {
     let (mut catalog, _) = catalog(&[("r-value", FARE), ("r-key", "\"int\"")]);
     catalog.guess("R", "r", &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&FARE_12_50))]).expect("the registry answers");
     assert_eq!(catalog.source("R").expect("guessed").schema(), "`KEY` INTEGER KEY, `FARE` DECIMAL(8, 2)");
-    // A stream that is made from it is Avro, too.
+    // A stream derived from it also uses Avro.
     run(&mut catalog, "CREATE STREAM dear AS SELECT * FROM r WHERE fare > 100");
     let written = catalog.source("DEAR").expect("made").written_schemas().last().expect("a schema");
     assert_eq!((written.subject.as_str(), written.kind), ("DEAR-value", SchemaType::Avro));
 }
 
-/// The node reads its declarations again at each start.
+/// The node reloads its declarations on every start.
 #[test]
-fn a_schema_that_is_registered_later_adds_no_columns_to_a_declaration() {
+fn schema_registered_later_adds_no_columns_to_declaration() {
     let (mut before, _) = catalog(&[]);
     run(&mut before, "CREATE STREAM r (n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'AVRO')");
     let (mut later, _) = catalog(&[("r-key", "\"int\"")]);
@@ -81,9 +83,9 @@ fn a_schema_that_is_registered_later_adds_no_columns_to_a_declaration() {
     assert_eq!(later.source("R").expect("restored").schema(), "`N` INTEGER");
 }
 
-/// Others may write an equal key by another schema.
+/// Other producers may write an equal key with a different schema.
 #[test]
-fn keys_that_name_schemas_are_compared_by_what_they_hold() {
+fn schema_based_keys_are_compared_by_value() {
     let (mut catalog, registry) = catalog(&[("t-key", "\"int\""), ("other-key", r#"["null", "int"]"#)]);
     let with = "KAFKA_TOPIC = 't', KEY_FORMAT = 'AVRO', VALUE_FORMAT = 'JSON'";
     run(&mut catalog, &format!("CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH ({with})"));
@@ -104,9 +106,10 @@ fn keys_that_name_schemas_are_compared_by_what_they_hold() {
     assert_eq!((last.key, last.value), (Some(vec![0, 0, 0, 0, 3, 14]), Some(br#"{"N":2}"#.to_vec())));
 }
 
-/// The table stayed in the partitions of its Avro keys, so on a topic with several the events did not find their rows.
+/// Regression test: the table stayed partitioned by its Avro key bytes, so with several partitions stream records
+/// missed their table rows.
 #[test]
-fn a_table_whose_keys_name_schemas_is_repartitioned_for_a_join() {
+fn table_with_schema_based_keys_is_repartitioned_for_join() {
     let (mut catalog, _) = catalog(&[]);
     run(&mut catalog, "CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', FORMAT = 'AVRO')");
     run(&mut catalog, "CREATE STREAM s (id INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')");
@@ -133,9 +136,9 @@ impl crate::Schemas for Unreachable {
     }
 }
 
-/// The records were left out as if they were bad, and the query committed their offsets.
+/// Regression test: the records were skipped as malformed, and the query committed their offsets.
 #[test]
-fn a_registry_that_does_not_answer_stops_the_query() {
+fn unreachable_registry_stops_query() {
     let mut catalog = Catalog::new(|| 0).with_schemas(Arc::new(Unreachable));
     run(&mut catalog, "CREATE STREAM r (fare DOUBLE) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
     let Outcome::Persistent(query) = run(&mut catalog, "CREATE STREAM o AS SELECT * FROM r") else { panic!("a query") };
@@ -145,7 +148,7 @@ fn a_registry_that_does_not_answer_stops_the_query() {
 }
 
 #[test]
-fn a_schema_that_expands_without_end_is_refused() {
+fn exponentially_expanding_schema_is_rejected() {
     let level = |inner: String, level: u32| {
         let fields = format!(r#"{{"name": "a", "type": {inner}}}, {{"name": "b", "type": "R{}"}}"#, level - 1);
         format!(r#"{{"type": "record", "name": "R{level}", "fields": [{fields}]}}"#)

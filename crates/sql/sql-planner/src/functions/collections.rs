@@ -1,4 +1,4 @@
-//! Functions on arrays and maps, and on whatever may be `NULL`.
+//! Array, map and `NULL`-handling functions.
 
 use super::{Function, i64_at, str_at};
 use crate::types::Type;
@@ -193,7 +193,7 @@ fn cube_bytes(arguments: &[Value]) -> usize {
     size_of_val(items) << choices.min(13)
 }
 
-/// All ways to leave out some items; an item that is `NULL` is not left out again.
+/// Returns every combination of replacing items with `NULL`. Items that are already `NULL` add no combinations.
 fn cube(arguments: &[Value], _: &Type) -> Option<Value> {
     let items = items(&arguments[0])?;
     let mut rows = vec![Vec::new()];

@@ -1,4 +1,4 @@
-//! Functions on dates and times.
+//! Date and time functions.
 
 use super::{Function, i64_at, str_at};
 use crate::parser::millis_of;
@@ -45,7 +45,7 @@ pub(super) const ALL: &[Function] = &[
         |a, _| format(i64_at(a, 0)?, a, 1),
     ),
     Function::new("PARSE_DATE", "STRING, STRING -> DATE", "parses a date using a pattern", |a, _| {
-        // Text after the day does no harm, as in other engines.
+        // Trailing text after the date is ignored, as in other engines.
         let (millis, _) = Pattern::new(str_at(a, 1)).ok()?.read_start(str_at(a, 0), &TimeZone::UTC)?;
         Some(Value::Date(i32::try_from(millis.div_euclid(DAY)).ok()?))
     }),
@@ -117,7 +117,7 @@ fn read(arguments: &[Value]) -> Option<i64> {
     Pattern::new(str_at(arguments, 1)).ok()?.read(str_at(arguments, 0), &zone_at(arguments)?)
 }
 
-/// A date or time so many units later, or earlier.
+/// Adds a number of units to a date or time, or subtracts it if `sign` is negative.
 fn add(arguments: &[Value], sign: i64) -> Option<Value> {
     let (unit, count) = (str_at(arguments, 0), i64_at(arguments, 1)?.checked_mul(sign)?);
     let months = match unit.trim_end_matches('S') {

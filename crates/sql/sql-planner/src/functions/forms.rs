@@ -1,8 +1,8 @@
-//! Which form of a function a call means.
+//! Overload resolution for function calls.
 //!
-//! A form is written as `STRING, INT? -> STRING`; several are parted by `;`. `?` may be left out, and `..` at the end
-//! stands for any number of the last. One letter is any type, the same wherever it stands: `N` only a number, `D` only
-//! a decimal. `UNIT` is a unit of time, written without quotes.
+//! An overload is written as `STRING, INT? -> STRING`, and overloads are separated by `;`. `?` marks an optional
+//! argument, and a trailing `..` allows any number of the last argument. A single letter is a type variable, bound to
+//! the same type wherever it appears; `N` matches only numbers and `D` only decimals. `UNIT` is an unquoted time unit.
 
 use super::Signature;
 use crate::cast::is_implicit;
@@ -16,7 +16,7 @@ enum Pattern {
     Struct(Vec<(String, Pattern)>),
 }
 
-/// The types that the letters stand for.
+/// Bindings of the type variables `A` to `Z`.
 type Letters = [Option<Type>; 26];
 
 pub(crate) fn best(forms: &str, arguments: &[Type]) -> Option<Signature> {
@@ -41,7 +41,7 @@ fn fit(form: &str, arguments: &[Type]) -> Option<(u32, Signature)> {
     Some((cost, Signature { arguments: types, result: filled(&read(gives.trim()), &letters) }))
 }
 
-/// Parts at the commas that stand in no brackets.
+/// Splits at commas outside angle brackets.
 fn split(text: &str) -> Vec<&str> {
     let (mut parts, mut depth, mut start) = (Vec::new(), 0, 0);
     for (at, letter) in text.char_indices() {
@@ -87,7 +87,7 @@ fn read(text: &str) -> Pattern {
     })
 }
 
-/// How far an argument is from a pattern; `None` where it does not fit.
+/// Returns the cost of converting an argument to a pattern, or `None` if it does not match.
 fn unify(pattern: &Pattern, argument: &Type, letters: &mut Letters) -> Option<u32> {
     match (pattern, argument) {
         (_, Type::Null) => Some(0),
@@ -138,7 +138,7 @@ mod tests {
     use crate::types::Type;
 
     #[test]
-    fn the_nearest_form_is_taken() {
+    fn closest_overload_is_chosen() {
         let result = |forms: &str, arguments: &[Type]| best(forms, arguments).map(|signature| signature.result);
         assert_eq!(result("DOUBLE -> DOUBLE; BIGINT -> BIGINT", &[Type::Int]), Some(Type::BigInt));
         assert_eq!(result("STRING, INT? -> STRING", &[Type::String]), Some(Type::String));

@@ -1,4 +1,4 @@
-//! Functions on texts that hold JSON.
+//! Functions on JSON strings.
 
 use super::{Function, str_at, total_len};
 use crate::json::{Reader, Times, compact, write, write_text};
@@ -51,7 +51,7 @@ pub(super) const ALL: &[Function] = &[
         .growing(total_len),
 ];
 
-/// A value as text: without its quotes where it is one.
+/// Converts a raw JSON value to text. Strings are unquoted, and `null` yields `None`.
 fn shown(raw: &str) -> Option<Value> {
     match raw.as_bytes().first()? {
         b'"' => Some(Value::from(&*Reader::new(raw).string().ok()?)),
@@ -78,7 +78,7 @@ fn fields(text: &str) -> Option<Vec<(String, &str)>> {
     read.ok().map(|()| fields)
 }
 
-/// Follows `$.name[0]`.
+/// Returns the raw JSON at a path such as `$.name[0]`.
 fn extract<'a>(text: &'a str, path: &str) -> Option<&'a str> {
     let mut found = Reader::new(text).skip().ok()?;
     let mut rest = path.strip_prefix('$')?;

@@ -1,4 +1,4 @@
-//! Functions on numbers.
+//! Numeric functions.
 
 use super::{Function, f64_at, i64_at, str_at};
 use crate::cast::to_decimal;
@@ -106,7 +106,7 @@ fn rounded(arguments: &[Value], of: &Type, rounding: Rounding) -> Option<Value> 
         return if arguments.len() > 1 { Some(number.into()) } else { Some(Value::BigInt(number as i64)) };
     }
     let number = to_decimal(&arguments[0])?;
-    // A half goes up, also below 0: -1.5 becomes -1.
+    // Ties round toward positive infinity, so -1.5 becomes -1.
     let rounding = match rounding {
         Rounding::HalfUp if number.unscaled < 0 => Rounding::HalfDown,
         other => other,
@@ -134,7 +134,7 @@ fn log(arguments: &[Value], _: &Type) -> Option<Value> {
     Some(if base <= 0.0 || base == 1.0 { f64::NAN } else { number.ln() / base.ln() }.into())
 }
 
-/// By the haversine formula.
+/// Computes the distance with the haversine formula.
 fn geo_distance(arguments: &[Value], _: &Type) -> Option<Value> {
     if arguments[..4].iter().any(Value::is_null) {
         return None;

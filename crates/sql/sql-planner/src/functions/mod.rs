@@ -1,4 +1,4 @@
-//! The function library: a table of rows, each with the types that it takes and gives.
+//! The built-in SQL functions, each listed with its argument and result types.
 
 pub(crate) mod forms;
 
@@ -12,17 +12,17 @@ mod math;
 mod text;
 mod url;
 
-/// A function. Its forms are written as `STRING, INT? -> STRING`; see [`forms`].
+/// A built-in function. Overloads are written as `STRING, INT? -> STRING`; see [`forms`].
 pub(crate) struct Function {
     pub(crate) name: &'static str,
     pub(crate) forms: &'static str,
-    /// Its purpose, for those who ask.
+    /// Description shown by `SHOW FUNCTIONS` and `DESCRIBE FUNCTION`.
     pub(crate) what: &'static str,
-    /// Called with `NULL`, too. The others are `NULL` where an argument is.
+    /// Whether the function is called with `NULL` arguments. If false, any `NULL` argument makes the result `NULL`.
     pub(crate) takes_null: bool,
-    /// Gives an array, of which each item becomes a row.
+    /// Whether this is a table function: it returns an array, and each element becomes a row.
     pub(crate) makes_rows: bool,
-    /// Takes the arguments and the type of the result. `None` is `NULL`.
+    /// The implementation. Takes the arguments and the result type, and returns `None` for `NULL`.
     pub(crate) run: fn(&[Value], &Type) -> Option<Value>,
     /// Estimates the size of the result before it is allocated. 0 if it is at most a small multiple of one argument.
     pub(crate) result_bytes: fn(&[Value]) -> usize,
@@ -63,15 +63,15 @@ impl std::fmt::Debug for Function {
     }
 }
 
-/// All functions, by what they are about.
+/// All functions, grouped by category.
 pub(crate) const ALL: [&[Function]; 6] = [text::ALL, math::ALL, collections::ALL, dates::ALL, json::ALL, url::ALL];
 
-/// A function by its name.
+/// Looks up a function by name.
 pub(crate) fn find(name: &str) -> Option<&'static Function> {
     ALL.iter().flat_map(|group| group.iter()).find(|function| function.name == name)
 }
 
-/// The type of a call where it depends on how many arguments there are.
+/// Adjusts the result type of calls whose type depends on the number of arguments.
 pub(crate) fn result_type(name: &str, result: Type, arguments: usize) -> Type {
     match result {
         Type::Decimal(precision, scale) if arguments == 1 && matches!(name, "ROUND" | "TRUNC") => {
@@ -81,7 +81,7 @@ pub(crate) fn result_type(name: &str, result: Type, arguments: usize) -> Type {
     }
 }
 
-/// The type of a call that asks for the time.
+/// Returns the result type if the call reads the current time.
 pub(crate) fn is_now(name: &str, arguments: usize) -> Option<Type> {
     match (name, arguments) {
         ("UNIX_TIMESTAMP", 0) => Some(Type::BigInt),
@@ -91,19 +91,19 @@ pub(crate) fn is_now(name: &str, arguments: usize) -> Option<Type> {
     }
 }
 
-/// The types that a call takes and gives.
+/// The argument and result types of a call.
 pub(crate) struct Signature {
     pub(crate) arguments: Vec<Type>,
     pub(crate) result: Type,
 }
 
 impl Function {
-    /// The form that fits these arguments best.
+    /// Returns the overload that best matches the argument types.
     pub(crate) fn signature(&self, arguments: &[Type]) -> Option<Signature> {
         forms::best(self.forms, arguments)
     }
 
-    /// How it is called, for those who called it otherwise.
+    /// Returns the function's call syntax, for help and error messages.
     pub(crate) fn usage(&self) -> String {
         let forms = self.forms.split(';').map(|form| {
             let (takes, _) = form.split_once("->").unwrap_or((form, ""));
@@ -113,12 +113,12 @@ impl Function {
     }
 }
 
-/// The text of an argument.
+/// Returns a string argument, or an empty string if it is missing.
 fn str_at(arguments: &[Value], at: usize) -> &str {
     arguments.get(at).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Returns the length of a text or of bytes, or the number of items of an array.
+/// Returns the length of a string, bytes or array argument.
 fn len_at(arguments: &[Value], at: usize) -> usize {
     match arguments.get(at) {
         Some(Value::Text(text)) => text.len(),
@@ -133,7 +133,7 @@ fn total_len(arguments: &[Value]) -> usize {
     (0..arguments.len()).map(|at| len_at(arguments, at)).sum()
 }
 
-/// A whole number, if it is there.
+/// Returns an integer argument, if present.
 fn i64_at(arguments: &[Value], at: usize) -> Option<i64> {
     arguments.get(at).and_then(Value::as_i64)
 }

@@ -1,4 +1,4 @@
-//! Functions on texts and bytes.
+//! String and bytes functions.
 
 use super::{Function, i64_at, len_at, str_at, total_len};
 use crate::cast::text_of;
@@ -201,7 +201,8 @@ fn bytes_at(arguments: &[Value], at: usize) -> &[u8] {
     }
 }
 
-/// The last of equal length as the first, so that one order of bytes is enough.
+/// Returns the first argument in big-endian order, reversing it if the second is `LITTLE_ENDIAN`. Returns `None` unless
+/// it has exactly `N` bytes.
 fn ordered<const N: usize>(arguments: &[Value]) -> Option<[u8; N]> {
     let mut bytes: [u8; N] = bytes_at(arguments, 0).try_into().ok()?;
     if str_at(arguments, 1).eq_ignore_ascii_case("LITTLE_ENDIAN") {
@@ -217,7 +218,7 @@ fn length(arguments: &[Value], _: &Type) -> Option<Value> {
     } as i32))
 }
 
-/// All that are there, with `between` between them.
+/// Joins the non-null parts, separated by `between`.
 fn join(parts: &[Value], between: &Value) -> Option<Value> {
     let set: Vec<&Value> = parts.iter().filter(|part| !part.is_null()).collect();
     if let Some(Value::Bytes(_)) = set.first() {
@@ -228,7 +229,7 @@ fn join(parts: &[Value], between: &Value) -> Option<Value> {
     Some(parts.join(between.as_str().unwrap_or_default()).into())
 }
 
-/// The range that a place, counted from 1 or from the end, and a length mean.
+/// Converts the position and length arguments to a range. The position is 1-based, or counts from the end if negative.
 fn range(arguments: &[Value], length: usize) -> Option<std::ops::Range<usize>> {
     let (place, length) = (i64_at(arguments, 1)?, length as i64);
     let start = if place < 0 { (length + place).max(0) } else { (place - 1).clamp(0, length) };
@@ -369,7 +370,7 @@ fn mask_part(arguments: &[Value], is_masked: impl Fn(usize, usize, usize) -> boo
     Some(text.chars().enumerate().map(letter).collect::<String>().into())
 }
 
-/// The last pattern is kept, since it is nearly always the same.
+/// Calls `then` with the compiled pattern. Caches the last pattern, because it rarely changes between calls.
 fn with_regex<T>(pattern: &str, then: impl FnOnce(&Regex) -> Option<T>) -> Option<T> {
     thread_local! {
         static LAST: RefCell<Option<Regex>> = const { RefCell::new(None) };

@@ -1,4 +1,4 @@
-//! Functions on addresses in the web.
+//! URL functions.
 
 use super::{Function, str_at};
 use crate::value::Value;
@@ -55,7 +55,7 @@ fn cut(text: &str, at: char) -> (&str, Option<&str>) {
 }
 
 impl Url<'_> {
-    /// `protocol://user@host:port/path?query#fragment`; all but the path may be missing.
+    /// Parses `protocol://user@host:port/path?query#fragment`. Everything except the path is optional.
     fn read(text: &str) -> Option<Url<'_>> {
         if text.contains([' ', '<', '>', '"']) {
             return None;

@@ -1,7 +1,7 @@
-//! A plan as a topology.
+//! Builds a topology from a plan.
 //!
-//! Records keep the bytes of their keys, in the format of the topic that they come from, so that equal keys stay in the
-//! same partition and most of them are never read. Rows have the columns of all sources side by side.
+//! Records keep their serialized keys in the format of the source topic, so equal keys stay in the same partition and
+//! most keys are never deserialized. A row contains the columns of all sources, concatenated.
 
 use crate::ast::{JoinKind, Shape};
 use crate::expr::Expr;
@@ -23,20 +23,20 @@ use types::Timestamp;
 mod subqueries;
 mod unions;
 
-/// A key's bytes.
+/// A serialized key.
 pub(crate) type Key = Vec<u8>;
 
 type Events = KStream<Key, Option<Row>>;
 type Rows = KTable<Key, Row>;
 
-/// The rows of a part of a plan.
+/// The stream or table produced by a plan node.
 enum Flow {
     Events(Events),
     Rows(Rows),
 }
 
 impl Flow {
-    /// The rows for which a condition is true.
+    /// Keeps the rows for which `test` is true.
     fn filtered(self, test: Option<Expr>) -> Flow {
         match (self, test) {
             (Flow::Events(events), Some(test)) => {
@@ -48,13 +48,13 @@ impl Flow {
     }
 }
 
-/// The rows that a plan's columns are worked out from.
+/// The rows from which a plan's output columns are computed.
 enum Results {
     Flow(Flow),
     Windows(KTable<Windowed<Key>, Row>),
 }
 
-/// A key that may have a window beside it.
+/// A key that may be windowed.
 pub(crate) trait Bounded: Clone + Send + Sync + 'static {
     fn key(&self) -> &Key;
     fn window(&self) -> Option<(Timestamp, Timestamp)>;
@@ -80,21 +80,21 @@ impl Bounded for Windowed<Key> {
     }
 }
 
-/// Where a plan's results go.
+/// The sink for a plan's results.
 pub(crate) trait End {
     fn take<K: Bounded>(self, results: &KStream<K, Option<Row>>);
 }
 
-/// Stores get names of their own, so that an update of the engine finds them again.
+/// Topology builder. Names state stores explicitly, so that they are found again after an engine upgrade.
 struct Builder<'a> {
     topology: &'a StreamsBuilder,
     stores: u32,
     left_out: Arc<AtomicU64>,
-    /// The relation that is being built is a side of a join, or a part of one.
+    /// Whether the relation being built is, or is part of, one side of a join.
     is_joining: bool,
 }
 
-/// Builds a plan and hands its results to `end`.
+/// Adds a plan to the topology and passes its results to `end`.
 pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl End) {
     match (Builder { topology, stores: 0, left_out: plan.left_out.clone(), is_joining: false }).plan(plan) {
         Results::Flow(Flow::Events(events)) => end.take(&events),
@@ -103,7 +103,8 @@ pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl End) {
     }
 }
 
-/// A row for each item of the longest array; the others end with `NULL`. `width` is that of the rows that come.
+/// Applies table functions: emits one row per element of the longest array, padding shorter arrays with `NULL`. `width`
+/// is the number of input columns.
 fn with_rows(events: &Events, makers: Vec<Expr>, width: usize) -> Events {
     events.flat_map_values(move |_, row| {
         let Some(Row(row)) = row else { return Vec::new() };
@@ -131,7 +132,7 @@ fn with_rows(events: &Events, makers: Vec<Expr>, width: usize) -> Events {
     })
 }
 
-/// The bytes of a key that is made of expressions; `None` where a part is `NULL`.
+/// Evaluates and serializes a key. Returns `None` if any part is `NULL`.
 fn key_of(key: &Layout, by: &[Expr], row: &[Value]) -> Option<Key> {
     let parts: Vec<Value> = by.iter().map(|one| one.value(row)).collect();
     if parts.iter().any(Value::is_null) { None } else { key.encode(&parts) }
@@ -165,7 +166,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The selected columns of a query in brackets as rows.
+    /// Builds a subquery and projects its selected columns.
     fn query(&mut self, plan: &Plan) -> Flow {
         let columns = plan.evaluated.clone();
         let selected = move |row: &Row| Row(columns.iter().map(|column| column.value(&row.0)).collect());
@@ -209,15 +210,17 @@ impl Builder<'_> {
             }
             Ok(read)
         });
-        // The topic is partitioned by bytes that hold a schema's id, and the join's other side by the key as JSON.
-        // Selecting the key again makes the streams library repartition the records before they are joined.
+        // The topic is partitioned by key bytes that include a schema ID, while the other side of the join is
+        // partitioned by the JSON key. Reselecting the key makes the streams library repartition the records before the
+        // join.
         if self.is_joining && source.keys() > 0 && matches!(source.key.format, Format::WithSchema(_)) {
             events = events.select_key(|key, _| key.cloned());
         }
         if source.is_table { Flow::Rows(events.to_table(self.store("rows"))) } else { Flow::Events(events) }
     }
 
-    /// The newest window of each key. A window that is deleted takes its key away, unless there is a newer one.
+    /// Builds a table with the latest window of each key. Deleting a window removes its key unless a newer window
+    /// exists.
     fn latest(&mut self, windows: &Relation) -> Flow {
         let Flow::Rows(rows) = self.relation(windows) else { unreachable!("LATEST applies only to tables") };
         let place = |name: &str| windows.columns.iter().position(|column| column.name == name);
@@ -226,7 +229,7 @@ impl Builder<'_> {
         let bare = move |key: Option<&Key>, row: &Option<Row>| {
             let key = key?;
             let (bare, _) = without_window(key, windowing)?;
-            // A row without a time stands for one that was deleted.
+            // A row without a timestamp represents a deleted row.
             let row = row.clone().or_else(|| keys.row(key).map(Row))?;
             Some((bare.to_vec(), row))
         };
@@ -236,11 +239,11 @@ impl Builder<'_> {
             _ => known,
         };
         let newest = by_key.group_by_key().aggregate(Row::default, newest, self.store("latest"));
-        // An aggregate's first result also tells of its start, which has no columns.
+        // An aggregate's first update also carries its initial value, which has no columns.
         Flow::Rows(newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())))
     }
 
-    /// One side of a join, with the key that both sides need.
+    /// Builds one side of a join, rekeyed by the join key if necessary.
     fn side(&mut self, join: &Joined, side: usize) -> Flow {
         let relation = if side == 0 { &join.left } else { &join.right };
         let flow = self.relation(relation);
@@ -251,7 +254,7 @@ impl Builder<'_> {
         match flow {
             Flow::Events(events) => Flow::Events(events.select_key(move |_, row| key_of(&key, &by, &row.as_ref()?.0))),
             Flow::Rows(rows) => {
-                // A deleted row has nothing but its key, and that is enough.
+                // A tombstone has only its key, which is enough to compute the new key.
                 let keys = Keys::new(relation);
                 let moved = rows.to_stream().map(move |old, row: &Option<Row>| {
                     let of_key = || old.and_then(|old| keys.row(old));
@@ -271,7 +274,7 @@ impl Builder<'_> {
         let own_key = if join.has_own_key { join.on.clone() } else { Default::default() };
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let mut row = Vec::with_capacity(widths[0] + widths[1] + own_key[0].len());
-            // Rows of which no column is used have none.
+            // A row is empty if none of its columns are used.
             for (side, end) in [(left, widths[0]), (right, widths[0] + widths[1])] {
                 row.extend_from_slice(side.map_or(&[], |side| &side.0));
                 row.resize(end, Value::Null);
@@ -284,7 +287,7 @@ impl Builder<'_> {
             Row(row)
         };
         let (also, kind) = (join.also.clone(), join.kind);
-        // A partner that the other conditions refuse is none.
+        // A match that fails the other join conditions is treated as no match.
         let both = move |left: Option<&Row>, right: Option<&Row>| {
             let row = both(left, right);
             match (&also, kind) {
@@ -345,7 +348,7 @@ impl Builder<'_> {
             }
             Flow::Events(events) => {
                 let groups = match group.is_keyed {
-                    // Only aggregations without windows drop records without a value by themselves.
+                    // Only non-windowed aggregations drop records with null values on their own.
                     true if group.window.is_some() => events.filter(|_, row| row.is_some()).group_by_key(),
                     true => events.group_by_key(),
                     false => events.group_by(move |_, row| row.as_ref().and_then(&key_of)),
@@ -365,7 +368,7 @@ impl Builder<'_> {
     }
 }
 
-/// How long a window waits where nothing is said: a day less its size, and not at all for final results.
+/// Basis of the default grace period, which is one day minus the window size, or zero with `EMIT FINAL`.
 const GRACE: Duration = Duration::from_secs(24 * 3600);
 
 fn windows(
@@ -402,7 +405,7 @@ fn windows(
     }
 }
 
-/// Rows of what is grouped by, windows and aggregates, and of them those that `HAVING` lets through.
+/// Converts aggregation state to rows of grouping columns, window bounds and aggregate results, and applies `HAVING`.
 fn results<K: Bounded>(states: KTable<K, Row>, plan: &Plan, group: &Group) -> KTable<K, Row> {
     let (key, calls) = (group.key.clone(), group.calls.clone());
     let keys = group.by.len();
@@ -454,7 +457,7 @@ fn streams(
     }
 }
 
-/// The times that stand after a key's bytes.
+/// Appends the window timestamps to a serialized key.
 pub(crate) fn with_window(mut key: Key, windowing: Windowing, (start, end): (Timestamp, Timestamp)) -> Key {
     if windowing == Windowing::Session {
         key.extend_from_slice(&end.0.to_be_bytes());

@@ -1,4 +1,4 @@
-//! The streams, tables, types and settings that statements know, and what statements do.
+//! The catalog of streams, tables, types and settings, and the execution of statements against it.
 
 use crate::ast::{Assert, ColumnOf, Create, From, Item, Kind as Written, Role, Select, Statement, Steer};
 use crate::compile::{Compiler, OwnTypes, nearest};
@@ -21,7 +21,7 @@ mod insert;
 mod show;
 mod sinks;
 
-/// All that statements have made so far.
+/// The streams, tables, types, settings and variables defined so far.
 #[derive(Clone, Debug)]
 pub struct Catalog {
     sources: BTreeMap<String, Arc<Source>>,
@@ -34,7 +34,7 @@ pub struct Catalog {
     is_restoring: bool,
 }
 
-/// The things that a table lists.
+/// The kind of listing that a `SHOW` or `DESCRIBE` statement returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum About {
     /// `SHOW STREAMS`.
@@ -53,77 +53,77 @@ pub enum About {
     Columns(String),
 }
 
-/// The work that follows from a statement.
+/// The action that the caller must take for an executed statement.
 #[derive(Debug)]
 pub enum Outcome {
-    /// Nothing; this can be told.
+    /// No action is needed. Contains a status message.
     Done(String),
-    /// A stream or table was declared; its topic is to be made where it has a number of partitions and is not there.
+    /// A stream or table was declared. Create its topic if it specifies a partition count and the topic does not exist.
     Declared(Arc<Source>),
-    /// A table to show.
+    /// Display a table.
     Table {
-        /// The things that it lists.
+        /// The kind of listing.
         about: About,
-        /// The names of its columns.
+        /// The column names.
         columns: Vec<&'static str>,
-        /// Its rows.
+        /// The rows.
         rows: Vec<Vec<String>>,
     },
-    /// The topics are to be shown.
+    /// List the topics.
     Topics,
-    /// The running queries are to be shown.
+    /// List the running queries.
     Queries,
-    /// The steps of a running query are to be shown.
+    /// Show the topology of a running query.
     ExplainQuery(String),
-    /// Something is to be done to a running query.
+    /// Pause, resume or terminate a running query.
     Steer {
-        /// The way.
+        /// The action to apply.
         what: Steer,
-        /// Its id; `None` for all.
+        /// The query ID, or `None` for all queries.
         query: Option<String>,
     },
-    /// A query is to run that writes a topic.
+    /// Start a persistent query, which writes to a topic.
     Persistent(Arc<Persistent>),
-    /// A `SELECT` without `FROM`.
+    /// The result of a `SELECT` without `FROM`.
     Row {
-        /// The columns' names and types.
+        /// The column names and types.
         columns: Vec<(String, Type)>,
-        /// Their values.
+        /// The column values.
         row: Vec<Value>,
     },
-    /// A query is to be answered.
+    /// Run a transient query and return its results to the client.
     Answer(Arc<Answer>),
-    /// A record is to be written.
+    /// Produce a record.
     Insert(Inserted),
-    /// The next record of a topic has to be this one. Only tests say so.
+    /// Assert that this is the next record of its topic. Used only in tests.
     Expect(Inserted),
-    /// A topic is to be deleted.
+    /// Delete a topic.
     DeleteTopic(String),
-    /// A topic's records are to be shown.
+    /// Print a topic's records.
     Print {
-        /// The topic.
+        /// The topic name.
         topic: String,
-        /// All of them, and not only new ones.
+        /// Whether to start at the beginning of the topic instead of printing only new records.
         from_beginning: bool,
-        /// How many.
+        /// Maximum number of records to print.
         limit: Option<usize>,
     },
 }
 
-/// A record of `INSERT`.
+/// A record produced by `INSERT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inserted {
-    /// Its topic.
+    /// The destination topic.
     pub topic: String,
-    /// Its key.
+    /// The serialized key.
     pub key: Option<Vec<u8>>,
-    /// Its value.
+    /// The serialized value.
     pub value: Option<Vec<u8>>,
-    /// Its time, where the statement has one.
+    /// The record timestamp, if the statement sets one.
     pub timestamp: Option<i64>,
 }
 
-/// The statements of a text, each with its place.
+/// Splits text into statements, each with its byte offset.
 #[must_use]
 pub fn statements(text: &str) -> Vec<(usize, &str)> {
     let (mut found, mut start, mut at) = (Vec::new(), 0, 0);
@@ -148,7 +148,7 @@ pub fn statements(text: &str) -> Vec<(usize, &str)> {
     found
 }
 
-/// Whether a statement changes what others see: streams, tables, types, and the queries that run.
+/// Returns whether a statement changes shared state: streams, tables, types or running queries.
 #[must_use]
 pub fn is_change(statement: &str) -> bool {
     let parsed = Parser::new(statement).and_then(|mut parser| parser.statement());
@@ -168,7 +168,7 @@ pub fn is_change(statement: &str) -> bool {
 }
 
 impl Catalog {
-    /// Nothing but the functions. `clock` gives the milliseconds since 1970 began, for `UNIX_TIMESTAMP()`.
+    /// Creates an empty catalog. `clock` returns milliseconds since the Unix epoch, for `UNIX_TIMESTAMP()`.
     #[must_use]
     pub fn new(clock: fn() -> i64) -> Catalog {
         Catalog {
@@ -182,27 +182,28 @@ impl Catalog {
         }
     }
 
-    /// The same with the schemas of a registry, by which records can be read that name one.
+    /// Sets the schema registry, which is needed to read records that carry a schema ID.
     #[must_use]
     pub fn with_schemas(self, schemas: Arc<dyn Schemas>) -> Catalog {
         Catalog { registry: Some(Registry::new(schemas)), ..self }
     }
 
-    /// A stream or table by its name.
+    /// Looks up a stream or table by name.
     #[must_use]
     pub fn source(&self, name: &str) -> Option<&Arc<Source>> {
         self.sources.get(name)
     }
 
-    /// All streams and tables.
+    /// Returns all streams and tables.
     pub fn sources(&self) -> impl Iterator<Item = &Arc<Source>> {
         self.sources.values()
     }
 
-    /// Declares a topic that nobody has declared, by what some of its records look like.
+    /// Declares a stream over an undeclared topic, inferring its columns from sample records.
     ///
     /// # Errors
-    /// When a value names a schema, and the registry cannot be asked for it.
+    ///
+    /// Fails if a value carries a schema ID and the registry cannot be queried.
     pub fn guess(&mut self, name: &str, topic: &str, samples: &[crate::Sample<'_>]) -> Result<()> {
         if let Some((registry, value)) = self.registry.as_ref().zip(samples.iter().find_map(|(_, value)| *value)) {
             registry.fetch(value).map_err(|why| Refused::new(0, why))?;
@@ -212,35 +213,35 @@ impl Catalog {
         Ok(())
     }
 
-    /// Sets what `SET` sets.
+    /// Sets a property, as `SET` does.
     pub fn set(&mut self, name: &str, value: &str) {
         self.settings.insert(name.to_owned(), value.to_owned());
     }
 
-    /// The value that `SET` has set.
+    /// Returns the value of a property assigned with `SET`.
     #[must_use]
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.get(name).map(String::as_str)
     }
 
-    /// Gives a variable its value, as `DEFINE` does.
+    /// Defines a variable, as `DEFINE` does.
     pub fn define(&mut self, name: &str, value: &str) {
         self.variables.insert(name.to_owned(), value.to_owned());
     }
 
-    /// All that `SET` has set.
+    /// Returns all properties assigned with `SET`.
     #[must_use]
     pub fn settings(&self) -> &BTreeMap<String, String> {
         &self.settings
     }
 
-    /// These declarations with the settings and variables of somebody else.
+    /// Returns a copy of this catalog with the properties and variables of `session`.
     #[must_use]
     pub fn with_settings_of(&self, session: &Catalog) -> Catalog {
         Catalog { settings: session.settings.clone(), variables: session.variables.clone(), ..self.clone() }
     }
 
-    /// The user's own types, each as the statement that makes it.
+    /// Returns the name and `CREATE TYPE` statement of each user-defined type.
     pub fn types(&self) -> impl Iterator<Item = (&str, String)> {
         self.types.iter().map(|(name, of)| (name.as_str(), format!("CREATE TYPE {} AS {of}", quoted(name))))
     }
@@ -256,20 +257,21 @@ impl Catalog {
         self.types().filter(|(name, _)| names.contains(*name)).map(|(_, declaration)| declaration).collect()
     }
 
-    /// Forgets a stream or table.
+    /// Removes a stream or table from the catalog.
     pub fn forget_source(&mut self, name: &str) {
         self.sources.remove(name);
     }
 
-    /// Forgets a type.
+    /// Removes a type from the catalog.
     pub fn forget_type(&mut self, name: &str) {
         self.types.remove(name);
     }
 
-    /// A statement's text with the values of variables in it.
+    /// Substitutes variables in a statement.
     ///
     /// # Errors
-    /// When a variable has none.
+    ///
+    /// Fails if a variable is undefined or the substituted values exceed the size limit.
     pub fn substitute(&self, text: &str) -> Result<String> {
         if text.contains("${") { substitute(text, &self.variables) } else { Ok(text.to_owned()) }
     }
@@ -285,10 +287,11 @@ impl Catalog {
         })
     }
 
-    /// Understands one statement and remembers what it makes.
+    /// Parses and plans one statement, and applies its changes to the catalog.
     ///
     /// # Errors
-    /// When it is refused; nothing has changed then.
+    ///
+    /// Fails if the statement is rejected, in which case the catalog is unchanged.
     pub fn execute(&mut self, text: &str) -> Result<Outcome> {
         let text = self.substitute(text)?;
         let mut parser = Parser::new(&text)?;
@@ -298,11 +301,12 @@ impl Catalog {
         }
     }
 
-    /// Executes a statement that was accepted earlier, such as a [`Source::declaration`]. The registry is not asked, so
-    /// schemas that were registered since then add no columns.
+    /// Executes a previously accepted statement, such as a [`Source::declaration`]. Does not query the registry, so
+    /// schemas registered since then add no columns.
     ///
     /// # Errors
-    /// As [`Catalog::execute`].
+    ///
+    /// Fails in the same cases as [`Catalog::execute`].
     pub fn restore(&mut self, text: &str) -> Result<Outcome> {
         self.is_restoring = true;
         let outcome = self.execute(text);
@@ -310,7 +314,7 @@ impl Catalog {
         outcome
     }
 
-    /// `text` is that of the statement, from which queries get their ids.
+    /// Executes a parsed statement. `text` is its canonical form, from which query IDs are derived.
     fn run(&mut self, statement: Statement, text: &str) -> Result<Outcome> {
         let done = |text: String| Ok(Outcome::Done(text));
         match statement {
@@ -367,7 +371,7 @@ impl Catalog {
         }
     }
 
-    /// Works out expressions that read nothing.
+    /// Evaluates a `SELECT` without `FROM`.
     fn row(&self, select: &Select) -> Result<Outcome> {
         let (mut columns, mut row) = (Vec::new(), Vec::new());
         for (at, item) in &select.items {
@@ -410,7 +414,8 @@ impl Catalog {
         self.register(create, made).map(Outcome::Declared)
     }
 
-    /// If `IF NOT EXISTS` leaves what is there.
+    /// Returns whether `IF NOT EXISTS` keeps an existing stream or table. Fails on a name conflict without
+    /// `OR REPLACE`.
     fn keeps_old(&self, create: &Create) -> Result<bool> {
         let name = &create.name;
         match self.sources.get(&name.text) {
@@ -480,14 +485,14 @@ impl Catalog {
         Ok(Outcome::Done(format!("added columns to {}", name.text)))
     }
 
-    /// An answer, also to a query with others in it that stand for values.
+    /// Plans a transient query, which may contain subqueries in expressions.
     fn answer(&self, select: &Select) -> Result<Answer> {
         let (mut known, mut inner, mut refused) = (select.clone(), Vec::new(), None);
         if select.emit.is_none() {
             known.each_query(&mut |one| {
                 let Written::Query(query) = &one.kind else { return };
                 match self.value(one.at, query) {
-                    // Its rows come later, and its type is known now.
+                    // The subquery's type is known now; its rows are filled in later.
                     Ok((answer, of)) => {
                         inner.push(Arc::new(answer));
                         one.kind = Written::Known(Vec::new(), of);
@@ -503,7 +508,7 @@ impl Catalog {
         Ok(Answer { open: Some(inner).filter(|inner| !inner.is_empty()).map(open), ..self.closed(&known)? })
     }
 
-    /// A query that stands for values, and their type.
+    /// Plans a single-column subquery and returns it with its column type.
     fn value(&self, at: usize, query: &Select) -> Result<(Answer, Type)> {
         if query.emit.is_some() {
             return refuse(at, "EMIT is not allowed in this subquery: it must finish before the outer query starts");
@@ -518,7 +523,7 @@ impl Catalog {
         }
     }
 
-    /// An answer to a query in which all values are known.
+    /// Plans a transient query that has no unresolved subqueries.
     pub(crate) fn closed(&self, select: &Select) -> Result<Answer> {
         let mut plan = self.plan(select, false)?;
         if let Some(one) = select.partition_by.first() {
@@ -588,7 +593,7 @@ impl Sources for Catalog {
     }
 }
 
-/// Only new columns at the end, and other queries, may replace something.
+/// Checks that `CREATE OR REPLACE` only appends value columns or changes the query.
 fn check_replaced(at: usize, old: &Source, made: &Source) -> Result<()> {
     let name = &made.name;
     if old.is_read_only || made.is_read_only {

@@ -1,6 +1,6 @@
-//! Answers queries in the memory of this process, record by record. Nothing is written to topics.
+//! Runs transient queries in memory in this process, one record at a time. Nothing is written to topics.
 //!
-//! All partitions of a topic go to one task, so that equal keys meet however they are spread.
+//! One task processes all partitions of a topic, so equal keys are combined regardless of how they are partitioned.
 
 use crate::planner::query::{Answer, Found};
 use std::collections::VecDeque;
@@ -8,27 +8,28 @@ use std::sync::Arc;
 use streams_dsl::{Fault, GlobalStores, Headers, Incoming, Invalid, MemoryStore, StateStore, Task, Topology};
 use types::{Offset, PartitionId, Timestamp};
 
-/// A record of a topic.
+/// An input record read from a topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Event<'a> {
-    /// Its partition.
+    /// The record's partition.
     pub partition: i32,
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Its time.
+    /// The record's timestamp, in milliseconds.
     pub timestamp: i64,
-    /// Its key.
+    /// The record's key.
     pub key: Option<&'a [u8]>,
-    /// Its value.
+    /// The record's value.
     pub value: Option<&'a [u8]>,
-    /// Its headers.
+    /// The record's headers.
     pub headers: &'a Headers,
 }
 
-/// Offsets have this many bits here; the partition stands above them, since a task has only one partition of its own.
+/// Number of low bits that hold the offset. The partition is packed into the bits above, because a task has only one
+/// partition.
 pub(crate) const OFFSET_BITS: u32 = 47;
 
-/// A record between two parts of the topology.
+/// A record in transit between two subtopologies.
 struct Moved {
     topic: usize,
     key: Option<Vec<u8>>,
@@ -37,26 +38,27 @@ struct Moved {
     headers: Headers,
 }
 
-/// A query at work.
+/// A transient query running in this process.
 pub struct Local {
     answer: Arc<Answer>,
     topology: Arc<Topology>,
     tasks: Vec<Task>,
-    /// For each topic the task that reads it.
+    /// Index of the task that reads each topic.
     readers: Vec<Option<usize>>,
     globals: GlobalStores,
     moved: VecDeque<Moved>,
     uncommitted: u32,
 }
 
-/// After so many records stores take over what has changed.
+/// Number of records between state store commits.
 const COMMIT_EVERY: u32 = 1000;
 
 impl Local {
-    /// Makes a query ready for its records.
+    /// Prepares a query to receive records.
     ///
     /// # Errors
-    /// When the streams library refuses the plan.
+    ///
+    /// Fails if the streams library rejects the topology.
     pub fn new(answer: &Arc<Answer>) -> Result<Local, Invalid> {
         let topology = answer.topology()?;
         let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
@@ -64,7 +66,7 @@ impl Local {
         for (id, part) in topology.subtopologies().iter().enumerate() {
             part.sources.iter().for_each(|topic| readers[*topic] = Some(id));
             let mut task = Task::new(&topology, id, PartitionId(0), &[], open);
-            // Those who wait for the end need not hear of each change.
+            // Callers that wait for the final result do not need every intermediate update.
             if !answer.follows {
                 task.cache_changes();
             }
@@ -75,20 +77,21 @@ impl Local {
         Ok(Local { answer, topology, tasks, readers, globals, moved, uncommitted: 0 })
     }
 
-    /// The number of a topic, for [`Local::take`].
+    /// Returns the index of a topic, for [`Local::take`].
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<usize> {
         self.topology.topics().iter().position(|topic| **topic == *name)
     }
 
-    /// Takes a record, and hands each change of the answer to `found`.
+    /// Processes a record and passes each resulting update to `found`.
     ///
     /// # Errors
-    /// When the query cannot go on. A record that is not in the topic's format is left out.
+    ///
+    /// Fails if the query cannot continue. A record that is not in the topic's format is skipped instead.
     pub fn take(&mut self, topic: usize, event: &Event<'_>, found: &mut impl FnMut(Found)) -> Result<(), Fault> {
         let offset = Offset(event.offset | i64::from(event.partition) << OFFSET_BITS);
         let Event { key, value, headers, .. } = *event;
-        // Records of Kafka's first formats have no time.
+        // Records in Kafka's oldest message format have no timestamp.
         let timestamp = Timestamp(event.timestamp.max(0));
         self.process(topic, Incoming { offset, timestamp, key, value, headers }, found)?;
         self.uncommitted += 1;
@@ -108,7 +111,7 @@ impl Local {
         Ok(())
     }
 
-    /// Takes over what a task has written: answers, and records for other tasks.
+    /// Drains a task's output: results go to `found`, and records for other tasks are queued.
     fn drain(&mut self, id: usize, found: &mut impl FnMut(Found)) {
         let output = self.tasks[id].output();
         if output.records().len() == 0 {
@@ -145,12 +148,13 @@ impl Local {
         self.tasks.iter_mut().for_each(|task| task.commit(|_| Offset(0)));
     }
 
-    /// Hands out what is still kept back, when no more records come for now.
+    /// Flushes buffered results. Call this when no more records are currently available.
     ///
     /// # Errors
-    /// When the query cannot go on.
+    ///
+    /// Fails if the query cannot continue.
     pub fn finish(&mut self, found: &mut impl FnMut(Found)) -> Result<(), Fault> {
-        // A task may tell another, which tells the next one in turn.
+        // Flushing a task can feed records to another task, which can in turn feed the next.
         for id in 0..self.tasks.len() {
             self.tasks[id].flush(&self.globals, Timestamp(0))?;
             self.drain(id, found);

@@ -1,4 +1,4 @@
-//! A query as the steps that it runs in.
+//! The logical plan of a query.
 
 use crate::aggregates::Call;
 use crate::ast::{Emit, Expression, From, Item, Kind as Written, Select, Shape, Window};
@@ -18,34 +18,34 @@ mod groups;
 
 use groups::{grouped, has_aggregate};
 
-/// A query's steps, in their order.
+/// The steps of a query, in execution order.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) relation: Relation,
     pub(crate) filter: Option<Expr>,
-    /// Arrays whose items become rows, each as one more column.
+    /// Table function calls. Each adds a column, and each element of its array becomes a row.
     pub(crate) rows: Vec<Expr>,
     pub(crate) group: Option<Group>,
-    /// The parts of the key where `PARTITION BY` names them.
+    /// The key expressions of `PARTITION BY`, if present.
     pub(crate) partition: Option<Vec<Expr>>,
     pub(crate) columns: Vec<Selected>,
-    /// For each column of the key the expressions that are equal to it, over the row that `columns` see.
+    /// For each key column, the expressions equal to it, over the same input row as `columns`.
     pub(crate) keys: Vec<Vec<Expr>>,
     pub(crate) order: Vec<(Expr, bool)>,
     pub(crate) limit: Option<usize>,
-    /// The expressions that are worked out for each result: not those that are in the key already.
+    /// The expressions evaluated for each result. Excludes those already in the key.
     pub(crate) evaluated: Vec<Expr>,
-    /// How many records were left out, since they are not in the format of their topic.
+    /// Number of records skipped because they are not in their topic's format.
     pub(crate) left_out: Arc<AtomicU64>,
 }
 
-/// The groups of a query.
+/// The grouping and aggregation step of a query.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) by: Vec<Expr>,
-    /// If records have this key already.
+    /// Whether the records are already keyed by the grouping expressions.
     pub(crate) is_keyed: bool,
-    /// `DISTINCT` keeps rows with `NULL` in a column, where `GROUP BY` drops them.
+    /// Whether rows with a `NULL` grouping column are kept. `DISTINCT` keeps them; `GROUP BY` drops them.
     pub(crate) keeps_nulls: bool,
     pub(crate) key: Layout,
     pub(crate) calls: Vec<Call>,
@@ -63,12 +63,12 @@ pub(crate) struct Selected {
 }
 
 impl Plan {
-    /// If its results are rows that change, and not events.
+    /// Returns whether the result is a table rather than a stream.
     pub(crate) fn is_table(&self) -> bool {
         self.group.is_some() || self.relation.is_table
     }
 
-    /// How the bytes of the results' keys are read into their rows.
+    /// Returns the mapping from serialized result keys to row columns.
     pub(crate) fn result_keys(&self) -> Keys {
         let Some(group) = &self.group else { return Keys::new(&self.relation) };
         let keys = group.by.len();
@@ -81,7 +81,7 @@ impl Plan {
         }
     }
 
-    /// How the results' keys are written before they are written to a topic.
+    /// Returns the layout of result keys inside the topology, before they are written to a topic.
     pub(crate) fn result_key(&self) -> &Layout {
         match &self.group {
             Some(group) if !group.is_keyed => &group.key,
@@ -89,7 +89,7 @@ impl Plan {
         }
     }
 
-    /// The windows that the results' keys have.
+    /// Returns the window type of the result keys.
     pub(crate) fn windowing(&self) -> Option<Windowing> {
         match &self.group {
             Some(group) => group.window.as_ref().map(|window| match window.shape {
@@ -102,12 +102,13 @@ impl Plan {
     }
 }
 
-/// `SELECT ..` as a plan. `keeps` is true where the results are written to a topic, which has its own rules for names.
+/// Plans a `SELECT`. `keeps` is true if the results are written to a topic, in which case different column naming rules
+/// apply.
 pub(crate) fn plan(sources: &dyn Sources, select: &Select, keeps: bool) -> Result<Plan> {
     if !select.distinct || !keeps && select.emit.is_none() {
         return plan_over(Relation::read(sources, &select.from, &select.joins, keeps)?, sources, select, keeps);
     }
-    // In a query that keeps running, the last clauses apply to the rows that DISTINCT lets through.
+    // In a continuous query, the trailing clauses apply to the output of `DISTINCT`.
     let mut inner = Select { distinct: false, ..select.clone() };
     let outer = Select {
         partition_by: std::mem::take(&mut inner.partition_by),
@@ -119,7 +120,7 @@ pub(crate) fn plan(sources: &dyn Sources, select: &Select, keeps: bool) -> Resul
     plan_over(Relation::distinct(sources, inner)?, sources, &outer, keeps)
 }
 
-/// `relation` is what the `FROM` of the query reads.
+/// Plans a query over `relation`, the result of its `FROM` clause.
 fn plan_over(relation: Relation, sources: &dyn Sources, select: &Select, keeps: bool) -> Result<Plan> {
     let (types, clock) = (sources.types(), sources.clock());
     let is_grouped = is_grouped(select);
@@ -186,7 +187,7 @@ fn is_grouped(select: &Select) -> bool {
     has_calls || select.having.is_some() || select.distinct || !select.group_by.is_empty()
 }
 
-/// A column of the result that `ORDER BY` names, or counts from 1.
+/// Resolves an `ORDER BY` item that refers to a result column by name or by 1-based position.
 fn ordered_by(columns: &[Selected], by: &Expression) -> Result<Option<Expr>> {
     let found = match &by.kind {
         Written::Column { table: None, name } => columns.iter().find(|column| column.name == *name),
@@ -196,7 +197,7 @@ fn ordered_by(columns: &[Selected], by: &Expression) -> Result<Option<Expr>> {
     Ok(found.map(|column| column.value.clone()))
 }
 
-/// The place of a column that is named by its number.
+/// Converts a 1-based column position to an index.
 fn place(at: usize, number: i32, count: usize) -> Result<usize> {
     let place = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
     place.filter(|place| *place < count).map_or_else(
@@ -205,7 +206,7 @@ fn place(at: usize, number: i32, count: usize) -> Result<usize> {
     )
 }
 
-/// `PARTITION BY`; an empty key for `NULL`.
+/// Compiles `PARTITION BY`. `PARTITION BY NULL` yields an empty key.
 fn partition(compiler: &mut Compiler<'_>, relation: &Relation, select: &Select) -> Result<Option<Vec<Expr>>> {
     let Some(first) = select.partition_by.first() else { return Ok(None) };
     if relation.is_table {
@@ -225,7 +226,7 @@ fn partition(compiler: &mut Compiler<'_>, relation: &Relation, select: &Select) 
     Ok(Some(by))
 }
 
-/// The list after `SELECT`, before and after the stars are replaced.
+/// Context for expanding `*` in the select list.
 struct Items<'a> {
     relation: &'a Relation,
     partition: &'a [Expression],
@@ -234,7 +235,7 @@ struct Items<'a> {
     keeps: bool,
 }
 
-/// Expressions with the names that they get, and those that are a new key.
+/// The expanded select list with its column names, and the expressions that form a new key.
 struct Named(Vec<(usize, Option<String>, Expression)>, OwnTypes, Clock, Vec<Expr>);
 
 impl Items<'_> {
@@ -274,18 +275,18 @@ impl Items<'_> {
         Ok(Named(named, self.types.clone(), self.clock, Vec::new()))
     }
 
-    /// The columns that `*` stands for.
+    /// Appends the columns that `*` expands to.
     fn all(&self, at: usize, table: Option<&str>, named: &mut Vec<(usize, Option<String>, Expression)>) {
         let columns = &self.relation.columns;
         let is_join = matches!(self.relation.node, crate::planner::relation::Node::Join(..));
         let is_here = |column: &&Column| {
             let is_table = table.is_none_or(|table| column.table == table);
-            // Those who wait for an answer see the windows, too.
+            // Transient queries also return the window bounds.
             let is_window = !self.keeps && PSEUDO[3..].contains(&column.name.as_str());
             (matches!(column.part, Part::Key | Part::Value | Part::Header) || is_window) && is_table
         };
         let mut found: Vec<&Column> = columns.iter().filter(is_here).collect();
-        // A join's own key stands first; a key that PARTITION BY replaces last.
+        // A join's synthetic key comes first; a key replaced by `PARTITION BY` comes last.
         let is_header = |column: &Column| column.part == Part::Header;
         let is_old_key = |column: &Column| !self.partition.is_empty() && column.part == Part::Key;
         let rank = |column: &Column| match column.part {
@@ -297,7 +298,7 @@ impl Items<'_> {
             found.sort_by_key(|column| (rank(column), is_header(column)));
         }
         found.sort_by_key(|column| (!column.table.is_empty(), is_old_key(column)));
-        // A new key that is no column of the source is not among them.
+        // A new key that is not a source column must be added explicitly.
         for one in self.partition {
             let is_here = |name: &String| found.iter().any(|column| column.name == *name);
             if !matches!(&one.kind, Written::Null)
@@ -316,7 +317,7 @@ impl Items<'_> {
         }
     }
 
-    /// The name of a column or field.
+    /// Returns the default output name of a column or field reference.
     fn own_name(&self, value: &Expression) -> Option<String> {
         match &value.kind {
             Written::Column { table, name } => {
@@ -333,7 +334,7 @@ impl Items<'_> {
 }
 
 impl Named {
-    /// The expressions with their types. `keeps` refuses names that a topic's rows have already.
+    /// Compiles and names the select list. If `keeps` is true, rejects names that clash with pseudo columns.
     fn compile(&self, columns: &[Column], calls: &mut dyn Calls, keeps: bool) -> Result<Vec<Selected>> {
         let mut selected: Vec<Selected> = Vec::new();
         let mut next = 0;
@@ -377,7 +378,7 @@ impl Named {
     }
 }
 
-/// Finds functions that make rows, whose items stand after the row's own columns.
+/// Collects table function calls, whose results are appended after the row's own columns.
 struct RowMakers {
     width: usize,
     found: Vec<(usize, Expr)>,
@@ -399,7 +400,7 @@ impl Calls for RowMakers {
 }
 
 impl Plan {
-    /// For each column of the key the selected column that shows it.
+    /// Returns, for each key column, the index of the selected column that exposes it.
     pub(crate) fn selected_keys(&self, at: usize) -> Result<Vec<usize>> {
         let mut found = Vec::new();
         for places in &self.keys {
@@ -446,7 +447,7 @@ impl Plan {
         }
     }
 
-    /// Tells the sources which columns are used: those of `evaluated` and of all steps before.
+    /// Marks the source columns used by `evaluated` and by all earlier steps, so that only those are decoded.
     pub(crate) fn use_columns(&mut self, evaluated: Vec<Expr>) {
         let width = self.relation.columns.len();
         let mut used = vec![false; width];
@@ -470,12 +471,12 @@ impl Plan {
     }
 }
 
-/// The format of a new key where the source has none.
+/// Returns the source's key format, or `otherwise` if the source has no key.
 pub(crate) fn key_format(from: Format, otherwise: Format) -> Format {
     if from == Format::None { otherwise } else { from }
 }
 
-/// A row in which nothing is set.
+/// Returns a row of `NULL` values.
 pub(crate) fn empty_row(width: usize) -> Vec<Value> {
     vec![Value::Null; width]
 }

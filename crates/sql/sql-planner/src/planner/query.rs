@@ -1,4 +1,5 @@
-//! Queries that can run: those that write a topic, and those that somebody waits for.
+//! Executable queries: persistent queries, which write to a topic, and transient queries, which return results to a
+//! client.
 
 use crate::ast::{Kind as Written, Select};
 use crate::error::Refused;
@@ -20,16 +21,16 @@ use types::Timestamp;
 
 type Fault = streams_dsl::Fault;
 
-/// A query whose results are written to a topic, for as long as it runs.
+/// A persistent query, which continuously writes its results to a topic.
 #[derive(Debug)]
 pub struct Persistent {
-    /// Tells it from other queries, also after a restart: the name of its stream or table, and a hash of its statement
-    /// and of the types that it reads. State of another statement would mean nothing to it.
+    /// The query ID, stable across restarts: the name of the output stream or table, plus a hash of the statement and
+    /// its input types. The hash keeps a query from using the state of a different statement.
     pub id: String,
-    /// How its statement writes: `CSAS` makes a stream, `CTAS` a table, and `INSERTQUERY` adds to a stream.
+    /// The statement kind: `CSAS` creates a stream, `CTAS` creates a table, and `INSERTQUERY` inserts into a stream.
     pub kind: &'static str,
     pub(crate) plan: Plan,
-    /// The stream or table that it writes.
+    /// The output stream or table.
     pub into: Arc<Source>,
     pub(crate) writer: Writer,
 }
@@ -42,7 +43,7 @@ impl Persistent {
         into: Arc<Source>,
         writer: Writer,
     ) -> Persistent {
-        // FNV-1a: a hash that no update of a library changes.
+        // FNV-1a is implemented inline so that no library upgrade can change the hash.
         let bytes = [statement.as_bytes(), plan.relation.schema().as_bytes()].concat();
         let hash = bytes
             .iter()
@@ -50,31 +51,32 @@ impl Persistent {
         Persistent { id: format!("{}-{hash:016x}", into.name), kind, plan, into, writer }
     }
 
-    /// The topics that it reads.
+    /// Returns the input topics.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
         self.plan.relation.topics()
     }
 
-    /// The streams and tables that it reads.
+    /// Returns the input streams and tables.
     #[must_use]
     pub fn sources(&self) -> Vec<Arc<Source>> {
         self.plan.relation.sources()
     }
 
-    /// How it keeps its state: its steps with the names of stores and topics, and what the rows of stores hold. A
-    /// version of the engine that gives another text would not find the state again.
+    /// Describes the query's state layout: its topology with store and topic names, and the contents of the stores. An
+    /// engine version that returns a different description cannot reuse the state.
     ///
     /// # Errors
-    /// When the streams library refuses it.
+    ///
+    /// Fails if the streams library rejects the topology.
     pub fn layout(&self) -> Result<String, Invalid> {
         let mut text = self.topology("query")?.to_string();
         self.plan.describe_state(&mut text);
         Ok(text)
     }
 
-    /// Whether it can go on where another query has stopped, with its offsets and its state: both read the same topics,
-    /// and what their stores hold means the same.
+    /// Returns whether this query can resume from the offsets and state of `other`. Both must use the same topics, and
+    /// their stored state must have the same meaning.
     #[must_use]
     pub fn goes_on_from(&self, other: &Persistent) -> bool {
         let has_state = |query: &Persistent| {
@@ -91,29 +93,30 @@ impl Persistent {
         build(builder, &self.plan, ToTopic { writer: self.writer.clone(), topic: self.into.topic.clone() });
     }
 
-    /// The query as a topology.
+    /// Builds the query's topology.
     ///
     /// # Errors
-    /// When the streams library refuses it.
+    ///
+    /// Fails if the streams library rejects the topology.
     pub fn topology(&self, application_id: &str) -> Result<Arc<Topology>, Invalid> {
         Topology::build(application_id, |builder| self.define(builder))
     }
 }
 
-/// How the key of a result is made.
+/// How the output key is produced.
 #[derive(Clone, Debug)]
 pub(crate) enum KeyOut {
-    /// There is none.
+    /// The key is null.
     None,
-    /// As it came.
+    /// The key bytes are passed through unchanged.
     Same,
-    /// Read in one format and written in another.
+    /// The key is converted from the first layout to the second.
     Written(Layout, Layout),
-    /// Of these expressions.
+    /// The key is computed from these expressions.
     Of(Layout, Vec<Expr>),
 }
 
-/// Writes rows as records.
+/// Serializes result rows to records.
 #[derive(Clone, Debug)]
 pub(crate) struct Writer {
     pub(crate) key: KeyOut,
@@ -150,7 +153,7 @@ impl Writer {
     }
 }
 
-/// The last operator of a query that writes a topic.
+/// The sink of a persistent query.
 struct ToTopic {
     writer: Writer,
     topic: String,
@@ -165,7 +168,7 @@ impl End for ToTopic {
 
 struct WriteRows {
     writer: Arc<Writer>,
-    /// The columns of the last row, so that each need not have room of its own.
+    /// Column buffer, reused to avoid an allocation per row.
     values: Vec<Value>,
 }
 
@@ -202,7 +205,7 @@ impl<K: Bounded> Processor<K, Option<Row>> for WriteRows {
         let value = match record.value {
             Some(Row(row)) => {
                 if let Some((column, how)) = &writer.time {
-                    // A record whose time cannot be read has no place in the topic.
+                    // Drop records whose timestamp cannot be extracted.
                     let Some(time) = time_of(&column.value(row), how).filter(|time| *time >= 0) else { return Ok(()) };
                     timestamp = Timestamp(time);
                 }
@@ -212,51 +215,51 @@ impl<K: Bounded> Processor<K, Option<Row>> for WriteRows {
             }
             None => None,
         };
-        // Most keys stay as they are.
+        // Most keys pass through unchanged.
         let same = record.key.filter(|_| matches!(writer.key, KeyOut::Same) && writer.window.is_none());
         context.forward_by(same.map(Bounded::key).or(made.as_ref()), &value, timestamp, record.headers)
     }
 }
 
-/// A query that somebody waits for.
+/// A transient query, whose results are returned to a client.
 #[derive(Debug)]
 pub struct Answer {
     pub(crate) plan: Plan,
-    /// Goes on after the end of what is there.
+    /// Whether the query keeps running after the existing records (a push query).
     pub follows: bool,
-    /// The columns' names and types.
+    /// The column names and types.
     pub columns: Vec<(String, Type)>,
-    /// How many of the columns are a table's key; 0 for streams.
+    /// For each column, whether it is part of the table's key. All false for streams.
     pub keys: Vec<bool>,
-    /// Set where other queries have to be answered before.
+    /// Set if subqueries must be evaluated first.
     pub(crate) open: Option<Box<Open>>,
 }
 
-/// A query with others in it that stand for values.
+/// A query with subqueries that have not been evaluated yet.
 #[derive(Debug)]
 pub(crate) struct Open {
     pub(crate) select: Select,
     pub(crate) catalog: Catalog,
-    /// The other queries, in the order in which they stand in the statement.
+    /// The subqueries, in statement order.
     pub(crate) inner: Vec<Arc<Answer>>,
 }
 
-/// A result, or that there is none any more.
+/// A result row, or the deletion of one.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// Tells rows of a table apart.
+    /// The key that identifies a table row.
     pub key: Option<Vec<u8>>,
-    /// The columns, and then what they are ordered by.
+    /// The selected columns followed by the `ORDER BY` values. `None` for a deletion.
     pub row: Option<Row>,
-    /// The time.
+    /// The result's timestamp.
     pub timestamp: Timestamp,
 }
 
 impl Answer {
-    /// The topic of answers, which never leaves the process.
+    /// Name of the virtual output topic, which exists only inside the process.
     pub const TOPIC: &str = "answers";
 
-    /// The topics that it reads, also by the queries in it.
+    /// Returns the input topics, including those of subqueries.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
         let inner = self.inner().iter().flat_map(|inner| inner.topics());
@@ -266,24 +269,25 @@ impl Answer {
         topics
     }
 
-    /// Whether a topic is only looked up, as the table of a join or by a subquery. It has to be read from its beginning
-    /// even by a query that begins with what is new.
+    /// Returns whether a topic is used only for lookups, as the table side of a join or in a subquery. Such a topic
+    /// must be read from the beginning even if the query starts at the latest offset.
     #[must_use]
     pub fn only_looks_up(&self, topic: &str) -> bool {
         !self.plan.relation.is_driven_by(topic)
     }
 
-    /// The queries that stand for values in it. They are to be answered first, and then it goes on as
-    /// [`Answer::knowing`] what they gave.
+    /// Returns the subqueries. Evaluate them first, then pass their rows to [`Answer::knowing`] to get the query to
+    /// run.
     #[must_use]
     pub fn inner(&self) -> &[Arc<Answer>] {
         self.open.as_ref().map_or(&[], |open| &open.inner)
     }
 
-    /// The same query with the rows of each of [`Answer::inner`].
+    /// Returns this query with each of [`Answer::inner`] replaced by its rows.
     ///
     /// # Errors
-    /// When one gave several rows where one value has to stand.
+    ///
+    /// Fails if a scalar subquery returned more than one row.
     pub fn knowing(&self, rows: Vec<Vec<Vec<Value>>>) -> Result<Answer, Refused> {
         let open = self.open.as_ref().expect("the caller has evaluated the subqueries");
         let mut select = open.select.clone();
@@ -299,34 +303,35 @@ impl Answer {
         Ok(answer)
     }
 
-    /// If rows change, so that only the last one of each key counts in the end.
+    /// Returns whether the result is a table, in which only the last row of each key counts.
     #[must_use]
     pub fn is_table(&self) -> bool {
         self.plan.is_table()
     }
 
-    /// How many records were left out so far, since they are not in the format of their topic.
+    /// Returns the number of records skipped so far because they are not in their topic's format.
     #[must_use]
     pub fn left_out(&self) -> u64 {
         self.plan.left_out.load(Relaxed)
     }
 
-    /// If results can be shown as they come, and are not changed or put in order later.
+    /// Returns whether results can be shown as they arrive, because they are not replaced or sorted later.
     #[must_use]
     pub fn is_immediate(&self) -> bool {
         self.follows || !self.is_table() && self.plan.order.is_empty()
     }
 
-    /// How many rows are wanted.
+    /// Returns the `LIMIT`, if any.
     #[must_use]
     pub fn limit(&self) -> Option<usize> {
         self.plan.limit
     }
 
-    /// The query as a topology, whose results [`Answer::read`] reads.
+    /// Builds the query's topology. [`Answer::read`] decodes its output.
     ///
     /// # Errors
-    /// When the streams library refuses it.
+    ///
+    /// Fails if the streams library rejects the topology.
     pub fn topology(&self) -> Result<Arc<Topology>, Invalid> {
         Topology::build("answer", |builder| {
             let columns = self.plan.evaluated.clone();
@@ -345,19 +350,19 @@ impl Answer {
         })
     }
 
-    /// The part of a row that is left when it is deleted.
+    /// Returns the mapping that reconstructs the key columns of a deleted row.
     fn deleted(&self) -> Keys {
         self.plan.result_keys()
     }
 
-    /// A result that the topology wrote to a topic; `None` for other topics.
+    /// Decodes a record that the topology wrote to the output topic. Returns `None` for other topics.
     #[must_use]
     pub fn read(&self, topic: &str, key: Option<&[u8]>, value: Option<&[u8]>, timestamp: Timestamp) -> Option<Found> {
         let row = value.and_then(|value| Row::decode(value).ok());
         (topic == Answer::TOPIC).then(|| Found { key: key.map(<[u8]>::to_vec), row, timestamp })
     }
 
-    /// The rows that are there in the end, of all results in their order.
+    /// Reduces all results, in arrival order, to the final rows, applying `ORDER BY` and `LIMIT`.
     #[must_use]
     pub fn finish(&self, results: Vec<Found>) -> Vec<Vec<Value>> {
         let width = self.columns.len();
@@ -426,7 +431,7 @@ impl<K: Bounded> Processor<K, Option<Row>> for AnswerRows {
         let row = |row: &[Value]| Row(columns.iter().map(|column| column.value(row)).collect());
         let result = match record.value {
             Some(Row(found)) => Some(row(found)),
-            // Those that follow are told that a row is gone by one that has only its key.
+            // A push query reports a deletion as a row with only its key columns set.
             None if *follows && *is_table => key.as_ref().and_then(|key| keys.row(key)).map(|found| row(&found)),
             None => None,
         };
@@ -461,9 +466,9 @@ mod tests {
         catalog.execute(query).unwrap_or_else(|why| panic!("{}", why.in_text(query)))
     }
 
-    /// A node refuses to go on with a query whose layout has changed, so a change here strands the queries of users.
+    /// A node refuses to resume a query whose layout has changed, so a change here breaks users' running queries.
     #[test]
-    fn subqueries_and_unions_keep_their_layouts() {
+    fn subquery_and_union_state_layouts_are_stable() {
         let layout = |query: &str| {
             let Outcome::Persistent(planned) = planned(query) else { panic!("{query} writes a topic") };
             format!("{query}\n{}\n", planned.layout().expect("a topology"))
@@ -480,9 +485,10 @@ mod tests {
         assert!(is_same, "the layouts are now:\n{found}");
     }
 
-    /// With `auto.offset.reset = 'latest'` the table was read from its end too, and the join found no rows.
+    /// Regression test: with `auto.offset.reset = 'latest'`, the table was also read from its end, so the join found no
+    /// rows.
     #[test]
-    fn tables_of_joins_and_subqueries_are_only_looked_up() {
+    fn join_and_subquery_tables_are_lookup_only() {
         for rest in ["JOIN t ON s.k = t.k", "WHERE n IN (SELECT n FROM t)"] {
             let Outcome::Answer(answer) = planned(&format!("SELECT s.n FROM s {rest} EMIT CHANGES")) else {
                 panic!("{rest} is answered")
@@ -492,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_query_has_the_same_id() {
+    fn only_identical_queries_share_an_id() {
         let first = id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 1;");
         assert_eq!(first, id("INT", "insert into t -- again\n select * from s where n > 1"));
         assert_ne!(first, id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 2"));

@@ -1,4 +1,4 @@
-//! Records of topics as rows.
+//! Decodes topic records into rows.
 
 use crate::error::FormatError;
 use crate::expr::Expr;
@@ -15,10 +15,10 @@ use std::sync::Arc;
 use streams_dsl::Raw;
 use types::Timestamp;
 
-/// A key without its window, and that.
+/// A key without its window suffix, and the window's start and end.
 type Bare<'k> = (&'k [u8], Option<(i64, i64)>);
 
-/// Splits the window from a key's bytes.
+/// Splits the window suffix off a serialized key.
 pub(crate) fn without_window(key: &[u8], windowing: Option<Windowing>) -> Option<Bare<'_>> {
     let time = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
     Some(match windowing {
@@ -38,17 +38,17 @@ pub(crate) fn without_window(key: &[u8], windowing: Option<Windowing>) -> Option
 /// Reads the records of one source.
 pub(crate) struct Reader {
     source: Arc<Source>,
-    /// Which places of the row are wanted.
+    /// For each column of the row, whether the query uses it.
     used: Vec<bool>,
-    /// For each column of the value its place in the row.
+    /// Row index of each value column.
     values: Vec<usize>,
     uses_key: bool,
     uses_value: bool,
-    /// Whether anybody looks at the rows; else they are only counted, and have no columns.
+    /// Whether any column is used. If not, rows are only counted and are left empty.
     uses_row: bool,
-    /// The place of the column that holds the time.
+    /// Row index of the timestamp column.
     time: Option<usize>,
-    /// Equal keys may come as different bytes, and are written anew.
+    /// Whether keys are reserialized in canonical form, because equal keys may arrive as different bytes.
     rewrites_key: bool,
     own_key: Layout,
 }
@@ -82,13 +82,13 @@ impl Reader {
         }
     }
 
-    /// Fetches the schemas that a record names, so that a registry that fails is not taken for a bad record.
+    /// Fetches the schemas that a record refers to, so that a registry failure is not mistaken for a malformed record.
     pub(crate) fn fetch_schemas(&self, raw: &Raw<'_>) -> Result<(), FormatError> {
         self.source.key.fetch_schema(raw.key.filter(|_| self.source.keys() > 0))?;
         self.source.value.fetch_schema(raw.value.filter(|_| self.uses_value))
     }
 
-    /// The key's bytes, the row and the time. Records that are not in the source's format are left out.
+    /// Decodes a record into its key bytes, row and timestamp. Returns `None` if it is not in the source's format.
     pub(crate) fn read(&self, raw: &Raw<'_>) -> Option<(Option<Key>, Option<Row>, Timestamp)> {
         let source = &*self.source;
         let mut row = if self.uses_row { empty_row(self.used.len()) } else { Vec::new() };
@@ -124,7 +124,7 @@ impl Reader {
         }
         let pseudo = source.columns.len();
         row[pseudo] = Value::BigInt(timestamp.0);
-        // Above the offset stands the partition where one task has them all.
+        // When one task processes all partitions, the partition is packed into the high bits of the offset.
         row[pseudo + 1] = Value::Int(raw.partition.0 + (raw.offset.0 >> OFFSET_BITS) as i32);
         row[pseudo + 2] = Value::BigInt(raw.offset.0 & ((1 << OFFSET_BITS) - 1));
         if let Some((start, end)) = window {
@@ -147,7 +147,7 @@ impl Reader {
                     };
                     row[at] = headers.iter().map(pair).collect::<Vec<_>>().into();
                 }
-                // Of several headers with one name the last counts.
+                // If several headers have the same name, the last one wins.
                 Role::Header(name) => {
                     row[at] =
                         headers.iter().rfind(|(known, _)| known == name).map_or(Value::Null, |(_, value)| bytes(value));
@@ -158,7 +158,7 @@ impl Reader {
     }
 }
 
-/// The time that a column holds.
+/// Extracts a timestamp from a column value.
 pub(crate) fn time_of(value: &Value, column: &TimeColumn) -> Option<i64> {
     match (value, &column.pattern) {
         (Value::Text(text), Some(pattern)) => pattern.read(text, &TimeZone::UTC),
@@ -166,13 +166,13 @@ pub(crate) fn time_of(value: &Value, column: &TimeColumn) -> Option<i64> {
     }
 }
 
-/// Rows that have nothing but what stands in their key.
+/// Reconstructs rows from keys alone, leaving all other columns `NULL`.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     pub(crate) key: Layout,
     pub(crate) window: Option<Windowing>,
     pub(crate) places: Vec<Vec<usize>>,
-    /// Where the row has the start and the end of its window.
+    /// Row index of the window start, which is followed by the window end.
     pub(crate) bounds: Option<usize>,
     pub(crate) width: usize,
 }

@@ -1,4 +1,4 @@
-//! The rows that a query reads: those of a source, or of several that are joined.
+//! The input relation of a query: one source, or a join of several.
 
 use crate::ast::{From, Join, JoinKind, Within};
 use crate::compile::{Column, OwnTypes, Part};
@@ -15,18 +15,18 @@ mod conditions;
 mod queries;
 mod subqueries;
 
-/// Rows with named columns, as streams or as a table.
+/// A stream or table of rows with named columns.
 #[derive(Debug)]
 pub(crate) struct Relation {
     pub(crate) node: Node,
     pub(crate) columns: Vec<Column>,
     pub(crate) is_table: bool,
-    /// How the key of its records is written.
+    /// Layout of the record keys.
     pub(crate) key: Layout,
     pub(crate) window: Option<Windowing>,
-    /// For each column of the key what in the row is equal to it; it is known by the first that is a column.
+    /// For each key column, the row expressions equal to it. The first plain column among them names it.
     pub(crate) keys: Vec<Vec<Expr>>,
-    /// The first source, whose formats hold for results.
+    /// The first source, whose formats are the defaults for the results.
     pub(crate) first: Arc<Source>,
 }
 
@@ -35,28 +35,28 @@ pub(crate) enum Node {
     /// A source, and which of its columns are used.
     Source(Arc<Source>, Vec<bool>),
     Join(Box<Joined>),
-    /// The rows of all these queries.
+    /// The union of the rows of these queries.
     Queries(Vec<Plan>),
-    /// The newest window of each key, of a table with windows.
+    /// The latest window of each key of a windowed table.
     Latest(Box<Relation>),
-    /// The rows of all these tables, with a last column that is their key.
+    /// The union of these tables, with a synthetic key as the last column.
     KeyedUnion(Vec<Plan>),
-    /// Each row once. Rows of a table get a last column that is their key.
+    /// The distinct rows. For a table, a synthetic key is added as the last column.
     Distinct(Box<Relation>),
-    /// Rows with a last column that holds what they find in a subquery.
+    /// Rows with the result of a subquery lookup as the last column.
     Subquery(Box<Subquery>),
 }
 
-/// How rows find each other.
+/// The join strategy.
 #[derive(Clone, Debug)]
 pub(crate) enum How {
-    /// Events within a time of each other.
+    /// Stream-stream join within a time window.
     Streams(Within),
-    /// Each event with the table's row of now.
+    /// Stream-table join: each record is matched with the table's current row.
     Lookup,
-    /// Rows of two tables with the same key.
+    /// Table-table join on the primary key.
     Tables,
-    /// Rows of a table with the row of another that they name.
+    /// Table-table join on a foreign key.
     Foreign,
 }
 
@@ -66,23 +66,23 @@ pub(crate) struct Joined {
     pub(crate) right: Relation,
     pub(crate) kind: JoinKind,
     pub(crate) how: How,
-    /// Expressions that have to be equal, each over its own row.
+    /// The equi-join expressions of the left and right side, each over that side's row.
     pub(crate) on: [Vec<Expr>; 2],
-    /// Has to be true, too, over the rows of both.
+    /// Additional join condition, over the combined row.
     pub(crate) also: Option<Expr>,
-    /// Sides whose records get another key first.
+    /// For each side, whether it must be rekeyed before the join.
     pub(crate) rekeys: [bool; 2],
     pub(crate) key: Layout,
-    /// The row ends with columns that hold the key, since no column of the sources always does.
+    /// Whether synthetic key columns are appended to the row, because no source column always holds the key.
     pub(crate) has_own_key: bool,
 }
 
-/// Finds sources by their names.
+/// Resolves sources by name.
 pub(crate) trait Sources {
     fn source(&self, from: &From) -> Result<Arc<Source>>;
     fn types(&self) -> &OwnTypes;
     fn clock(&self) -> Clock;
-    /// How many items the arrays of an aggregate function take, where a setting says so.
+    /// Returns the configured maximum array size for an aggregate function, if any.
     fn limit(&self, aggregate: &str) -> Option<usize>;
 }
 
@@ -100,7 +100,7 @@ impl Relation {
         }
     }
 
-    /// Its newest windows: rows by the key alone.
+    /// Returns the latest window of each key, keyed without the window.
     fn latest(self, at: usize) -> Result<Relation> {
         if !self.is_table || self.window.is_none() {
             let hint = "it returns the newest window of each key; remove it";
@@ -111,7 +111,7 @@ impl Relation {
         Ok(Relation { columns, is_table: true, key, window: None, keys, first, node: Node::Latest(Box::new(self)) })
     }
 
-    /// The rows that a query reads. `keeps` is true where its results are written to a topic.
+    /// Plans a `FROM` clause with its joins. `keeps` is true if the results are written to a topic.
     pub(crate) fn read(sources: &dyn Sources, from: &From, joins: &[Join], keeps: bool) -> Result<Relation> {
         let one = |from: &From| -> Result<Relation> {
             if !from.queries.is_empty() {
@@ -137,7 +137,7 @@ impl Relation {
         Ok(relation)
     }
 
-    /// If its records have exactly these expressions as their key, in this order.
+    /// Returns whether the records are keyed by exactly these expressions, in this order.
     fn is_keyed_by(&self, on: &[Expr]) -> bool {
         let is_key = |(equal, one): (&Vec<Expr>, &Expr)| equal.contains(one);
         !self.keys.is_empty() && self.keys.len() == on.len() && self.keys.iter().zip(on).all(is_key)
@@ -149,7 +149,7 @@ impl Relation {
         if right.is_table {
             conditions.find_by_key(&right.keys);
         } else {
-            // The order of the conditions means nothing, that of a key's columns does.
+            // The order of the conditions is irrelevant, but the order of the key columns matters.
             let place = |[one, _]: &[Expr; 2]| left.keys.iter().position(|equal| equal.contains(one));
             conditions.pairs.sort_by_key(|pair| place(pair).unwrap_or(usize::MAX));
         }
@@ -161,7 +161,7 @@ impl Relation {
         }
         let sides = [&left, &right];
         let is_keyed = [0, 1].map(|side| sides[side].is_keyed_by(&on[side]));
-        // Windows stay in the key where both sides have the same; else the rows lose them.
+        // The key stays windowed only if both sides have the same window type.
         let keeps_windows = is_keyed == [true; 2] && left.window == right.window;
         let stays = |side: usize| is_keyed[side] && (keeps_windows || sides[side].window.is_none());
         let lead = if right.is_table && stays(1) || !stays(0) && stays(1) { 1 } else { 0 };
@@ -226,7 +226,8 @@ impl Relation {
                         refuse(join.at, "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN")
                     }
                     (false, _) => Ok(How::Lookup),
-                    // Each window of a key finds the same row.
+                    // A windowed left side needs a foreign-key join, because every window of a key matches the same
+                    // row.
                     (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => Ok(How::Tables),
                     (true, JoinKind::Full | JoinKind::Right) => refuse(
                         join.at,
@@ -286,15 +287,15 @@ impl Relation {
         }
     }
 
-    /// Notes which columns are wanted, so that sources read no others.
+    /// Marks the columns that are needed, so that sources decode no others.
     pub(crate) fn use_columns(&mut self, wanted: &[bool]) {
         match &mut self.node {
             Node::Source(_, used) => used.iter_mut().zip(wanted).for_each(|(used, wanted)| *used |= wanted),
-            // Queries in brackets have told their sources already.
+            // Subqueries in `FROM` have already marked their own sources.
             Node::Queries(_) | Node::KeyedUnion(_) | Node::Distinct(_) => {}
             Node::Subquery(subquery) => subquery.use_columns(wanted),
             Node::Latest(windows) => {
-                // By these the newest window is found.
+                // The pseudo columns are needed to find the latest window.
                 let is_needed = |column: &Column| PSEUDO.contains(&column.name.as_str());
                 let wanted = wanted.iter().zip(&windows.columns).map(|(wanted, column)| *wanted || is_needed(column));
                 let wanted: Vec<bool> = wanted.collect();
@@ -314,7 +315,7 @@ impl Relation {
         }
     }
 
-    /// The relations that it is made of.
+    /// Returns the child relations.
     pub(crate) fn parts(&self) -> Vec<&Relation> {
         match &self.node {
             Node::Source(..) => Vec::new(),
@@ -325,7 +326,7 @@ impl Relation {
         }
     }
 
-    /// Visits what is read, each with the columns that are used.
+    /// Visits each source together with its used columns.
     pub(crate) fn visit(&self, see: &mut dyn FnMut(&Arc<Source>, &[bool])) {
         if let Node::Source(source, used) = &self.node {
             see(source, used);
@@ -333,7 +334,7 @@ impl Relation {
         self.parts().into_iter().for_each(|part| part.visit(see));
     }
 
-    /// Whether the records of a topic give results of their own, and are not only looked up.
+    /// Returns whether the records of `topic` trigger results, as opposed to only being looked up.
     pub(crate) fn is_driven_by(&self, topic: &str) -> bool {
         match &self.node {
             Node::Source(source, _) => source.topic == topic,
@@ -343,7 +344,7 @@ impl Relation {
         }
     }
 
-    /// The streams and tables that are read.
+    /// Returns the input streams and tables.
     pub(crate) fn sources(&self) -> Vec<Arc<Source>> {
         let mut found: Vec<Arc<Source>> = Vec::new();
         self.visit(&mut |source, _| {
@@ -354,7 +355,7 @@ impl Relation {
         found
     }
 
-    /// Adds what the rows of its stores hold.
+    /// Appends a description of the state store contents.
     pub(crate) fn describe_state(&self, text: &mut String) {
         match &self.node {
             Node::Source(source, used) => {
@@ -377,7 +378,7 @@ impl Relation {
         }
     }
 
-    /// The topics that are read.
+    /// Returns the input topics.
     pub(crate) fn topics(&self) -> Vec<String> {
         let mut found = Vec::new();
         self.visit(&mut |source, _| {
@@ -388,7 +389,7 @@ impl Relation {
         found
     }
 
-    /// The topics that are read, with the types of the columns that are used.
+    /// Returns the input topics with the names and types of their used columns.
     pub(crate) fn schema(&self) -> String {
         let mut text = String::new();
         self.visit(&mut |source, used| {
@@ -402,7 +403,8 @@ impl Relation {
     }
 }
 
-/// Events tell when their time is over that they have found no partner, and what they were compared with is gone then.
+/// Rejects non-equality conditions in outer joins that cannot support them. A stream record is reported as unmatched
+/// only when its window closes, and by then the records it was compared with are gone.
 fn check_also(join: &Join, how: &How) -> Result<()> {
     match (how, join.kind) {
         (How::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => {
@@ -413,7 +415,7 @@ fn check_also(join: &Join, how: &How) -> Result<()> {
 }
 
 impl Refused {
-    /// For what only streams can do.
+    /// Creates the error for a stream-only operation applied to a table.
     pub(crate) fn for_streams(at: usize, what: &str) -> Refused {
         Refused::new(at, format!("{what} requires a stream, not a table"))
     }

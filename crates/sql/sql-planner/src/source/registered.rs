@@ -1,4 +1,4 @@
-//! The columns that a registered schema declares in place of the statement, and the options that choose the schema.
+//! Infers columns from registered schemas, and parses the options that select a schema.
 
 use super::{Declared, Options, PSEUDO};
 use crate::ast::Role;
@@ -11,7 +11,7 @@ use crate::types::Type;
 use std::sync::Arc;
 
 impl Options {
-    /// The options about the schema of keys or values. They are refused where the format has no use for them.
+    /// Parses the schema options for keys or values, rejecting those that do not apply to the format.
     pub(crate) fn schema(&self, side: Side, format: Format) -> Result<SchemaOptions> {
         let [id, full_name, nulls] = side.schema_options();
         let name = format.name();
@@ -35,7 +35,7 @@ impl Options {
     }
 }
 
-/// The keys or the values of a topic, as a statement describes them.
+/// The registry subject for a topic's keys or values, with the statement's options.
 pub(crate) struct Subject<'a> {
     pub(crate) registry: &'a Registry,
     pub(crate) options: &'a Options,
@@ -54,7 +54,7 @@ impl Subject<'_> {
             return if has_id { refuse(self.at(), why) } else { Ok(()) };
         }
         let Some(codec) = self.codec()? else { return Ok(()) };
-        // ksqlDB keeps the spelling of a schema that is named by its id.
+        // ksqlDB preserves the case of field names if the schema is selected by ID.
         let of = codec.shape.to_type(if has_id { Case::Exact } else { Case::Upper });
         for (name, of) in self.columns(of)? {
             let is_free = !PSEUDO.contains(&name.as_str()) && !columns.iter().any(|known| known.name == name);
@@ -64,7 +64,7 @@ impl Subject<'_> {
                     let fix = "declare the key columns with KEY or PRIMARY KEY";
                     return refuse(self.at(), format!("the key's schema has {name}, and that name is taken; {fix}"));
                 }
-                // Values often repeat their key, and the column is then read from the key.
+                // Values often repeat their key; the column is then read from the key.
                 (false, Side::Value) => {}
             }
         }
@@ -72,7 +72,8 @@ impl Subject<'_> {
         Ok(())
     }
 
-    /// A key is one column, except in Protobuf. A value has a column for each field, unless it is not wrapped.
+    /// Converts a schema's type to columns. A key is one column, except in Protobuf. A value has one column per field,
+    /// unless it is unwrapped.
     fn columns(&self, of: Type) -> Result<Vec<(String, Type)>> {
         let is_unwrapped =
             self.options.text("WRAP_SINGLE_VALUE").is_some_and(|text| text.eq_ignore_ascii_case("false"));
@@ -87,7 +88,7 @@ impl Subject<'_> {
         }
     }
 
-    /// Refuses the results of a query that do not fit the schema whose id the statement names.
+    /// Rejects a query whose results do not match the schema ID that the statement specifies.
     pub(crate) fn check_fit(&self, layout: &Layout) -> Result<()> {
         let option = self.id_option();
         let Some(codec) = self.options.text(option).map(|_| self.codec()).transpose()?.flatten() else { return Ok(()) };
@@ -127,7 +128,7 @@ impl Subject<'_> {
     }
 }
 
-/// Whether all values of a type can be written in a shape.
+/// Returns whether every value of type `of` can be written in `shape`.
 fn fits(of: &Type, shape: &Shape) -> bool {
     match (of, shape) {
         (_, Shape::Json) => true,

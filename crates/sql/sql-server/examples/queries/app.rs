@@ -1,4 +1,5 @@
-//! A query over the topics of the streams library's bench, run as its applications are.
+//! Runs a SQL query over the topics of the streams library's benchmark, in the same way as that benchmark's
+//! applications.
 
 use crate::node::said;
 use sql_planner::{Catalog, Outcome};

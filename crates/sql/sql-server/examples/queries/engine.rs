@@ -1,4 +1,4 @@
-//! An engine in a process of its own, so that its memory and its CPU time are not those of a node.
+//! Runs the SQL engine in its own process, so that its memory and CPU time are measured separately from the node's.
 
 use crate::node::{failed, said};
 use client::{Client, ClientOptions};
@@ -9,7 +9,7 @@ use std::path::Path;
 use thalweg_sql_server::{Engine, Error, answer_postgres, serve};
 use tokio::task::LocalSet;
 
-/// Says `ready`, and the ports of ksqlDB's API and of Postgres' clients.
+/// Starts the engine and prints `ready` followed by the ksqlDB API port and the Postgres port.
 pub(crate) async fn run(bootstrap: &str, folder: &str) -> Result<(), Error> {
     let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, Path::new(folder), None)?;
     let listen = || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(said);

@@ -1,4 +1,4 @@
-//! Rows of a table by key, while the table changes.
+//! Benchmarks key lookups in a table that is being updated.
 
 use crate::node::{Node, failed, said};
 use client::{Producer, ProducerOptions, ToSend};
@@ -7,13 +7,13 @@ use thalweg_sql_server::Error;
 use tokio::time::{Instant, interval};
 
 const KEYS: u64 = 10_000;
-/// Updates that are sent every ten milliseconds.
+/// Number of updates sent every 10 ms.
 const TOGETHER: u64 = 100;
 const PACE: Duration = Duration::from_millis(10);
-/// The updates come for so long before the first look-up, and then with them.
+/// Warm-up time before the first lookup. Updates continue during the lookups.
 const BEFORE: Duration = Duration::from_secs(5);
 const LOOK_UPS: usize = 10_000;
-/// The pause between two look-ups.
+/// Pause between lookups.
 const PAUSE: Duration = Duration::from_millis(1);
 
 pub(crate) async fn run(program: &str) -> Result<(), Error> {
@@ -26,7 +26,7 @@ pub(crate) async fn run(program: &str) -> Result<(), Error> {
     let mut postgres = node.postgres()?;
     let begun = Instant::now();
     let (asked, mut answers) = tokio::sync::oneshot::channel();
-    // Its time is that of the one who asks, whatever the updates wait for.
+    // Use a separate thread, so that delays in sending updates do not affect the measured latency.
     #[expect(clippy::disallowed_methods, reason = "a client of its own")]
     let asking = std::thread::spawn(move || {
         std::thread::sleep(BEFORE);
@@ -59,7 +59,7 @@ pub(crate) async fn run(program: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// The times of all look-ups in microseconds, in order.
+/// Runs the lookups and returns their latencies in microseconds, sorted.
 #[expect(clippy::disallowed_methods, reason = "a client of its own")]
 fn ask(postgres: &mut crate::node::Postgres) -> Result<Vec<u128>, Error> {
     let mut times = Vec::with_capacity(LOOK_UPS);

@@ -1,9 +1,10 @@
-//! Measures what queries cost that an engine keeps at work. The engine is a process of its own here. THALWEG is the
-//! program of the node beside it.
+//! Benchmarks the cost of persistent queries. The engine runs in its own process, and `THALWEG` is the path of the
+//! broker binary.
 //!
-//! `queries rest THALWEG COUNT` begins so many small queries. It reads the engine's memory and CPU time at rest.
-//! `queries look-ups THALWEG` asks for rows of a table by key while it gets 10,000 updates a second.
-//! `queries app ..` is a query as `bench measure` of the streams library starts it, to be compared with its own.
+//! - `queries rest THALWEG COUNT` starts `COUNT` small queries and measures the idle engine's memory and CPU time.
+//! - `queries look-ups THALWEG` looks up table rows by key while the table receives 10,000 updates per second.
+//! - `queries app ..` runs a query under the streams library's `bench measure`, for comparison with that library's own
+//!   applications.
 
 mod app;
 mod engine;

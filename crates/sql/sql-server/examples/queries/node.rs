@@ -1,4 +1,4 @@
-//! A node and an engine, as processes, and the two ways to ask the engine.
+//! Starts a broker and a SQL engine as child processes, and provides REST and Postgres clients for the engine.
 
 use client::{Client, ClientOptions};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use thalweg_sql_server::Error;
 
-/// Ticks of `/proc/PID/stat` in a second; Linux tells programs no other number.
+/// Clock ticks per second in `/proc/PID/stat`. Linux always reports this value to user space.
 const TICKS: f64 = 100.0;
 
-/// A node, and an engine beside it.
+/// A broker process and a SQL engine process.
 pub(crate) struct Node {
     node: Child,
     engine: Child,
@@ -28,7 +28,7 @@ pub(crate) fn failed(what: &str, error: impl std::fmt::Display) -> Error {
     said(format!("{what}: {error}"))
 }
 
-/// Starts a program; gives what it says after `ready`.
+/// Starts a process and returns it with the text that it prints after `ready`.
 fn start(command: &mut Command) -> Result<(Child, String), Error> {
     let mut process = command.stdout(Stdio::piped()).spawn().map_err(|error| failed("cannot start", error))?;
     let mut line = String::new();
@@ -55,7 +55,7 @@ impl Node {
         Ok(Client::connect(&self.bootstrap, ClientOptions::default()).await?)
     }
 
-    /// Has statements carried out.
+    /// Executes statements through the REST API.
     pub(crate) fn execute(&self, statements: &str) -> Result<String, Error> {
         let lost = |error| failed("the node", error);
         let mut stream = TcpStream::connect(("127.0.0.1", self.rest)).map_err(lost)?;
@@ -67,7 +67,7 @@ impl Node {
         if answer.starts_with("HTTP/1.1 200") { Ok(answer) } else { Err(said(answer)) }
     }
 
-    /// A client of Postgres that has logged in.
+    /// Opens a Postgres connection and completes the handshake.
     pub(crate) fn postgres(&self) -> Result<Postgres, Error> {
         let stream = TcpStream::connect(("127.0.0.1", self.postgres)).map_err(|error| failed("the node", error))?;
         stream.set_nodelay(true).map_err(|error| failed("the node", error))?;
@@ -78,7 +78,7 @@ impl Node {
         Ok(postgres)
     }
 
-    /// CPU seconds that it has used, and its memory now in MiB.
+    /// Returns the engine's CPU time in seconds and its resident memory in MiB.
     pub(crate) fn usage(&self) -> Result<(f64, f64), Error> {
         let proc = |file: &str| {
             let path = format!("/proc/{}/{file}", self.engine.id());
@@ -92,7 +92,7 @@ impl Node {
         Ok((ticks / TICKS, kib / 1024.0))
     }
 
-    /// How many threads it has.
+    /// Returns the engine's thread count.
     pub(crate) fn threads(&self) -> usize {
         std::fs::read_dir(format!("/proc/{}/task", self.engine.id())).map_or(0, Iterator::count)
     }
@@ -100,7 +100,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended by itself, and its folder is in the way of nobody.
+        // Ignore errors: a process may have already exited, and a leftover directory is harmless.
         for process in [&mut self.engine, &mut self.node] {
             let _ = process.kill().and_then(|()| process.wait());
         }
@@ -108,7 +108,7 @@ impl Drop for Node {
     }
 }
 
-/// A connection to the port for clients of Postgres.
+/// A connection to the engine's Postgres port.
 pub(crate) struct Postgres(TcpStream);
 
 impl Postgres {
@@ -118,7 +118,7 @@ impl Postgres {
         self.0.write_all(&message).map_err(|error| failed("the node", error))
     }
 
-    /// Reads up to the word that it is ready; gives the rows that came before.
+    /// Reads messages until `ReadyForQuery` and returns the number of rows received.
     fn answer(&mut self) -> Result<usize, Error> {
         let lost = |error| failed("the node", error);
         let mut rows = 0;
@@ -137,7 +137,7 @@ impl Postgres {
         }
     }
 
-    /// How many rows a query has.
+    /// Runs a query and returns its row count.
     pub(crate) fn ask(&mut self, query: &str) -> Result<usize, Error> {
         self.send(Some(b'Q'), format!("{query}\0").as_bytes())?;
         self.answer()

@@ -1,4 +1,4 @@
-//! Very many small queries that have nothing to do.
+//! Benchmarks a large number of small, idle queries.
 
 use crate::node::Node;
 use client::{Client, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, Start, ToSend};
@@ -6,11 +6,11 @@ use std::time::Duration;
 use thalweg_sql_server::Error;
 use tokio::time::{Instant, sleep};
 
-/// Statements in one request.
+/// Number of statements per request.
 const TOGETHER: usize = 50;
-/// So long after the last statement everything rests.
+/// Time to wait after the last statement for all queries to become idle.
 const SETTLING: Duration = Duration::from_secs(20);
-/// The time in which CPU time is counted.
+/// Duration over which idle CPU time is measured.
 const RESTING: Duration = Duration::from_secs(15);
 
 pub(crate) async fn run(program: &str, count: usize) -> Result<(), Error> {
@@ -44,7 +44,7 @@ pub(crate) async fn run(program: &str, count: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Half of them filter, and half of them count.
+/// Returns a statement that filters for even numbers and counts for odd ones.
 fn statement(number: usize) -> String {
     match number % 2 {
         0 => format!("CREATE STREAM some_{number} AS SELECT * FROM sales WHERE n = {number};"),
@@ -52,7 +52,7 @@ fn statement(number: usize) -> String {
     }
 }
 
-/// Begins a query; gives the milliseconds until its first result can be read.
+/// Starts a query and returns the milliseconds until its first result can be consumed.
 async fn first_result(node: &Node, client: &Client, name: &str) -> Result<u128, Error> {
     let begun = Instant::now();
     node.execute(&format!("CREATE TABLE {name} AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;"))?;
@@ -63,7 +63,7 @@ async fn first_result(node: &Node, client: &Client, name: &str) -> Result<u128, 
     Ok(begun.elapsed().as_millis())
 }
 
-/// The share of a core that the node takes, in percent, and its memory.
+/// Returns the idle engine's CPU usage in percent of one core, and its memory in MiB.
 async fn rest(node: &Node) -> Result<(f64, f64), Error> {
     let (before, _) = node.usage()?;
     sleep(RESTING).await;

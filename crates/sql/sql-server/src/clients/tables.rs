@@ -1,4 +1,5 @@
-//! Queries of Postgres' clients: ours where our SQL has them, else in Postgres' dialect over rows that we read.
+//! Runs queries from Postgres clients: with Thalweg's SQL where possible, otherwise in the Postgres dialect over rows
+//! scanned from topics.
 
 use super::{Client, Refused};
 use crate::error::Error;
@@ -8,20 +9,20 @@ use sql_planner::{Answer, Outcome, Source, Type, Value};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A larger result is refused: it stands in memory until it is sent.
+/// Maximum result size. Results are buffered in memory until they are sent.
 const ROWS_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Memory that a value takes beside its text.
+/// Estimated memory overhead of a value, in addition to its text.
 const VALUE_BYTES: usize = 32;
 
-/// Rows with their columns.
+/// A result set.
 pub(super) struct Table {
     pub(super) columns: Vec<Column>,
     pub(super) rows: Vec<Vec<Datum>>,
-    /// The word that ends the answer.
+    /// The command tag that completes the response.
     pub(super) tag: &'static str,
 }
 
-/// Names that were written without quotes are in small letters for these clients.
+/// Lowercases an all-uppercase name, because Postgres clients expect unquoted identifiers in lowercase.
 fn small(name: &str) -> String {
     if name.chars().any(char::is_lowercase) { name.to_owned() } else { name.to_lowercase() }
 }
@@ -36,7 +37,7 @@ pub(super) fn kind_of(of: &Type) -> Kind {
         Type::Bytes => Kind::BYTEA,
         Type::Date => Kind::DATE,
         Type::Time => Kind::TIME,
-        // A moment, and not what some clock shows.
+        // A timestamp is an instant, not a local time.
         Type::Timestamp => Kind::TIMESTAMPTZ,
         Type::Array(_) | Type::Map(..) | Type::Struct(_) => Kind::JSON,
         Type::String | Type::Null => Kind::TEXT,
@@ -60,10 +61,10 @@ pub(super) fn value_of(value: &Value, of: &Type) -> Datum {
     }
 }
 
-/// Takes the rows of an answer.
+/// Collects the rows of a query.
 struct Rows<'a> {
     types: &'a [(String, Type)],
-    /// The types that they are to have; ours where there are none.
+    /// The Postgres types to convert to. If `None`, the columns keep their own types.
     wanted: Option<Vec<Kind>>,
     rows: Vec<Vec<Datum>>,
     bytes: usize,
@@ -96,27 +97,27 @@ impl Sink for Rows<'_> {
     }
 }
 
-/// How a query is answered.
+/// How a query is executed.
 enum Way {
-    /// By our SQL, with these columns.
+    /// With Thalweg's SQL, returning these columns.
     Ours(Arc<Answer>, Vec<Column>),
-    /// It reads nothing.
+    /// The query has no `FROM` clause and is already evaluated.
     Row(Table),
-    /// In Postgres' dialect.
+    /// In the Postgres dialect.
     Postgres(Query, Rc<Catalog>),
 }
 
-/// The declarations of a session.
+/// Identifies a session's current declarations, to detect when the cached catalog is stale.
 #[derive(PartialEq)]
 pub(super) enum Declared {
-    /// The engine's declarations, by the number of their last change.
+    /// The version number of the engine's declarations.
     Kept(u64),
-    /// The statements of a program that has no engine.
+    /// The declaration statements, in a process that has no engine.
     Here(Vec<String>),
 }
 
 impl Client {
-    /// The catalogue of what is declared now.
+    /// Returns the Postgres catalog for the current declarations.
     async fn catalog(&mut self) -> Rc<Catalog> {
         let declared = match self.session.version() {
             Some(version) => Declared::Kept(version),
@@ -134,7 +135,7 @@ impl Client {
             Relation {
                 name: small(&source.name),
                 columns: fields.iter().map(|(name, of, _)| (small(name), kind_of(of))).collect(),
-                // Windows are a part of the key, and no columns.
+                // A windowed table has no primary key, because the window is part of the key but not a column.
                 keys: match source.is_table && source.windowing().is_none() {
                     true => fields.iter().filter(|(.., is_key)| *is_key).count(),
                     false => 0,
@@ -154,11 +155,11 @@ impl Client {
         let catalog = self.catalog().await;
         let query = match Query::new(text, &catalog) {
             Ok(query) if query.scans().is_empty() || text.contains('"') => return Ok(Way::Postgres(query, catalog)),
-            // Our own grammar, and topics that nobody has declared.
+            // Syntax errors and unknown tables may still be valid in Thalweg's grammar or refer to undeclared topics.
             Err(refusal) if !matches!(refusal.code, "42601" | "42P01") => return Err(refusal.into()),
             other => other,
         };
-        // The names and types that Postgres gives them.
+        // Use the column names and types that Postgres would return.
         let theirs = query.as_ref().map(Query::columns).unwrap_or_default();
         let named = |columns: &[(String, Type)]| match theirs.len() == columns.len() {
             true => theirs.iter().map(|(name, kind)| Column { name: name.clone(), kind: *kind }).collect(),
@@ -182,7 +183,7 @@ impl Client {
         }
     }
 
-    /// The columns of a query.
+    /// Returns a query's result columns.
     pub(super) async fn columns(&mut self, text: &str) -> Result<Vec<Column>, Refused> {
         Ok(match self.way(text).await? {
             Way::Ours(_, columns) => columns,
@@ -191,7 +192,7 @@ impl Client {
         })
     }
 
-    /// The types of a query's parameters, from what they are compared with.
+    /// Infers the types of a query's parameters from the expressions they are compared with.
     pub(super) async fn parameters(&mut self, text: &str, kinds: &[Kind]) -> Vec<Kind> {
         let known = kinds.iter().map(|kind| if kind.0 == 0 { Kind::TEXT } else { *kind }).collect();
         if kinds.iter().all(|kind| kind.0 != 0) {
@@ -201,7 +202,7 @@ impl Client {
         Query::parameters(text, kinds, &catalog).unwrap_or(known)
     }
 
-    /// The rows of a query.
+    /// Runs a query and returns its rows.
     pub(super) async fn table(&mut self, text: &str) -> Result<Table, Refused> {
         match self.way(text).await? {
             Way::Row(table) => Ok(table),
@@ -224,7 +225,7 @@ impl Client {
         }
     }
 
-    /// The rows of a stream or table that a query in Postgres' dialect needs. Adds their size to `bytes`.
+    /// Reads the rows of a stream or table for a query in the Postgres dialect. Adds their size to `bytes`.
     async fn scan(&mut self, scan: &Scan, catalog: &Catalog, bytes: &mut usize) -> Result<Vec<Vec<Datum>>, Refused> {
         let name = catalog.name_of(scan);
         let source = self.session.catalog.sources().find(|source| small(&source.name) == name).cloned();

@@ -1,16 +1,16 @@
-//! Statements that are about the connection and not about data, by their words.
+//! Recognizes session-level Postgres statements, such as transactions, cursors and settings, by their keywords.
 
 use pgwire::CopyFormat;
 use std::time::Duration;
 
-/// A statement by its words; names and queries in it keep their form.
+/// A statement split into words. The original text is kept for extracting names and queries.
 pub(super) struct Words<'a> {
     text: &'a str,
-    /// Its words in capitals, with brackets and commas as blanks.
+    /// The words in uppercase, split at whitespace and punctuation.
     all: Vec<String>,
 }
 
-/// A name as it is meant: small letters without quotes.
+/// Normalizes an identifier: removes its quotes, or lowercases it if it is unquoted.
 fn name_in(text: &str) -> String {
     let text = text.trim();
     match text.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
@@ -50,7 +50,7 @@ impl<'a> Words<'a> {
         self.all.get(place).map_or("", String::as_str)
     }
 
-    /// The tag that ends a statement about the connection.
+    /// Returns the command tag if this is a transaction or session control statement.
     pub(super) fn courtesy(&self) -> Option<&'static str> {
         Some(match (self.at(0), self.at(1)) {
             ("BEGIN", _) => "BEGIN",
@@ -65,7 +65,7 @@ impl<'a> Words<'a> {
             ("RESET", _) => "RESET",
             ("UNLISTEN", _) => "UNLISTEN",
             ("LISTEN", _) => "LISTEN",
-            // Our own settings stand in quotes.
+            // Thalweg's own property names are quoted.
             ("SET", name) if !name.starts_with('\'') => "SET",
             _ => return None,
         })
@@ -78,7 +78,7 @@ impl<'a> Words<'a> {
         Some(value.trim_matches('\'').to_lowercase())
     }
 
-    /// The name and the query of `DECLARE c CURSOR FOR ..`.
+    /// Parses `DECLARE c CURSOR FOR ..` into the cursor name and the query.
     pub(super) fn declared(&self) -> Option<(String, &'a str)> {
         let at = self.all.iter().position(|word| word == "FOR").filter(|_| self.at(0) == "DECLARE")?;
         let name = self.text.split_whitespace().nth(1)?;
@@ -89,7 +89,7 @@ impl<'a> Words<'a> {
         Some((name_in(name), rest.trim()))
     }
 
-    /// The name and the count of `FETCH FORWARD 10 FROM c`.
+    /// Parses `FETCH FORWARD 10 FROM c` into the cursor name and the row count.
     pub(super) fn fetched(&self) -> Option<(String, usize)> {
         if self.at(0) != "FETCH" {
             return None;
@@ -100,14 +100,14 @@ impl<'a> Words<'a> {
         Some((name_in(name), if is_all { usize::MAX } else { count }))
     }
 
-    /// The name of `CLOSE c`; the inner `None` is for all.
+    /// Parses the cursor name of `CLOSE c`. The inner `None` means all cursors.
     #[expect(clippy::option_option, reason = "another statement, and one about all cursors")]
     pub(super) fn closed(&self) -> Option<Option<String>> {
         let name = self.text.split_whitespace().nth(1).filter(|_| self.at(0) == "CLOSE")?;
         Some(if self.at(1) == "ALL" { None } else { Some(name_in(name)) })
     }
 
-    /// The query of `COPY (..) TO STDOUT`.
+    /// Parses `COPY (..) TO STDOUT` into the query and the output format.
     pub(super) fn copied(&self) -> Option<(&'a str, CopyFormat)> {
         let rest = self.text.get(4..)?.trim_start();
         if self.at(0) != "COPY" || !rest.starts_with('(') {
@@ -140,14 +140,15 @@ impl<'a> Words<'a> {
         Some((rest[1..end].trim(), format))
     }
 
-    /// The time of `SELECT pg_sleep(5)`.
+    /// Parses the duration of `SELECT pg_sleep(5)`.
     pub(super) fn slept(&self) -> Option<Duration> {
         let is_it = self.at(0) == "SELECT" && self.at(1).ends_with("PG_SLEEP");
         let seconds: f64 = self.at(2).parse().ok().filter(|_| is_it)?;
         Duration::try_from_secs_f64(seconds).ok()
     }
 
-    /// Name and value of `SHOW timezone`; `None` for what is shown of streams and tables.
+    /// Returns the setting's name and value for a statement such as `SHOW timezone`, or `None` for others such as
+    /// `SHOW STREAMS`.
     pub(super) fn shown(&self) -> Option<(String, &'static str)> {
         if self.at(0) != "SHOW" {
             return None;
@@ -180,7 +181,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn cursors_copies_and_settings_are_found() {
+    fn parses_cursor_copy_and_setting_statements() {
         let declared = Words::new("DECLARE \"Big\" NO SCROLL CURSOR WITH HOLD FOR SELECT * FROM rides;").declared();
         assert_eq!(declared, Some(("Big".to_owned(), "SELECT * FROM rides")));
         assert_eq!(Words::new("FETCH FORWARD 100 FROM C").fetched(), Some(("c".to_owned(), 100)));

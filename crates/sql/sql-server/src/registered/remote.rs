@@ -1,6 +1,6 @@
-//! A schema registry that is asked over HTTP, for a cluster that does not keep its schemas in its own `_schemas`.
+//! HTTP client for a remote schema registry, for clusters that do not store schemas in their own `_schemas` topic.
 //!
-//! Each request has a connection of its own, since there is only about one for each schema.
+//! Each request opens a new connection, since there is only about one request per schema.
 
 use super::Cache;
 use base64::Engine;
@@ -18,12 +18,12 @@ use std::error::Error;
 use std::sync::Arc;
 
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// The most schemas that one may refer to, directly or not. It also ends a cycle of references.
+/// Maximum number of direct and transitive references of a schema. Also terminates reference cycles.
 const REFERENCES_MAX: usize = 100;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// A registry at an address, with Confluent's REST API.
+/// A remote schema registry that implements Confluent's REST API.
 pub struct RemoteRegistry {
     url: Uri,
     tls: Option<Arc<TlsClient>>,
@@ -31,7 +31,7 @@ pub struct RemoteRegistry {
     cache: Mutex<Cache>,
 }
 
-/// The registry's answer about a schema. Each call fills in some of the fields.
+/// A registry response that describes a schema. Each endpoint fills in only some of the fields.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Version {
@@ -50,11 +50,12 @@ struct Reference {
 }
 
 impl RemoteRegistry {
-    /// The registry at `url`. `config` gives the values of a client's configuration, of which `basic.auth.user.info`
-    /// and `schema.registry.ssl.*` count.
+    /// Creates a client for the registry at `url`, without connecting to it. `config` looks up client properties, of
+    /// which `basic.auth.user.info` and `schema.registry.ssl.*` are used.
     ///
     /// # Errors
-    /// When the address or a config is wrong. The registry is not asked yet.
+    ///
+    /// Fails if the URL or a property is invalid.
     pub fn new(url: &str, config: &dyn Fn(&str) -> Option<String>) -> Result<RemoteRegistry, String> {
         if url.contains('@') {
             return Err("the schema registry's address has a login; write it as basic.auth.user.info".to_owned());
@@ -85,7 +86,7 @@ impl RemoteRegistry {
         Ok(Schema::parse(kind, &text, &imports).map(Some).map_err(|invalid| self.failure(&path, invalid))?)
     }
 
-    /// Adds the schemas of these references, each after those that it refers to itself.
+    /// Fetches the referenced schemas and appends each to `imports` after its own dependencies.
     fn import(&self, references: &[Reference], imports: &mut Vec<Import>, left: &mut usize) -> Result<(), FormatError> {
         for Reference { name, subject, version } in references {
             if imports.iter().any(|known| known.name == *name) {
@@ -103,7 +104,7 @@ impl RemoteRegistry {
         Ok(())
     }
 
-    /// Gets what is at `path`, or posts a schema there. `None` stands for the status 404.
+    /// Sends a GET to `path`, or a POST if a schema is given. Returns `None` for status 404.
     fn ask(&self, path: &str, posted: Option<&WrittenSchema>) -> Result<Option<Version>, FormatError> {
         let exchange = || -> Result<(StatusCode, Vec<u8>), Failure> {
             let request = self.request(path, posted)?;
@@ -111,7 +112,8 @@ impl RemoteRegistry {
             let response = runtime.block_on(network::fetch(self.tls.clone(), request, ANSWER_BYTES_MAX))?;
             Ok((response.status(), response.into_body().to_vec()))
         };
-        // The caller may be a task of a runtime, within which no other runtime can block.
+        // Use a separate thread, because the caller may be on a Tokio runtime, where blocking on another runtime is not
+        // allowed.
         let answered = std::thread::scope(|scope| scope.spawn(exchange).join());
         let answered = answered.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         match answered.map_err(|error| self.failure(path, format!("{error}; check the registry URL")))? {
@@ -167,7 +169,7 @@ mod tests {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 
-    /// Answers one request after the other, and returns the head of each.
+    /// Serves the given responses in order and returns the head of each request.
     fn answer(listener: &TcpListener, answers: &[(u16, &str)]) -> Vec<String> {
         let one = |(status, body): &(u16, &str)| {
             let (mut stream, _) = listener.accept().expect("a connection");
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schema_is_fetched_once_with_its_references_and_again_after_a_failure() {
+    fn schema_and_references_are_cached_but_failures_are_not() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}/sr/", listener.local_addr().expect("an address"));
         let config = |name: &str| (name == "basic.auth.user.info").then(|| "a:b".to_owned());
@@ -200,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_addresses_are_refused() {
+    fn invalid_urls_are_rejected() {
         for url in ["localhost:8081", "ftp://a", "http://user:secret@a"] {
             let refused = RemoteRegistry::new(url, &|_| None).map(drop).expect_err(url);
             assert!(!refused.contains("secret"), "{refused}");

@@ -1,4 +1,4 @@
-//! The answers of `/ksql` to each kind of statement.
+//! Response entities of `/ksql` for each kind of statement.
 
 use crate::error::Error;
 use crate::kept::KeptQuery;
@@ -10,7 +10,7 @@ use serde_json::{Map, Value as Json, json};
 use sql_planner::{About, Outcome, Source, Type};
 use std::sync::Arc;
 
-/// A statement that has changed something.
+/// Returns the entity for a statement that changed the cluster's SQL state.
 pub(super) fn changed(changed: &Changed, statement: &str) -> Json {
     json!({
         "@type": "currentStatus",
@@ -22,7 +22,7 @@ pub(super) fn changed(changed: &Changed, statement: &str) -> Json {
     })
 }
 
-/// A statement that shows something.
+/// Returns the entity for a read-only statement.
 pub(super) async fn shown(session: &Session, outcome: Outcome, statement: &str) -> Result<Json, Error> {
     let mut entity = match outcome {
         Outcome::Table { about, rows, .. } => table(session, &about, &rows).await?,
@@ -156,7 +156,7 @@ fn fields(source: &Source) -> Vec<Json> {
     source.fields().map(field).collect()
 }
 
-/// A type as ksqlDB describes it.
+/// Describes a type in ksqlDB's JSON format.
 fn schema(of: &Type) -> Json {
     let (name, fields, member) = match of {
         Type::Array(of) => ("ARRAY", Json::Null, schema(of)),

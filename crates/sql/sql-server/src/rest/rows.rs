@@ -1,4 +1,4 @@
-//! Rows of an answer in the three forms that ksqlDB's clients read.
+//! Writes query results in the three formats that ksqlDB clients read.
 
 use super::{FAILED, JSON};
 use crate::error::Error;
@@ -8,15 +8,15 @@ use serde_json::{Value as Json, json};
 use sql_planner::{Type, Value};
 use tokio::sync::oneshot;
 
-/// Larger answers are refused before they are sent: they stand in memory.
+/// Maximum size of a response buffered in memory. Larger results are rejected before they are sent.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// How rows stand in the body.
+/// Format of the rows in the response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// An array in each line (`/query-stream`).
+    /// One JSON array per line (`/query-stream`).
     Lines,
-    /// The same as one array.
+    /// A single JSON array of row arrays.
     Array,
     /// An array of objects (`/query`).
     Objects,
@@ -30,12 +30,12 @@ pub(super) struct Rows {
     out: String,
     count: usize,
     to: Sender,
-    /// Hears that the first rows are on their way, or why none will come.
+    /// Notified when the first rows are sent, or with the error if the query fails before that.
     begun: Option<Begun>,
 }
 
 impl Rows {
-    /// The head of an answer, and the response whose body it begins.
+    /// Creates a row writer with the result header buffered, and the response whose body it writes.
     pub(super) fn new(form: Form, columns: &[(String, Type)], id: Option<&str>) -> (Rows, Response) {
         let (names, types): (Vec<&str>, Vec<String>) =
             columns.iter().map(|(name, of)| (name.as_str(), of.to_string())).unzip();
@@ -56,7 +56,7 @@ impl Rows {
         self.begun = Some(begun);
     }
 
-    /// Returns when the reader has gone.
+    /// Returns a future that completes when the client disconnects.
     pub(super) fn gone(&self) -> impl Future<Output = ()> + use<> {
         let to = self.to.clone();
         async move { to.closed().await }
@@ -78,7 +78,7 @@ impl Rows {
         }
     }
 
-    /// Ends the answer, with a last word where there is one.
+    /// Ends the response, with an optional final message.
     pub(super) async fn end(&mut self, last: Option<Json>) -> Result<(), Error> {
         if let Some(last) = last {
             self.next(&last.to_string());
@@ -87,12 +87,13 @@ impl Rows {
         self.flush().await
     }
 
-    /// Ends it as the query has ended. An error before the first row is told in place of the answer.
+    /// Ends the response according to the query's outcome. An error before the first row is returned instead of the
+    /// response.
     pub(super) async fn finish(&mut self, answered: Result<(), Error>, is_cut: bool) -> Result<(), Error> {
         let last = match answered {
             Err(error) => {
                 if let Some(begun) = self.begun.take() {
-                    // A reader who has gone needs no reason.
+                    // Ignore the error if the client has disconnected.
                     drop(begun.send(Err(error)));
                     return Ok(());
                 }
@@ -117,7 +118,7 @@ impl Sink for Rows {
 
     async fn flush(&mut self) -> Result<(), Error> {
         if let Some(begun) = self.begun.take() {
-            // A reader who has gone shows when rows are sent.
+            // A disconnected client is detected when the rows are sent.
             drop(begun.send(Ok(())));
         }
         let piece = std::mem::take(&mut self.out);

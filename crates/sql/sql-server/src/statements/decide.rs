@@ -1,4 +1,4 @@
-//! The changes that a statement makes, by all that was decided before.
+//! Validates a statement against the current state and computes the records that apply it.
 
 use super::{Failed, Statements};
 use crate::error::Error;
@@ -13,14 +13,14 @@ use authorizer::{Operation, Resource};
 use sql_planner::{Catalog, Outcome, Persistent, Steer};
 use std::sync::Arc;
 
-/// The limit on the stored streams, tables, types and queries of one user, in bytes.
+/// Maximum total size in bytes of one user's stored streams, tables, types and queries.
 const USER_BYTES_MAX: usize = 4 << 20;
 
-/// The records that make a change, and its answer once they are written.
+/// The records that apply a change, and the response to send once they are written.
 pub(super) struct Decision {
     pub(super) records: Vec<Record>,
     pub(super) changed: Changed,
-    /// A topic that is to be deleted then.
+    /// A topic to delete after the records are written.
     pub(super) topic_gone: Option<String>,
 }
 
@@ -30,13 +30,13 @@ impl Decision {
     }
 }
 
-/// Names in commands are those of ksqlDB.
+/// Returns the source kind as it appears in ksqlDB command IDs.
 fn kind(is_table: bool) -> &'static str {
     if is_table { "table" } else { "stream" }
 }
 
 impl Statements {
-    /// `number` is that of the change: no other one has it.
+    /// Validates a statement and computes its records. `number` is the change's unique sequence number.
     pub(super) async fn decide(&self, kept: &Kept, ask: &Ask, number: i64) -> Result<Decision, Failed> {
         let (client, permissions) = (self.log.client(), ask.permissions.as_ref());
         let mut catalog = kept.catalog.with_settings_of(&ask.session);
@@ -88,7 +88,7 @@ impl Statements {
         Ok(decision)
     }
 
-    /// A query that writes a topic begins, or takes the place of another one.
+    /// Computes the records that start a persistent query or replace an existing one.
     fn begin(
         &self,
         kept: &Kept,
@@ -152,7 +152,7 @@ fn ownership(kept: &Kept, permissions: Option<&Permissions>, records: &[Record])
     records.iter().filter(|(key, _)| !key.starts_with("query/")).filter_map(owner).collect()
 }
 
-/// Whether a query makes the stream or table that it writes.
+/// Returns whether a query creates its output stream or table, as opposed to inserting into it.
 fn makes(query: &Persistent) -> bool {
     query.kind != "INSERTQUERY"
 }
@@ -163,7 +163,7 @@ impl KeptQuery {
     }
 }
 
-/// Ids have names in them, which may have signs that no group and no topic has.
+/// Replaces the characters of a query ID that are not valid in group and topic names.
 fn as_topic_name(id: &str) -> String {
     id.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).collect()
 }
@@ -190,7 +190,8 @@ fn steer(kept: &Kept, what: Steer, id: Option<&str>, number: i64) -> Result<Deci
     Ok(Decision::new(meant.iter().map(record).collect(), number, command, message))
 }
 
-/// Something was changed or dropped. A stream or table goes with the query that makes it, unless others use it.
+/// Completes an alter or drop. Dropping a stream or table also terminates the query that created it, and fails if other
+/// queries use it.
 fn without(
     kept: &Kept,
     before: &Catalog,

@@ -39,7 +39,7 @@ fn broken() -> DiskError {
 }
 
 #[test]
-fn what_is_queued_is_committed_before_the_end() {
+fn queued_members_are_committed_before_close() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
     committer.close();
@@ -48,7 +48,7 @@ fn what_is_queued_is_committed_before_the_end() {
 }
 
 #[test]
-fn the_next_round_is_awaited_only_while_a_request_waits_for_it() {
+fn next_round_is_awaited_only_while_request_waits() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue_unawaited(Arc::clone(&member) as Arc<dyn Commit>);
     assert!(!committer.is_awaited());
@@ -61,14 +61,14 @@ fn the_next_round_is_awaited_only_while_a_request_waits_for_it() {
 }
 
 #[test]
-fn r25_a_failed_sync_is_never_retried() {
+fn failed_sync_is_never_retried() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     let syncs = Mutex::new(0);
     committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
     committer.close();
     let fail_once = |_: &[SyncTicket]| {
         *syncs.lock() += 1;
-        // The second sync would succeed, as the kernel's does.
+        // A second sync would succeed, as it does in the kernel.
         if *syncs.lock() == 1 {
             committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
             Err(broken())
@@ -83,7 +83,7 @@ fn r25_a_failed_sync_is_never_retried() {
 }
 
 #[test]
-fn r25_a_round_whose_log_dir_fails_elsewhere_meanwhile_confirms_nothing() {
+fn round_fails_if_log_dir_fails_concurrently() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
     let mut round = committer.begin().expect("somebody is queued");
@@ -95,7 +95,7 @@ fn r25_a_round_whose_log_dir_fails_elsewhere_meanwhile_confirms_nothing() {
 }
 
 #[test]
-fn r21_a_write_that_failed_ends_all_commits_of_its_log_dir() {
+fn failed_write_stops_all_commits_in_log_dir() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.break_with(&broken());
     committer.close();
@@ -109,7 +109,7 @@ fn r21_a_write_that_failed_ends_all_commits_of_its_log_dir() {
 }
 
 #[test]
-fn what_nobody_waits_for_is_committed_within_the_bound_and_in_no_earlier_round() {
+fn deferred_member_is_committed_at_deadline_and_not_earlier() {
     let clock = Arc::new(ManualClock::default());
     let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
     let (idle, urgent) = (Arc::new(Member::default()), Arc::new(Member::default()));
@@ -137,7 +137,7 @@ fn what_nobody_waits_for_is_committed_within_the_bound_and_in_no_earlier_round()
 }
 
 #[test]
-fn what_nobody_waits_for_is_committed_before_the_end_and_fails_with_the_rest() {
+fn deferred_member_is_committed_on_close_and_fails_on_error() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     committer.enqueue_later(Arc::clone(&member) as Arc<dyn Commit>);
     committer.close();
@@ -150,7 +150,7 @@ fn what_nobody_waits_for_is_committed_before_the_end_and_fails_with_the_rest() {
 }
 
 #[test]
-fn a_member_is_reminded_once_at_its_last_time_or_before_the_end() {
+fn only_latest_reminder_fires_at_its_time_or_on_close() {
     let clock = Arc::new(ManualClock::default());
     let (committer, member) = (Committer::new(Arc::clone(&clock) as Arc<dyn Clock>), Arc::new(Member::default()));
     let remind = |millis| committer.remind(clock.monotonic().plus_millis(millis), Arc::clone(&member) as _);
@@ -168,7 +168,7 @@ fn a_member_is_reminded_once_at_its_last_time_or_before_the_end() {
 }
 
 #[test]
-fn r25_a_caller_commits_itself_only_while_no_round_is_under_way_and_the_disk_is_quick() {
+fn caller_commits_inline_only_if_idle_and_disk_is_fast() {
     let clock = Arc::new(ManualClock::default());
     let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
     let is_committed_here = || {

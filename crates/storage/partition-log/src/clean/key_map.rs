@@ -1,27 +1,28 @@
-//! The newest offset of each key, in 16 bytes a key: 88 bits of a keyed hash, and 40 bits of offset.
+//! The cleaner's map from key to latest offset, using 16 bytes per key: 88 bits of a keyed hash and 40 bits of offset.
 //!
-//! Two keys are taken for one only if all of those bits are the same, and they lie near each other in the table: less
-//! often than once in 10^13 cleanings of ten million keys. Such keys cannot be made without the secret that the hash is
-//! keyed with, which every cleaning has anew. (Kafka keeps 16 bytes of MD5 and 8 of offset, without a secret.)
+//! Two keys collide only if all of those hash bits match and they are near each other in the table, which happens less
+//! than once in 10^13 compactions of ten million keys. Collisions cannot be crafted without the secret hash key, which
+//! is new for every compaction. (Kafka stores 16 bytes of MD5 and 8 bytes of offset, without a secret.)
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::hash::Hasher;
 use types::Offset;
 
-/// Bytes of a place in the table.
+/// Size of a slot in bytes.
 const SLOT: usize = 16;
-/// Places of a new table.
+/// Initial number of slots.
 const FIRST_SLOTS: usize = 1 << 10;
-/// Keys that are looked up at once.
+/// Number of keys that are inserted or looked up as one batch.
 const AT_ONCE: usize = 64;
-/// Offsets are kept relative to the first; none lies further away.
+/// Maximum distance of an offset from the first offset, relative to which offsets are stored.
 const OFFSETS_MAX: i64 = (1 << 40) - 2;
 
-/// One place of the table: the hash's 64 high bits, 24 more of it, and the offset plus one. All zero for none.
+/// A hash table slot: the 64 high bits of the hash, 24 more bits of it, and the relative offset plus one. An empty slot
+/// is all zeros.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Slot {
     high: u64,
-    /// 24 bits of the hash, then 40 of the offset.
+    /// 24 bits of the hash, followed by 40 bits of offset.
     low: u64,
 }
 
@@ -37,30 +38,30 @@ impl Slot {
 
 const OFFSET_BITS: u64 = (1 << 40) - 1;
 
-/// Keys with the offset of their newest record.
+/// Hash table from each key to the offset of its latest record.
 pub(super) struct KeyMap {
     slots: Vec<Slot>,
     keys: usize,
     slots_max: usize,
-    /// Keys that are noted and not in the table yet.
+    /// Buffered keys that have not been inserted yet.
     noted: Vec<Slot>,
     first: Offset,
     secret: (u64, u64),
 }
 
-/// A key that is looked up, and the offset of its record.
+/// A hashed key to look up, with the offset of its record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sought(Slot, Offset);
 
-/// The offsets at which some key has its newest record, a bit each: a record whose key was noted is looked up without
-/// hashing the key again.
+/// Bitmap of the offsets that hold the latest record of their key. Lets records in the dirty range be checked without
+/// hashing their keys again.
 pub(super) struct NewestOffsets {
     first: Offset,
     bits: Vec<u64>,
 }
 
 impl NewestOffsets {
-    /// Whether the record at `offset` is the newest of its key; `None` where keys were not noted.
+    /// Returns whether the record at `offset` is the latest of its key, or `None` outside the bitmap's range.
     pub(super) fn has(&self, offset: Offset) -> Option<bool> {
         let distance = usize::try_from(offset.0 - self.first.0).ok()?;
         self.bits.get(distance / 64).map(|word| word >> (distance % 64) & 1 == 1)
@@ -68,15 +69,15 @@ impl NewestOffsets {
 }
 
 impl KeyMap {
-    /// An empty map for records from `first` on, of at most `bytes_max` bytes.
+    /// Creates an empty map of at most `bytes_max` bytes, for offsets starting at `first`.
     pub(super) fn new(first: Offset, bytes_max: usize, secret: (u64, u64)) -> KeyMap {
         let slots_max = (bytes_max / SLOT).max(2);
         let slots = vec![Slot::default(); FIRST_SLOTS.min(slots_max)];
         KeyMap { slots, keys: 0, slots_max, noted: Vec::with_capacity(AT_ONCE), first, secret }
     }
 
-    /// Notes a key's record; false when there is no room for another key, or for so large an offset. It counts once
-    /// [`KeyMap::settle`] is called.
+    /// Buffers a key and its offset, which take effect once [`KeyMap::settle`] is called. Returns false if the map is
+    /// full or the offset is out of range.
     pub(super) fn note(&mut self, key: &[u8], offset: Offset) -> bool {
         let distance = offset.0 - self.first.0;
         if !(0..=OFFSETS_MAX).contains(&distance) {
@@ -87,7 +88,7 @@ impl KeyMap {
         self.noted.len() < AT_ONCE || self.settle()
     }
 
-    /// Puts the noted keys into the table; false when there was no room for all of them.
+    /// Inserts the buffered keys. Returns false if they did not all fit.
     pub(super) fn settle(&mut self) -> bool {
         touch(&self.slots, self.noted.iter());
         let mut noted = std::mem::take(&mut self.noted);
@@ -100,12 +101,12 @@ impl KeyMap {
         has_room
     }
 
-    /// A record that is asked about.
+    /// Hashes a record's key for a later lookup.
     pub(super) fn seek(&self, key: &[u8], offset: Offset) -> Sought {
         Sought(self.slot_of(key, 0), offset)
     }
 
-    /// Whether each of these records is the newest of its key, as far as that was noted.
+    /// Returns, for each record, whether it is the latest of its key as far as the map knows.
     pub(super) fn are_newest<'a>(&'a self, sought: &'a [Sought]) -> impl Iterator<Item = bool> + 'a {
         sought.chunks(AT_ONCE).flat_map(|some| {
             touch(&self.slots, some.iter().map(|Sought(slot, _)| slot));
@@ -113,7 +114,8 @@ impl KeyMap {
         })
     }
 
-    /// The newest offsets of all keys, as far as they lie before `end` and there is room for them beside the table.
+    /// Builds the bitmap of latest offsets before `end`. Returns `None` if it does not fit in the memory limit
+    /// alongside the table.
     pub(super) fn newest_before(&self, end: Offset) -> Option<NewestOffsets> {
         let words = usize::try_from((end.0 - self.first.0).max(0)).ok()?.div_ceil(64);
         let free = (self.slots_max - self.slots.len()) * SLOT;
@@ -130,7 +132,7 @@ impl KeyMap {
         Some(NewestOffsets { first: self.first, bits })
     }
 
-    /// The newest offset of a key; `None` when it was not noted.
+    /// Returns the latest offset of a key, or `None` if the key is not in the map.
     fn find(&self, wanted: Slot) -> Option<Offset> {
         let (len, mut at, mut distance) = (self.slots.len(), home(wanted, self.slots.len()), 0);
         loop {
@@ -145,8 +147,8 @@ impl KeyMap {
         }
     }
 
-    /// Room for one more key. The table grows as long as it may when three quarters are used, for look-ups in a full
-    /// one are slow; after that 16 of 17 places are.
+    /// Makes room for one more key and returns whether it fits. The table grows at a load factor of 3/4, because
+    /// lookups in a full table are slow. At its maximum size it fills up to 16/17.
     fn has_room(&mut self) -> bool {
         let is_largest = self.slots.len() == self.slots_max;
         if (self.keys + 1) * 4 <= self.slots.len() * 3 {
@@ -176,14 +178,14 @@ impl KeyMap {
     }
 }
 
-/// Reads the places where these may stand. None of the reads waits for another, so that they take hardly longer than
-/// one from a memory that is far away; the look-ups after it find all of them near.
+/// Prefetches the home slots of these keys. The reads are independent, so together they take little longer than one
+/// cache miss, and the following lookups hit the cache.
 fn touch<'a>(slots: &[Slot], wanted: impl Iterator<Item = &'a Slot>) {
     let read = wanted.fold(0, |read, slot| read ^ slots[home(*slot, slots.len())].low);
     std::hint::black_box(read);
 }
 
-/// Where a slot would stand if nothing else were there.
+/// Returns the preferred index of a slot.
 fn home(slot: Slot, len: usize) -> usize {
     ((u128::from(slot.high) * len as u128) >> 64) as usize
 }
@@ -192,14 +194,14 @@ fn next(at: usize, len: usize) -> usize {
     if at + 1 == len { 0 } else { at + 1 }
 }
 
-/// How far a slot that stands at `at` is from its home.
+/// Returns the probe distance of the slot stored at `at`.
 fn distance_of(slot: Slot, at: usize, len: usize) -> usize {
     let home = home(slot, len);
     if at >= home { at - home } else { at + len - home }
 }
 
-/// Puts a slot in, or the later of two offsets into the one that is there; true when the key is new. Slots far from
-/// home take precedence, so that no look-up is long in a table that is nearly full.
+/// Inserts a slot, or keeps the later offset if the key exists. Returns true if the key is new. Uses Robin Hood
+/// hashing, so that probes stay short in a nearly full table.
 fn insert(slots: &mut [Slot], mut slot: Slot) -> bool {
     let len = slots.len();
     let (mut at, mut distance, mut is_moved) = (home(slot, len), 0, false);
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_offsets_say_what_the_map_says() {
+    fn latest_offset_bitmap_matches_map() {
         let (first, mut rng) = (Offset(1_000), SeededRng::new(5));
         let mut map = KeyMap::new(first, 1 << 20, (3, 4));
         let keys: Vec<[u8; 1]> = (0..3_000).map(|_| [rng.below(200) as u8]).collect();
@@ -251,12 +253,12 @@ mod tests {
             assert_eq!(newest.has(Offset(at)), Some(is_newest), "offset {at}");
         }
         assert_eq!((newest.has(Offset(999)), newest.has(Offset(end.0 + 64))), (None, None));
-        // Without room beside the table the map is asked.
+        // If the bitmap does not fit, callers fall back to the map.
         assert!(map.newest_before(Offset(1 << 39)).is_none());
     }
 
     #[test]
-    fn i15_each_key_has_its_newest_offset() {
+    fn i15_each_key_maps_to_its_latest_offset() {
         let mut rng = SeededRng::new(1);
         for bytes_max in [16 * 300, 1 << 20] {
             let mut map = KeyMap::new(Offset(1_000), bytes_max, (rng.next_u64(), rng.next_u64()));
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_takes_at_most_17_bytes_a_key() {
+    fn full_map_uses_at_most_17_bytes_per_key() {
         let mut map = KeyMap::new(Offset(0), 1 << 20, (1, 2));
         let keys = (0..).take_while(|key: &i64| put(&mut map, &key.to_be_bytes(), Offset(*key))).count();
         assert!(map.bytes() <= 1 << 20 && keys * 17 >= (1 << 20) - 17 * 17, "{keys} keys in {} bytes", map.bytes());
@@ -283,9 +285,9 @@ mod tests {
         assert!(!put(&mut KeyMap::new(Offset(0), 1 << 20, (1, 2)), b"far away", Offset(1 << 41)));
     }
 
-    /// Forced collisions: keys that want the same place, and such that differ in the last bits of their hash only.
+    /// Forces collisions: keys with the same home slot, and keys that differ only in the last bits of their hash.
     #[test]
-    fn keys_that_want_the_same_place_are_told_apart() {
+    fn colliding_keys_are_distinguished() {
         let mut slots = vec![Slot::default(); 64];
         let slot = |high: u64, check: u64, offset: u64| Slot { high, low: check << 40 | offset };
         let all: Vec<Slot> = (0..60).map(|n| slot(u64::MAX - n % 3, n / 3, n + 1)).collect();

@@ -1,4 +1,4 @@
-//! A segment that a cleaning writes, with its indexes, under names that do not count yet.
+//! Writes a compacted segment and its indexes under temporary `.cleaned` names.
 
 use super::Pace;
 use crate::TxnEntry;
@@ -12,11 +12,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
-/// Bytes that are gathered before they are written. The disk takes them at once, and a producer's sync waits for no
-/// more than these: with 1 MiB its p99 was twice as long.
+/// Write buffer size in bytes. The disk writes a buffer in one piece, and a producer's sync waits for at most one
+/// buffer. With 1 MiB, the p99 sync latency doubled.
 const BUFFER: usize = 128 << 10;
 
-/// The suffixes of a segment's files, its own first.
+/// File suffixes of a segment, with the log file first.
 pub(crate) const SUFFIXES: [&str; 4] = ["log", "index", "timeindex", "txnindex"];
 
 /// A segment that is being written.
@@ -62,7 +62,7 @@ impl<'a> NewSegment<'a> {
         })
     }
 
-    /// Takes what `put` appends, which is one batch or nothing.
+    /// Adds what `put` appends to the buffer, which must be one batch or nothing.
     pub(super) fn add(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Result<(), DiskError> {
         let from = self.buffer.len();
         put(&mut self.buffer);
@@ -73,7 +73,7 @@ impl<'a> NewSegment<'a> {
         if self.buffer.len() >= BUFFER { self.flush() } else { Ok(()) }
     }
 
-    /// As an append does it: an entry once more than the interval has gone by.
+    /// Updates the indexes as an append does, adding an entry once more than the index interval has been written.
     fn note(&mut self, header: &BatchHeader, position: u64) {
         if header.max_timestamp > self.newest.0 {
             self.newest = (header.max_timestamp, header.last_offset());
@@ -115,15 +115,16 @@ impl<'a> NewSegment<'a> {
         Ok(())
     }
 
-    /// Writes down all of it, synced; returns its size and whether there are aborted transactions.
+    /// Writes and syncs all files. Returns the segment size and whether it contains aborted transactions.
     pub(super) fn finish(mut self, disk: &dyn Disk) -> Result<(u64, bool), DiskError> {
         self.flush()?;
         self.note_time();
         self.pace.at_disk();
         let log = path(&self.folder, self.base, "log");
         self.file.sync_data().map_err(DiskError::on("sync", &log))?;
-        // Only readers that begin at the start want compacted records: these need not push the newest ones out of
-        // memory. Not before the sync: the advice would start a write for each buffer, and producers wait for those.
+        // Only consumers that start from the beginning read compacted records, so these should not evict recent ones
+        // from the page cache. Advise only after the sync; earlier advice would start a write for each buffer, which
+        // delays producers.
         self.file.drop_behind(0, usize::try_from(self.written).unwrap_or(usize::MAX));
         let files = [("index", &self.offsets), ("timeindex", &self.times), ("txnindex", &self.aborted)];
         for (suffix, bytes) in files.into_iter().filter(|(suffix, bytes)| *suffix != "txnindex" || !bytes.is_empty()) {
@@ -136,10 +137,10 @@ impl<'a> NewSegment<'a> {
     }
 }
 
-/// Removes what there is of a segment that will not be finished.
+/// Removes the files of an abandoned segment.
 pub(super) fn remove(disk: &dyn Disk, folder: &Folder, base: Offset) {
     for suffix in SUFFIXES {
-        // Not every file is there yet; what stays goes with the next start.
+        // Some files may not exist yet. Any leftovers are removed on the next start.
         let _ = disk.remove_file(&path(folder, base, suffix));
     }
 }

@@ -1,18 +1,18 @@
-//! The transactions that a cleaning meets: which are aborted, and which markers are of no more use.
+//! Transaction tracking during compaction: which batches are aborted, and which markers are no longer needed.
 
 use crate::TxnEntry;
 use record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use types::{Offset, ProducerId};
 
-/// The transactions of a log, as far as its batches were read.
+/// Transaction state of a log up to the last batch read.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// Those that were aborted, by their first offset, and that no batch was read of yet.
+    /// Aborted transactions that the scan has not reached yet, ordered by first offset.
     coming: VecDeque<TxnEntry>,
-    /// Those that are open here, and whether a batch of them was met.
+    /// Aborted transactions that are open at the scan position, each with whether one of its batches was seen.
     aborted: BTreeMap<ProducerId, (TxnEntry, bool)>,
-    /// Producers of which a batch was met that is not aborted, and no marker since.
+    /// Producers with a non-aborted transactional batch since their last marker.
     committed: BTreeSet<ProducerId>,
 }
 
@@ -28,7 +28,7 @@ impl Transactions {
         }
     }
 
-    /// A batch of records; whether its transaction was aborted.
+    /// Processes a data batch and returns whether its transaction was aborted.
     pub(super) fn on_records(&mut self, header: &BatchHeader) -> bool {
         if !header.is_transactional() {
             return false;
@@ -42,8 +42,8 @@ impl Transactions {
         false
     }
 
-    /// A marker that commits or aborts; whether nothing needs it, since no batch of its transaction is left. An entry
-    /// of the index of aborted transactions stays with its batches.
+    /// Processes a commit or abort marker. Returns whether it is obsolete because no batch of its transaction remains,
+    /// and the aborted transaction index entry to retain if batches do remain.
     pub(super) fn on_marker(&mut self, header: &BatchHeader, commits: bool) -> (bool, Option<TxnEntry>) {
         self.advance(header.last_offset());
         if commits {

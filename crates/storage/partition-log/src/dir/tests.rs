@@ -22,7 +22,7 @@ fn meta_properties_round_trip() {
 }
 
 #[test]
-fn a_dir_is_locked_and_its_marker_lives_one_run() {
+fn log_dir_is_locked_and_clean_marker_lasts_one_run() {
     let (disk, _) = formatted();
     let (dir, state) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     assert_eq!(state.clean, None);
@@ -40,7 +40,7 @@ fn a_dir_is_locked_and_its_marker_lives_one_run() {
 }
 
 #[test]
-fn folder_names_are_kafkas() {
+fn partition_directory_names_match_kafka() {
     let tp = TopicPartition::new("a-b.c", 12);
     assert_eq!(parse_partition_dir("a-b.c-12"), Some(PartitionDir::Live(tp.clone())));
     let id = "0123456789abcdef0123456789abcdef";
@@ -53,7 +53,7 @@ fn folder_names_are_kafkas() {
 }
 
 #[test]
-fn a_deleted_partition_is_renamed() {
+fn deleted_partition_directory_is_renamed() {
     let (disk, _) = formatted();
     let (dir, _) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
     disk.create_dir(Path::new("/d/t-0")).unwrap();
@@ -63,7 +63,7 @@ fn a_deleted_partition_is_renamed() {
 }
 
 #[test]
-fn what_a_killed_process_left_in_the_page_cache_is_on_disk_before_it_is_read() {
+fn unsynced_data_is_synced_on_open_after_unclean_shutdown() {
     for is_clean in [false, true] {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d/t-0")).unwrap();
@@ -78,14 +78,14 @@ fn what_a_killed_process_left_in_the_page_cache_is_on_disk_before_it_is_read() {
         disk.open(segment, OpenMode::Write).unwrap().write_all_at(&[b"seen"], 0).unwrap();
         drop(LogDir::open(Arc::new(disk.clone()), Path::new("/d")).unwrap());
         let after = disk.crash().read(segment).unwrap();
-        // After a clean stop there is nothing to sync, and nothing is.
+        // After a clean shutdown, no sync is needed and none is done.
         assert_eq!(after.as_deref(), (!is_clean).then_some(&b"seen"[..]));
     }
 }
 
-/// The top folder of a fresh ext4 volume.
+/// The root directory of a new ext4 volume contains `lost+found`.
 #[test]
-fn a_folder_with_what_the_file_system_made_is_blank() {
+fn directory_with_only_lost_and_found_is_blank() {
     let disk = FaultyMemDisk::new(1);
     let volume = Path::new("/volume");
     assert!(is_blank(&disk, volume).unwrap(), "there is none yet");

@@ -1,44 +1,43 @@
-//! The one descriptor of a segment's file, shared by the log, by everyone who reads the segment, and by those who sync
-//! it.
+//! The single file descriptor of a segment, shared by the log, its readers and the threads that sync it.
 //!
-//! A file that is removed keeps its disk space as long as a process has it open. So who closes a descriptor, and when,
-//! is decided here:
-//! - [`OpenFile::close`] is for a file that stays on disk: it is closed once nobody reads it, and opened again when it
-//!   is needed.
-//! - [`OpenFile::revoke`] is for a file that is removed: it is closed at once, and a read that is under way fails.
+//! A removed file keeps its disk space while any process has it open, so this module controls when descriptors are
+//! closed:
+//!
+//! - [`OpenFile::close`] is for a file that stays on disk. It is closed once it has no readers, and reopened on demand.
+//! - [`OpenFile::revoke`] is for a file that is being removed. It is closed immediately, and reads in progress fail.
 
 use super::DiskFile;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A segment's file, open or closed again.
+/// A shared segment file, which may have been closed.
 #[derive(Debug)]
 pub struct OpenFile {
     slot: Mutex<Slot>,
-    /// Asked for since [`OpenFile::take_use`].
+    /// Whether the file was accessed since the last call to [`OpenFile::take_use`].
     is_used: AtomicBool,
 }
 
 #[derive(Debug)]
 struct Slot {
     file: Option<Arc<dyn DiskFile>>,
-    /// How many [`SegmentReader`]s there are.
+    /// Number of live [`SegmentReader`]s.
     readers: usize,
-    /// The last reader closes the file.
+    /// Whether the last reader must close the file.
     is_closing: bool,
 }
 
 impl OpenFile {
-    /// Shares an open file.
+    /// Wraps an open file for sharing.
     #[must_use]
     pub fn new(file: Arc<dyn DiskFile>) -> Arc<OpenFile> {
         let slot = Slot { file: Some(file), readers: 0, is_closing: false };
         Arc::new(OpenFile { slot: Mutex::new(slot), is_used: AtomicBool::new(true) })
     }
 
-    /// The file, if it is open. It is for one call of the system: as long as the caller has it, it stays open, whatever
-    /// happens here.
+    /// Returns the file if it is open. Hold the result for only one system call, because it keeps the descriptor open
+    /// even if the file is closed or revoked.
     #[must_use]
     pub fn get(&self) -> Option<Arc<dyn DiskFile>> {
         if !self.is_used.load(Ordering::Relaxed) {
@@ -47,7 +46,7 @@ impl OpenFile {
         self.slot().file.clone()
     }
 
-    /// Begins to read the file; `None` when it is closed.
+    /// Returns a new reader, or `None` if the file is closed.
     #[must_use]
     pub fn read(self: &Arc<Self>) -> Option<SegmentReader> {
         let mut slot = self.slot();
@@ -58,7 +57,7 @@ impl OpenFile {
         Some(SegmentReader { file: Arc::clone(self) })
     }
 
-    /// Closes the file, or lets its last reader close it.
+    /// Closes the file now, or when its last reader is dropped.
     pub fn close(&self) {
         let mut slot = self.slot();
         slot.is_closing = true;
@@ -67,59 +66,61 @@ impl OpenFile {
         drop(closed);
     }
 
-    /// Closes the file at once: it is about to be removed from the disk. Its readers get an error from now on.
+    /// Closes the file immediately, because it is about to be removed from disk. Existing readers get errors from now
+    /// on.
     pub fn revoke(&self) {
         let closed = self.slot().file.take();
         drop(closed);
     }
 
-    /// Whether somebody is reading the file.
+    /// Returns whether the file is open and has readers.
     #[must_use]
     pub fn is_read(&self) -> bool {
         let slot = self.slot();
         slot.readers > 0 && slot.file.is_some()
     }
 
-    /// Whether the file is closed.
+    /// Returns whether the file is closed.
     pub(crate) fn is_closed(&self) -> bool {
         self.slot().file.is_none()
     }
 
-    /// Whether it was asked for since this was called last.
+    /// Returns whether the file was accessed since the previous call.
     pub(crate) fn take_use(&self) -> bool {
         self.is_used.swap(false, Ordering::Relaxed)
     }
 
-    /// A poisoned lock only says that a thread has panicked: what it guards is whole at every moment.
+    /// Locks the slot. Poisoning is ignored, because the guarded state is always consistent.
     fn slot(&self) -> MutexGuard<'_, Slot> {
         self.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Somebody who reads a segment, such as a connection that has an answer half sent. The file stays open for it until it
-/// is removed.
+/// A reader of a segment, such as a connection with a partially sent response. Keeps the file open until the segment is
+/// removed.
 #[derive(Debug)]
 pub struct SegmentReader {
     file: Arc<OpenFile>,
 }
 
 impl SegmentReader {
-    /// The shared file.
+    /// Returns the shared file.
     #[must_use]
     pub fn shared(&self) -> &Arc<OpenFile> {
         &self.file
     }
 
-    /// The file for one call of the system; `None` once it was removed.
+    /// Returns the file for one system call, or `None` if the segment was removed.
     #[must_use]
     pub fn get(&self) -> Option<Arc<dyn DiskFile>> {
         self.file.get()
     }
 
-    /// Reads into `buf` at `position`; fewer bytes only at the end of the file.
+    /// Reads into `buf` at `position`. Returns fewer bytes than requested only at the end of the file.
     ///
     /// # Errors
-    /// Those of the system; an error that says so when the file was removed.
+    ///
+    /// Returns any I/O error, or `NotFound` if the segment was removed.
     pub fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let removed = || io::Error::new(io::ErrorKind::NotFound, "the segment was deleted while it was read");
         self.get().ok_or_else(removed)?.read_at(buf, position)
@@ -150,7 +151,7 @@ mod tests {
     use std::path::Path;
     use std::sync::{Arc, Weak};
 
-    /// A file of four bytes, and what tells whether somebody has it open.
+    /// Returns a four-byte file and a weak reference that shows whether it is still open.
     fn shared() -> (Arc<OpenFile>, Weak<dyn DiskFile>) {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_closed_stays_open_for_its_readers() {
+    fn closed_file_stays_open_for_readers() {
         let (file, descriptor) = shared();
         let reader = file.read().unwrap();
         let another = reader.clone();
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_revoked_is_closed_under_its_readers() {
+    fn revoked_file_is_closed_despite_readers() {
         let (file, descriptor) = shared();
         let reader = file.read().unwrap();
         file.revoke();

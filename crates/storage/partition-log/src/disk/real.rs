@@ -1,4 +1,4 @@
-//! The system's files.
+//! The disk implementation backed by the operating system's file system.
 
 mod cachestat;
 mod removal;
@@ -19,29 +19,28 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 use types::Timestamp;
 
-/// Larger writes into the page cache gain little. They need large folios, which a virtual machine often has to get
-/// back from its host first, at ten times the CPU.
+/// Target size of one write system call. Larger writes to the page cache gain little, and need large folios that a
+/// virtual machine often must first reclaim from its host, at ten times the CPU cost.
 const WRITE_SLICE: usize = 256 * 1024;
-/// The largest piece in which Linux keeps a file in memory, with pages of 4 KiB.
+/// Size of the largest page cache folio on Linux with 4 KiB pages.
 const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
-/// Distance of the probes for what is in memory, where cachestat is not to be had: the kernel reads ahead, and evicts,
-/// in larger pieces. A probe takes 0.2 to 0.5 us.
+/// Distance between page cache probes if `cachestat` is unavailable. The kernel reads ahead and evicts in larger units.
+/// One probe takes 0.2 to 0.5 us.
 const PROBE_BYTES: usize = 32 * 1024;
 
-/// Segments that are open at once at most, however many descriptors the process may have: each costs the kernel some
-/// hundred bytes.
+/// Maximum number of open segments, regardless of the descriptor limit. Each costs the kernel a few hundred bytes.
 const SEGMENTS_OPEN_MAX: u64 = 16_384;
-/// The least, so that a node goes on working with hardly any descriptors.
+/// Minimum limit on open segments, so that a node keeps working with a very low descriptor limit.
 const SEGMENTS_OPEN_MIN: u64 = 16;
 
-/// Lets this process have as many descriptors as the system grants it, and says how many of them segments may take:
-/// half, for the other half is the connections'.
+/// Raises the process's file descriptor limit to the hard limit, and returns how many descriptors segments may use.
+/// This is half of the limit; the other half is for connections.
 #[must_use]
 pub fn segments_open_max() -> usize {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let granted = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    // Refused, the limit stays what it is.
+    // If raising the limit fails, keep the current one.
     let current = match rustix::process::setrlimit(Resource::Nofile, granted) {
         Ok(()) => limit.maximum,
         Err(_) => limit.current,
@@ -50,22 +49,22 @@ pub fn segments_open_max() -> usize {
     usize::try_from(half.clamp(SEGMENTS_OPEN_MIN, SEGMENTS_OPEN_MAX)).unwrap_or(usize::MAX)
 }
 
-/// The system's file system.
+/// The operating system's file system.
 #[derive(Debug, Default)]
 pub struct RealDisk {
-    /// By folder: a descriptor from before the first write, through which its file system is synced.
+    /// For each watched directory, a descriptor opened before the first write, through which its file system is synced.
     watched: Mutex<BTreeMap<PathBuf, Arc<File>>>,
 }
 
 impl RealDisk {
-    /// The system's file system, without any folder that is watched.
+    /// Creates a disk with no watched directories.
     #[must_use]
     pub const fn new() -> Self {
         Self { watched: Mutex::new(BTreeMap::new()) }
     }
 
     fn descriptor(&self, path: &Path) -> io::Result<Arc<File>> {
-        // A poisoned lock only says that a thread has panicked: the map is whole at every moment.
+        // Ignore poisoning: the map is always consistent.
         let watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
         match watched.get(path) {
             Some(file) => Ok(Arc::clone(file)),
@@ -79,7 +78,7 @@ struct RealFile(File);
 
 #[derive(Debug)]
 struct RealLock {
-    /// The lock lasts as long as this is open.
+    /// The lock is held while this file is open.
     _file: File,
 }
 
@@ -130,8 +129,8 @@ impl DiskFile for RealFile {
         rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
     }
 
-    /// cachestat counts pages that are still being read, too; those of one range arrive in order, so the last byte
-    /// tells.
+    /// `cachestat` also counts pages that are still being read. The pages of a range arrive in order, so probing the
+    /// last byte is enough.
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         let end = position + len as u64;
         match cachestat::is_cached(&self.0, position, len) {
@@ -142,8 +141,9 @@ impl DiskFile for RealFile {
         }
     }
 
-    /// Sending the range to /dev/null waits for its pages and copies none. The kernel sees a sequential reader and
-    /// reads ahead in large folios; `POSIX_FADV_WILLNEED` would read single pages, at several times the CPU.
+    /// Sending the range to `/dev/null` waits for its pages without copying them. The kernel detects a sequential
+    /// reader and reads ahead in large folios, whereas `POSIX_FADV_WILLNEED` would read single pages at several times
+    /// the CPU cost.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
         let nowhere = OpenOptions::new().write(true).open("/dev/null")?;
         let (mut at, mut left) = (position, len);
@@ -165,10 +165,10 @@ impl DiskFile for RealFile {
     }
 
     fn drop_behind(&self, position: u64, len: usize) {
-        // The system drops whole folios only, so the one at the end of the range before is still there.
+        // The kernel drops only whole folios, so the last folio of the previous range is still cached.
         let before = position % FOLIO_BYTES_MAX;
         let len = NonZeroU64::new(before + len as u64);
-        // Advice only: what stays in memory is evicted later.
+        // This is only advice: anything that stays cached is evicted later.
         let _advice = len.map(|len| rustix::fs::fadvise(&self.0, position - before, Some(len), Advice::DontNeed));
     }
 
@@ -177,8 +177,9 @@ impl DiskFile for RealFile {
     }
 }
 
-/// How many of the `left` bytes at `position` one system call writes. A slice ends at a multiple of [`WRITE_SLICE`] in
-/// the file, so that the page cache can keep it in one folio. A short head or tail goes with its neighbour.
+/// Returns how many of the `left` bytes at `position` to write in one system call. A slice ends at a file position that
+/// is a multiple of [`WRITE_SLICE`], so that the page cache can store it in one folio. A short head or tail is merged
+/// into the adjacent slice.
 fn slice_len(position: u64, left: usize) -> usize {
     let into = usize::try_from(position % WRITE_SLICE as u64).expect("the remainder is less than WRITE_SLICE");
     let len = (into + WRITE_SLICE / 2).next_multiple_of(WRITE_SLICE) - into;
@@ -186,11 +187,12 @@ fn slice_len(position: u64, left: usize) -> usize {
 }
 
 impl RealFile {
-    /// Whether the byte at `position` can be read without waiting.
+    /// Returns whether the byte at `position` can be read without blocking.
     fn is_readable_at(&self, position: u64) -> bool {
         let mut byte = [0];
         let mut pieces = [IoSliceMut::new(&mut byte)];
-        // A file system that cannot tell, an interruption, an error: reading will show.
+        // Treat an unsupported file system, an interruption or an error as readable; the actual read reveals any
+        // problem.
         !matches!(
             rustix::io::preadv2(&self.0, &mut pieces, position, ReadWriteFlags::NOWAIT),
             Err(rustix::io::Errno::AGAIN)
@@ -225,11 +227,11 @@ impl Disk for RealDisk {
         let mut entries = Vec::new();
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
-            // Names of Kafka's files are ASCII; another name is no concern of ours.
+            // Kafka's file names are ASCII, so skip names that are not valid UTF-8.
             let Ok(name) = entry.file_name().into_string() else { continue };
             match entry.metadata() {
                 Ok(meta) => entries.push(Entry { name, is_dir: meta.is_dir(), len: meta.len() }),
-                // Gone since the folder was read.
+                // The entry was removed after the directory was read.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -244,11 +246,11 @@ impl Disk for RealDisk {
             let entry = entry?;
             let is_dir = match entry.file_type() {
                 Ok(kind) => kind.is_dir(),
-                // Gone since the folder was read.
+                // The entry was removed after the directory was read.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
-            // Names of Kafka's files are ASCII; another name is no concern of ours.
+            // Kafka's file names are ASCII, so skip names that are not valid UTF-8.
             names.extend(entry.file_name().into_string().map(|name| (name, is_dir)));
         }
         names.sort();

@@ -1,7 +1,7 @@
-//! Disks and files that stand over others: each says what it does otherwise, and the rest is its target's.
+//! Decorator traits for disks and files: a wrapper overrides some methods and delegates the rest to its target.
 //!
-//! The methods that [`Disk`] builds from other calls go through the wrapper's own calls, too, so that none gets past
-//! what the wrapper changes. A segment is opened, and a file read whole or replaced, by the wrapper's `open`.
+//! Methods that [`Disk`] composes from other calls also go through the wrapper, so they cannot bypass its overrides.
+//! Opening a segment, reading a whole file and replacing a file all use the wrapper's `open`.
 
 use super::{Disk, DiskFile, DiskLock, Entry, OpenMode, SegmentReader, Space, first_reader};
 use std::fmt::Debug;
@@ -11,67 +11,67 @@ use std::path::Path;
 use std::sync::Arc;
 use types::Timestamp;
 
-/// A [`Disk`] over another one: what a method does and which errors it has stands there.
+/// A [`Disk`] that wraps another. See that trait for each method's behavior and errors.
 pub trait DiskWrapper: Send + Sync + Debug {
-    /// The disk below.
+    /// Returns the wrapped disk.
     fn target(&self) -> &dyn Disk;
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         self.target().open(path, mode)
     }
-    /// By default a file of this disk's own `open`, which nobody but its log closes.
+    /// Opens a segment. The default calls this wrapper's `open`; the file stays open until its log closes it.
     fn open_segment(&self, path: &Path, mode: OpenMode) -> io::Result<SegmentReader> {
         DiskWrapper::open(self, path, mode).map(first_reader)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.target().create_dir(path)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn list(&self, path: &Path) -> io::Result<Vec<Entry>> {
         self.target().list(path)
     }
-    /// By default the target's, so not by way of this disk's `list`.
+    /// Delegates to the target by default, bypassing this wrapper's `list`.
     fn names(&self, path: &Path) -> io::Result<Vec<(String, bool)>> {
         self.target().names(path)
     }
-    /// By default the target's, so not by way of this disk's `open`.
+    /// Delegates to the target by default, bypassing this wrapper's `open`.
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.target().file_len(path)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn modified(&self, path: &Path) -> io::Result<Timestamp> {
         self.target().modified(path)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.target().rename(from, to)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.target().remove_file(path)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.target().remove_dir_all(path)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.target().sync_dir(path)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
         self.target().sync_filesystem(path)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn watch_filesystem(&self, path: &Path) -> io::Result<()> {
         self.target().watch_filesystem(path)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn space(&self, path: &Path) -> io::Result<Space> {
         self.target().space(path)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.target().lock(path)
     }
@@ -125,56 +125,56 @@ impl<T: DiskWrapper> Disk for T {
     }
 }
 
-/// A [`DiskFile`] over another one: what a method does and which errors it has stands there.
+/// A [`DiskFile`] that wraps another. See that trait for each method's behavior and errors.
 #[expect(clippy::len_without_is_empty, reason = "the file makes it out of the length")]
 pub trait DiskFileWrapper: Send + Sync + Debug {
-    /// The file below.
+    /// Returns the wrapped file.
     fn target(&self) -> &dyn DiskFile;
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.target().read_at(buf, position)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn write_all_at(&self, bufs: &[&[u8]], position: u64) -> io::Result<()> {
         self.target().write_all_at(bufs, position)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn sync_data(&self) -> io::Result<()> {
         self.target().sync_data()
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.target().set_len(len)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn len(&self) -> io::Result<u64> {
         self.target().len()
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
         self.target().is_in_memory(position, len)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
         self.target().read_ahead(position, len)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         self.target().write_back(position, len)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
         self.target().begin_write_back(position, len)
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn drop_behind(&self, position: u64, len: usize) {
         self.target().drop_behind(position, len);
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn drop_cache(&self) -> io::Result<()> {
         self.target().drop_cache()
     }
-    /// By default the target's.
+    /// Delegates to the target by default.
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.target().fd()
     }

@@ -12,7 +12,7 @@ fn epochs(pairs: &[(i32, i64)]) -> LeaderEpochs {
 }
 
 #[test]
-fn r02_an_unknown_epoch_is_answered_with_the_largest_below_it() {
+fn unknown_epoch_resolves_to_largest_lower_epoch() {
     let epochs = epochs(&[(1, 0), (3, 10), (6, 20)]);
     let end = |epoch| epochs.end_of(LeaderEpoch(epoch), Offset(30)).map(|(e, o)| (e.0, o.0));
     assert_eq!(end(6), Some((6, 30)));
@@ -24,7 +24,7 @@ fn r02_an_unknown_epoch_is_answered_with_the_largest_below_it() {
 }
 
 #[test]
-fn assigning_an_epoch_drops_what_it_contradicts() {
+fn assigning_epoch_drops_conflicting_entries() {
     let mut epochs = epochs(&[(1, 0), (3, 10)]);
     assert!(!epochs.assign(LeaderEpoch(3), Offset(15)));
     assert!(epochs.assign(LeaderEpoch(4), Offset(10)));

@@ -15,7 +15,7 @@ fn index(disk: &FaultyMemDisk, path: &Path) -> Index<OffsetEntry> {
 }
 
 #[test]
-fn look_ups_in_any_order_find_the_entry_before() {
+fn lookups_in_any_order_find_floor_entry() {
     let (disk, path) = (FaultyMemDisk::new(1), PathBuf::from("/d/i"));
     let mut index = index(&disk, &path);
     let up = 0..=ENTRIES;
@@ -29,7 +29,7 @@ fn look_ups_in_any_order_find_the_entry_before() {
 }
 
 #[test]
-fn a_reader_that_goes_on_where_it_was_opens_the_file_once_a_page() {
+fn sequential_reader_opens_file_once_per_page() {
     let (disk, path) = (FaultyMemDisk::new(1), PathBuf::from("/d/i"));
     let mut index = index(&disk, &path);
     let mut opened = 0;
@@ -44,7 +44,7 @@ fn a_reader_that_goes_on_where_it_was_opens_the_file_once_a_page() {
 }
 
 #[test]
-fn what_is_cut_off_is_not_found_in_the_page_kept() {
+fn truncated_entries_are_not_served_from_cached_page() {
     let (disk, path) = (FaultyMemDisk::new(1), PathBuf::from("/d/i"));
     let mut index = index(&disk, &path);
     assert!(index.floor(&disk, || path.to_owned(), 3_000).unwrap().is_some_and(|entry| entry.position == 30_000));

@@ -1,4 +1,4 @@
-//! The transactions of a log that were aborted: `.txnindex` files beside the segments that hold the markers.
+//! The aborted transaction index: a `.txnindex` file next to each segment that contains abort markers.
 
 use super::Log;
 use crate::TxnEntry;
@@ -7,10 +7,11 @@ use crate::error::DiskError;
 use types::Offset;
 
 impl Log {
-    /// The transactions that were aborted and overlap the offsets from `from` to `upper` (exclusive).
+    /// Returns the aborted transactions that overlap the offsets from `from` to `upper` (exclusive).
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn aborted(&mut self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
         let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
         let mut found = Vec::new();
@@ -29,7 +30,7 @@ impl Log {
         Ok(found)
     }
 
-    /// Notes an aborted transaction whose marker is in the segment at `at`.
+    /// Appends an aborted transaction to the index of segment `at`, which contains its marker.
     pub(super) fn append_aborted(&mut self, at: usize, entry: TxnEntry) -> Result<(), DiskError> {
         let file_path = self.folder.file(self.segments[at].base, "txnindex");
         let file = self.disk.open(&file_path, OpenMode::Write).map_err(DiskError::on("open", &file_path))?;
@@ -42,8 +43,8 @@ impl Log {
         Ok(())
     }
 
-    /// Forgets the aborted transactions of the segment at `at` whose marker is at or above `end`. It also cuts the file
-    /// at the first entry that cannot be one, since a crash may leave zeros where nothing was synced.
+    /// Removes the aborted transactions of segment `at` whose marker is at or above `end`. Also truncates the file at
+    /// the first invalid entry, because a crash can leave zeros in place of unsynced data.
     pub(super) fn truncate_aborted(&mut self, at: usize, end: Offset) -> Result<(), DiskError> {
         if !self.segments[at].has_aborted {
             return Ok(());

@@ -1,8 +1,8 @@
-//! The log's part in its own compaction: what may be cleaned, and new segments in the place of old ones. The work in
-//! between is [`crate::clean`]'s.
+//! The log's side of compaction: selects what can be compacted and swaps in the new segments. The rewriting itself is
+//! in [`crate::clean`].
 //!
-//! Names change in the order that `swap` understands, and Apache Kafka too: whatever a crash leaves, either the old
-//! segments count or the new one does.
+//! Files are renamed in an order that both `swap` and Apache Kafka can recover from: after any crash, either the old
+//! segments or the new one is in effect.
 
 use super::{Log, SWAP};
 use crate::clean::{CLEANED, CleanedSegment, CleaningPlan, LastOf, SUFFIXES, Source};
@@ -16,19 +16,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
-/// How much of a log could be cleaned.
+/// The cleanable portion of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dirt {
-    /// Bytes that were never cleaned, and may be.
+    /// Cleanable bytes that have never been compacted.
     pub dirty_bytes: u64,
-    /// Bytes before them.
+    /// Already compacted bytes before the dirty range.
     pub clean_bytes: u64,
-    /// Records have waited for longer than `max.compaction.lag.ms`.
+    /// Whether any record has been dirty for longer than `max.compaction.lag.ms`.
     pub is_overdue: bool,
 }
 
 impl Dirt {
-    /// The dirty part, in millionths.
+    /// Returns the dirty ratio in millionths.
     #[must_use]
     pub fn millionths(&self) -> u64 {
         let all = self.dirty_bytes.saturating_add(self.clean_bytes).max(1);
@@ -37,13 +37,13 @@ impl Dirt {
 }
 
 impl Log {
-    /// The offset below which the log is clean.
+    /// Returns the offset below which the log is compacted.
     #[must_use]
     pub fn compacted_to(&self) -> Offset {
         self.compacted_to
     }
 
-    /// The segments are clean up to `offset`, and the checkpoint will say so.
+    /// Sets the offset up to which the log is compacted, for the next cleaner checkpoint.
     pub fn set_compacted_to(&mut self, offset: Offset) {
         self.compacted_to = offset.min(self.log_end);
     }
@@ -52,8 +52,8 @@ impl Log {
         self.compacted_to.max(self.log_start)
     }
 
-    /// How many segments from the first on may be cleaned: never the active one, and none that reaches `bound` or has
-    /// records that are too new.
+    /// Returns the number of leading segments that can be compacted. Excludes the active segment and any that extend
+    /// past `bound` or contain records that are too recent.
     fn cleanable(&mut self, now: Timestamp, bound: Offset) -> Result<usize, ReadError> {
         let (disk, folder) = (Arc::clone(&self.disk), self.folder.clone());
         let (dirty_from, lag_ms) = (self.dirty_from(), self.config.min_compaction_lag_ms);
@@ -70,10 +70,11 @@ impl Log {
         Ok(self.segments.len() - 1)
     }
 
-    /// How much there is to clean when nothing from `bound` on may be touched; `None` when it is not worth while yet.
+    /// Measures the cleanable data below `bound`. Returns `None` if compaction is not due yet.
     ///
     /// # Errors
-    /// Those of the disk, and damage.
+    ///
+    /// Fails on a disk error or corrupt data.
     pub fn dirt(&mut self, now: Timestamp, bound: Offset) -> Result<Option<Dirt>, ReadError> {
         if !self.config.compact || self.offline.is_some() {
             return Ok(None);
@@ -95,10 +96,11 @@ impl Log {
         Ok(Some(dirt).filter(|dirt| dirt.dirty_bytes > 0 && is_worth))
     }
 
-    /// The plan of a cleaning, when there is something to clean before `bound`.
+    /// Plans a compaction, if there are dirty records below `bound`.
     ///
     /// # Errors
-    /// Those of the disk, and damage.
+    ///
+    /// Fails on a disk error or corrupt data.
     pub fn plan_cleaning(&mut self, now: Timestamp, bound: Offset) -> Result<Option<CleaningPlan>, ReadError> {
         let (count, dirty_from) = (self.cleanable(now, bound)?, self.dirty_from());
         let source = |at: usize| {
@@ -127,19 +129,23 @@ impl Log {
         }))
     }
 
-    /// Whether files that a plan names may be gone: retention has taken the first ones, or the log was cut.
+    /// Returns whether a plan's files may be gone, because retention deleted the first segments or the log was
+    /// truncated.
     #[must_use]
     pub fn has_left(&self, plan: &CleaningPlan) -> bool {
         let first = self.segments.first().map(|segment| segment.base);
         plan.cuts != self.cuts || first != plan.sources.first().map(|source| source.base)
     }
 
-    /// Puts a cleaned segment into the place of those that it was made of. Returns the old files, which readers may go
-    /// on with for a while; `None` when the log has changed since the plan, so that the new segment is worth nothing.
-    /// The checkpoint of what is clean is written once all segments of a cleaning are taken.
+    /// Replaces the source segments with a compacted segment.
+    ///
+    /// Returns the old files, which readers can keep using until their removal. Returns `None` and discards the new
+    /// segment if the log has changed since the plan. The cleaner checkpoint is written after all segments of a
+    /// compaction are swapped in.
     ///
     /// # Errors
-    /// Those of the disk, after which the log is offline.
+    ///
+    /// Fails on a disk error, which takes the log offline.
     pub fn take_cleaned(&mut self, plan: &CleaningPlan, new: CleanedSegment) -> Result<Option<Deletion>, DiskError> {
         let taken = self.try_to_take(plan, new);
         if let Err(error) = &taken {
@@ -153,7 +159,7 @@ impl Log {
         let to = self.segments.partition_point(|segment| segment.base < new.end);
         let wanted = plan.sources.iter().filter(|source| (new.base..new.end).contains(&source.base));
         let found = self.segments[from..to].iter().map(|segment| segment.base);
-        // Retention may have taken the first ones, or a leader's log cut the last.
+        // Retention may have deleted the first segments, or truncation to the leader's log may have removed the last.
         if plan.cuts != self.cuts || self.offline.is_some() || !wanted.map(|source| source.base).eq(found) {
             for suffix in SUFFIXES {
                 self.remove(&self.folder.file(new.base, &marked(suffix, CLEANED)))?;
@@ -169,16 +175,17 @@ impl Log {
             for suffix in SUFFIXES {
                 paths.extend(self.rename_deleted(self.folder.file(segment.base, suffix))?);
             }
-            // The first one's snapshot is the new segment's.
+            // The first segment's producer snapshot is kept for the new segment.
             if segment.base > new.base {
                 paths.extend(self.rename_deleted(self.folder.file(segment.base, SNAPSHOT))?);
             }
         }
         if old.len() > 1 {
-            // None of them may come back beside the new one once that has its name.
+            // The old segments must not reappear after a crash once the new one has its final name.
             self.sync_names()?;
         }
-        // An index without a mark beside a log that has one is taken for an old segment's. Most can be made anew.
+        // An index without `.swap` next to a log file that still has it is treated as an old segment's. Most indexes
+        // can be rebuilt.
         self.remark(new.base, &SUFFIXES[..1], SWAP, "")?;
         if new.has_aborted {
             self.sync_names()?;
@@ -196,7 +203,8 @@ impl Log {
         Ok(Some(Deletion::of_files(paths, files, self.config.file_delete_delay_ms)))
     }
 
-    /// Gives the files of a segment another mark after their names. Not each has an index of aborted transactions.
+    /// Renames a segment's files from one temporary suffix to another. Ignores missing files, since not every segment
+    /// has a transaction index.
     fn remark(&self, base: Offset, suffixes: &[&str], from: &str, to: &str) -> Result<(), DiskError> {
         for suffix in suffixes {
             let from = self.folder.file(base, &marked(suffix, from));

@@ -1,4 +1,4 @@
-//! Appends of batches that another log has stamped with their offsets and epochs.
+//! Follower appends: batches whose offsets and leader epochs were assigned by another log.
 
 use super::Log;
 use crate::error::AppendError;
@@ -6,23 +6,25 @@ use crate::segment::Write;
 use types::{Offset, Timestamp};
 
 impl Log {
-    /// Appends batches that carry their offsets and epochs, without a gap: those of the metadata log.
+    /// Appends replicated batches whose offsets must be contiguous, as in the metadata log.
     ///
     /// # Errors
-    /// See [`AppendError`]; batches before the bad one are in the log.
+    ///
+    /// See [`AppendError`]. Batches before the failing one remain in the log.
     pub fn append_as_follower(&mut self, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
         self.append_copied(now, bytes, |base, end| base == end)
     }
 
-    /// As [`Log::append_as_follower`], of a log whose leader may have removed records between others.
+    /// Appends like [`Log::append_as_follower`], but allows offset gaps where the leader has removed records.
     ///
     /// # Errors
-    /// As [`Log::append_as_follower`].
+    ///
+    /// Fails in the same cases as [`Log::append_as_follower`].
     pub fn append_with_gaps(&mut self, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
         self.append_copied(now, bytes, |base, end| base >= end)
     }
 
-    /// The batches that go to one segment are written together, straight from `bytes`.
+    /// Appends replicated batches. All batches for one segment are written together, directly from `bytes`.
     fn append_copied(
         &mut self,
         now: Timestamp,
@@ -51,7 +53,7 @@ impl Log {
         });
         let written = self.check_online().and_then(|()| self.write_copied(&bytes[unwritten]));
         if let Err(AppendError::Offline(error)) = &written {
-            // The log counts batches that its file lacks, so no commit may say that its end is durable.
+            // The log counts batches that are missing from its file, so no commit may report its end as durable.
             self.active().segment.fail(error.clone());
         }
         written.and(appended)

@@ -1,4 +1,4 @@
-//! Cutting a log: when a follower truncates to its leader's, and in recovery.
+//! Log truncation, used when a follower diverges from its leader and during recovery.
 
 use super::files::list;
 use super::open::as_log_error;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use types::Offset;
 
 impl Log {
-    /// Removes segments, the last one first, so that a crash midway leaves a log without a hole.
+    /// Removes the segments from `at` onward, last first, so that a crash midway leaves no gap in the log.
     pub(super) fn drop_segments_from(&mut self, at: usize, dropped_bytes: &mut u64) -> Result<(), LogError> {
         let dropped = self.segments.split_off(at);
         if dropped.is_empty() {
@@ -26,8 +26,8 @@ impl Log {
         Ok(())
     }
 
-    /// Removes a segment's files at once, also from under those who read them: others will have the offsets that are
-    /// cut off.
+    /// Removes a segment's files immediately, even if they are being read, because the truncated offsets will be reused
+    /// for other records.
     fn remove_segment(&self, mut segment: Segment) -> Result<(), DiskError> {
         segment.take_file().iter().for_each(|file| file.revoke());
         ["log", "index", "timeindex", "txnindex", SNAPSHOT]
@@ -35,9 +35,9 @@ impl Log {
             .try_for_each(|suffix| self.remove(&self.folder.file(segment.base, suffix)))
     }
 
-    /// Empties a log that ends below `offset`, where its checkpoint says that it begins, and begins again there, as
-    /// Kafka does: else records that are appended now would be below that start at the next opening. The first segment
-    /// goes first: without the last one, what is left would seem to have lost what was synced.
+    /// Empties a log that ends below its checkpointed start `offset` and restarts it there, as Kafka does. Otherwise
+    /// new records would be below the log start offset on the next open. Segments are removed from the front, because
+    /// without its last segment the log would appear to have lost synced data.
     pub(super) fn begin_above(&mut self, offset: Offset) -> Result<(), LogError> {
         let last = self.segments.pop().expect("a log has a segment");
         for segment in std::mem::take(&mut self.segments) {
@@ -49,15 +49,15 @@ impl Log {
         self.truncate_fully(offset)
     }
 
-    /// Cuts a segment for good. Records that were cut off may not come back beside those that are appended in their
-    /// place, nor after them once the recovery point has passed the segment.
+    /// Durably truncates a segment. Truncated records must not reappear alongside their replacements, nor after them
+    /// once the recovery point has passed the segment.
     pub(super) fn cut(&self, segment: &mut Segment, position: u64) -> Result<(), DiskError> {
         segment.truncate(self.disk.as_ref(), &self.folder, position)?;
         let log_path = self.folder.file(segment.base, "log");
         segment.file(self.disk.as_ref(), &self.folder)?.sync_data().map_err(DiskError::on("sync", &log_path))
     }
 
-    /// Makes the names in the log's folder durable.
+    /// Syncs the partition directory.
     fn sync_folder(&self) -> Result<(), DiskError> {
         let folder = self.folder.path();
         self.disk.sync_dir(&folder).map_err(DiskError::on("sync the directory", &folder))
@@ -71,10 +71,11 @@ impl Log {
         }
     }
 
-    /// The highest value that the recovery point checkpoint may have while the log is cut at `offset`. The file system
-    /// may lose the tail of a file that is being cut before it makes the file shorter; above the recovery point,
-    /// recovery takes that for a torn tail, as it should. A cut that leaves nothing has a moment without any segment,
-    /// which only a log that never was synced may have.
+    /// Returns the highest value that the recovery point checkpoint may have while the log is truncated to `offset`.
+    ///
+    /// The file system may lose the tail of a file before it persists the shorter length. Above the recovery point,
+    /// recovery correctly treats that as a torn tail. A full truncation briefly leaves no segment, which is valid only
+    /// for a log that was never synced.
     #[must_use]
     pub fn recovery_point_for_cut(&self, offset: Offset) -> Offset {
         if offset <= self.segments[0].base {
@@ -84,17 +85,18 @@ impl Log {
         self.recovery_point.min(self.segments[at].base)
     }
 
-    /// Lowers the recovery point to what it may be while the log is cut at `offset`, before its checkpoint is written
-    /// for that. A sync that is under way counts for nothing any more: see [`Log::sync_uncertain`].
+    /// Lowers the recovery point for a truncation to `offset`. Call this before checkpointing the recovery point.
+    /// Invalidates any sync in progress; see [`Log::sync_uncertain`].
     pub fn prepare_cut(&mut self, offset: Offset) {
         self.recovery_point = self.recovery_point_for_cut(offset);
         self.cuts += 1;
     }
 
-    /// After a cut: makes everything in the log durable. Of syncs that were under way nobody can say what they covered.
+    /// Syncs the whole log after a truncation, because it is unknown what the syncs in progress covered.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn sync_uncertain(&mut self) -> Result<(), DiskError> {
         let (disk, folder) = (Arc::clone(&self.disk), self.folder.clone());
         let ends: Vec<Offset> = self.segments.iter().skip(1).map(|next| next.base).chain([self.log_end]).collect();
@@ -107,11 +109,13 @@ impl Log {
         self.sync_folder()
     }
 
-    /// Cuts the log to end at `offset`, or at the start of the batch that holds it. The recovery point checkpoint must
-    /// not say more than [`Log::recovery_point_for_cut`].
+    /// Removes all records at or after `offset`. If `offset` is inside a batch, the whole batch is removed.
+    ///
+    /// The recovery point checkpoint must not exceed [`Log::recovery_point_for_cut`].
     ///
     /// # Errors
-    /// Disk errors, and damage on the way.
+    ///
+    /// Fails on a disk error or corrupt data.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
         if offset >= self.log_end {
             return Ok(());
@@ -140,7 +144,7 @@ impl Log {
         self.note_cut(base, position)?;
         self.find_end()?;
         if self.log_end > offset {
-            // Nothing tells a damaged index but that the batch was not where it led.
+            // The only sign of a corrupt index is that the batch was not where it pointed.
             let what = format!("the log cannot be cut at offset {offset}: its index leads past it");
             return Err(corrupt(log_path, 0, what));
         }
@@ -156,17 +160,20 @@ impl Log {
         self.load_producers(&files, None)
     }
 
-    /// Lets an empty log begin at `first`, before its start: the leader's log starts within a batch, and a replica gets
-    /// batches whole. The log's start stays.
+    /// Moves the end of an empty log back to `first`, below its log start offset, which stays unchanged. Needed when
+    /// the leader's log starts inside a batch, because followers receive whole batches.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     ///
     /// # Panics
-    /// When the log has records.
+    ///
+    /// Panics if the log has records or `first` is not below the log end offset.
     pub fn begin_within(&mut self, first: Offset) -> Result<(), DiskError> {
         assert!(first < self.log_end && self.log_start >= self.log_end, "the log must be empty");
-        // The new segment is there before the old one goes: a log without any would seem to have lost what was synced.
+        // Create the new segment before removing the old one; a log without segments would appear to have lost synced
+        // data.
         let segment = Segment::create(self.disk.as_ref(), &self.folder, first)?;
         let old = std::mem::replace(&mut self.segments, vec![segment]);
         self.sync_folder()?;
@@ -176,11 +183,12 @@ impl Log {
         Ok(())
     }
 
-    /// Empties the log and begins again at `offset`. The recovery point checkpoint must say zero, or nothing: midway
-    /// there is no segment.
+    /// Removes all records and restarts the log at `offset`. The recovery point checkpoint must be zero or absent,
+    /// because the log briefly has no segment.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn truncate_fully(&mut self, offset: Offset) -> Result<(), LogError> {
         self.cuts += 1;
         self.walked = None;

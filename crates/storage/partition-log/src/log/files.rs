@@ -1,4 +1,4 @@
-//! Lists the files in a partition's folder.
+//! Lists the files in a partition directory.
 
 use super::swap;
 use crate::disk::Disk;
@@ -12,7 +12,7 @@ use types::Offset;
 /// Suffixes of files that only an interrupted operation leaves. See also `swap`.
 const LEFTOVERS: &[&str] = &["deleted", "cleaned", "tmp"];
 
-/// The files of a partition's folder: segments and indexes with their lengths.
+/// The segment and index files in a partition directory, with their sizes.
 pub(super) struct Files {
     pub(super) logs: BTreeMap<Offset, u64>,
     pub(super) others: BTreeMap<(Offset, String), u64>,
@@ -20,7 +20,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// The segments, with empty indexes.
+    /// Returns the segments, with empty indexes.
     pub(super) fn segments(&self) -> Vec<Segment> {
         let has_aborted = |base: Offset| self.others.contains_key(&(base, "txnindex".to_owned()));
         let segment = |(base, size): (&Offset, &u64)| {

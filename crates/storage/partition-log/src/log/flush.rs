@@ -1,9 +1,8 @@
-//! How a log reaches the disk: tickets for what a commit must sync, flushes after which recovery need not look, and
-//! closing.
+//! Log durability: sync tickets for group commit, flushes that advance the recovery point, and closing.
 //!
-//! A commit makes records durable, in their segment or in the log dir's write-ahead file, and no more than that.
-//! Indexes, producers' snapshots and the epochs' file are only written down by a flush, which is rare; until then
-//! recovery reads them back from the batches.
+//! A commit makes only the records durable, either in their segment or in the log directory's write-ahead file.
+//! Indexes, producer snapshots and the leader epoch checkpoint are persisted only by a flush, which is rare. Until
+//! then, recovery rebuilds them from the batches.
 
 use super::{Active, Log};
 use crate::commit::{flush_files, flush_names};
@@ -17,22 +16,23 @@ use std::sync::Arc;
 use types::{Offset, Uuid};
 
 impl Log {
-    /// Lets commits put the log's bytes into its log dir's write-ahead file, as bytes of the topic `topic_id`, whose id
-    /// is in the folder.
+    /// Lets commits write this log's data to the log directory's write-ahead file, tagged with `topic_id`. The same ID
+    /// must be stored in the partition directory.
     pub fn attach(&mut self, write_ahead: Arc<WriteAhead>, topic_id: Uuid) {
         self.write_ahead = Some((write_ahead, topic_id));
     }
 
-    /// Under which name the log's bytes stand in the write-ahead file.
+    /// Returns the key that identifies this log in the write-ahead file.
     fn key_of(&self, topic_id: Uuid) -> WriteAheadKey {
         WriteAheadKey { folder: Arc::clone(self.folder.name()), topic_id }
     }
 
-    /// The writes and names that must be synced for the records to be durable up to the log's end; `None` when they
-    /// are. Clears the marks: should the sync fail, the log dir is lost anyway (R25).
+    /// Returns the writes and directories to sync to make the log durable up to its end offset, or `None` if it already
+    /// is. Clears the dirty flags, since a failed sync takes the log directory offline anyway.
     ///
     /// # Errors
-    /// Disk errors while opening a file again or writing buffered batches, also those of an earlier write of them.
+    ///
+    /// Fails if a file cannot be reopened or buffered batches cannot be written, now or in an earlier attempt.
     pub fn ticket(&mut self) -> Result<Option<SyncTicket>, DiskError> {
         let mut writes = Vec::new();
         let keeps = self.write_ahead.is_none();
@@ -54,26 +54,30 @@ impl Log {
         Ok(Some(SyncTicket { writes, dirs, up_to: self.log_end, cuts: self.cuts, dir_cuts, key, gives_way: false }))
     }
 
-    /// Up to where the log is durable once `ticket` was committed; `None` when it was cut or has failed since.
+    /// Returns the offset up to which the log is durable once `ticket` is committed, or `None` if the log has since
+    /// been truncated or gone offline.
     #[must_use]
     pub fn durable_end(&self, ticket: &SyncTicket) -> Option<Offset> {
-        // R25: a sync of the log's own may have been told of an error in the commit's place.
+        // The kernel reports a write error only once, so one of the log's own syncs may have received it instead of the
+        // commit.
         (ticket.cuts == self.cuts && self.offline.is_none()).then_some(ticket.up_to)
     }
 
-    /// Writes down what recovery would otherwise read back from the batches, and says what must be synced for that;
-    /// `None` for a log that is as it was found or flushed.
+    /// Writes the indexes, producer snapshot and leader epochs that recovery would otherwise rebuild, and returns what
+    /// must be synced. Returns `None` if nothing changed since the log was opened or last flushed.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn flush_ticket(&mut self) -> Result<Option<FlushTicket>, DiskError> {
         self.prepare_flush(false)
     }
 
-    /// As [`Log::flush_ticket`], so that the next start needs no recovery at all.
+    /// Works like [`Log::flush_ticket`], but also writes everything needed to skip recovery on the next start.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn close_ticket(&mut self) -> Result<Option<FlushTicket>, DiskError> {
         self.prepare_flush(true)
     }
@@ -107,8 +111,7 @@ impl Log {
         if renames {
             files.push(self.epochs.store_beside(disk.as_ref(), &self.folder.path())?);
         }
-        // The marks of unsynced names stay: a commit that runs beside this may not count on a sync that is still to
-        // come.
+        // Leave the directory dirty flags set: a concurrent commit must not rely on a sync that has not happened yet.
         let mut dirs = vec![self.folder.path()];
         if self.folder_is_new {
             dirs.push(self.folder.log_dir().to_path_buf());
@@ -116,22 +119,24 @@ impl Log {
         Ok(Some(FlushTicket { files, dirs, up_to: self.log_end, cuts: self.cuts, renames }))
     }
 
-    /// The files of `ticket` are synced: those that wait for their name get it.
+    /// Renames temporary files into place. Call this after the files of `ticket` are synced.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn name_flushed(&mut self, ticket: &FlushTicket) -> Result<(), DiskError> {
-        // A cut writes the epochs itself, and newer ones.
+        // A truncation writes a newer leader epoch checkpoint itself.
         if ticket.renames && ticket.cuts == self.cuts {
             crate::LeaderEpochs::take_place(self.disk.as_ref(), &self.folder.path())?;
         }
         Ok(())
     }
 
-    /// All of `ticket` is on disk, names too.
+    /// Advances the recovery point. Call this after the files and directories of `ticket` are synced.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn on_flushed(&mut self, ticket: &FlushTicket) -> Result<(), DiskError> {
         if ticket.cuts != self.cuts {
             return Ok(());
@@ -149,10 +154,11 @@ impl Log {
         self.segments.binary_search_by_key(&base, |segment| segment.base).is_ok()
     }
 
-    /// Flushes the log, here and now.
+    /// Flushes the log synchronously.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn flush(&mut self) -> Result<(), DiskError> {
         let ticket = self.flush_ticket()?;
         self.flush_now(ticket)
@@ -161,7 +167,8 @@ impl Log {
     /// Flushes the log so that the next start needs no recovery.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn close(&mut self) -> Result<(), DiskError> {
         let ticket = self.close_ticket()?;
         self.flush_now(ticket)
@@ -176,7 +183,7 @@ impl Log {
         self.on_flushed(&ticket)
     }
 
-    /// Removes snapshots that nothing needs: all but those of segments and the newest two.
+    /// Removes all producer snapshots except the latest two and those at segment base offsets.
     fn retire_snapshots(&mut self) -> Result<(), DiskError> {
         let (mut found, folder) = (Vec::new(), self.folder.path());
         for entry in self.disk.list(&folder).map_err(DiskError::on("list", &folder))? {
@@ -193,7 +200,8 @@ impl Log {
         Ok(())
     }
 
-    /// Nothing from `position` of the segment at `base` on may come back from the write-ahead file.
+    /// Records a truncation in the write-ahead file, so that nothing from `position` of the segment at `base` onward is
+    /// replayed.
     pub(super) fn note_cut(&self, base: Offset, position: u64) -> Result<(), DiskError> {
         match &self.write_ahead {
             Some((write_ahead, topic_id)) => write_ahead.cut(&self.key_of(*topic_id), base, position),

@@ -1,8 +1,8 @@
-//! The record with the largest timestamp (KIP-734), of those that were not deleted.
+//! Finds the record with the largest timestamp (KIP-734), ignoring deleted records.
 //!
-//! A segment knows the largest timestamp that was ever in it. When the log start lies within the segment, the record
-//! that has it may be deleted: then the rest of the segment is walked, header by header. The walk is remembered, so
-//! that a client that asks again and again does not keep the partition busy.
+//! A segment knows the largest timestamp it ever contained. If the log start offset is inside the segment, that record
+//! may be deleted, so the remaining batch headers are scanned. The scan is cached, so that repeated requests do not
+//! keep the partition busy.
 
 use super::{FoundTimestamp, Log};
 use crate::error::ReadError;
@@ -14,20 +14,21 @@ use types::{Offset, Timestamp};
 /// A batch's largest timestamp, and the batch's last offset.
 type Newest = (Timestamp, Offset);
 
-/// How far the segment that holds the log start was walked.
+/// Cached progress of the scan through the segment that contains the log start offset.
 #[derive(Debug)]
 pub(super) struct Walked {
     log_start: Offset,
-    /// Where the next batch begins.
+    /// Position of the next batch to scan.
     to: u64,
     newest: Option<Newest>,
 }
 
 impl Log {
-    /// The record with the largest timestamp of the log, the first of them; `None` when no record has one.
+    /// Returns the first record with the log's largest timestamp, or `None` if no record has a timestamp.
     ///
     /// # Errors
-    /// Disk errors; damage.
+    ///
+    /// Fails on a disk error or corrupt data.
     pub fn max_timestamp(&mut self) -> Result<Option<FoundTimestamp>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let first = self.segments.partition_point(|segment| segment.base <= self.log_start).saturating_sub(1);
@@ -48,7 +49,7 @@ impl Log {
         }
     }
 
-    /// The newest batch of the segment at `at`, of which the first records were deleted.
+    /// Returns the batch with the largest timestamp in segment `at`, whose first records are deleted.
     fn newest_left(&mut self, at: usize) -> Result<Option<Newest>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let segment = &mut self.segments[at];
@@ -72,7 +73,7 @@ impl Log {
         Ok(self.walked.insert(walked).newest)
     }
 
-    /// Looks at the batch that holds the log start: of its records only those count that are left.
+    /// Starts the scan at the batch that contains the log start offset, ignoring its deleted records.
     fn begin_walk_at_start(&mut self, at: usize) -> Result<Walked, ReadError> {
         let log_start = self.log_start;
         let disk = Arc::clone(&self.disk);
@@ -86,7 +87,7 @@ impl Log {
         Ok(Walked { log_start, to: batch.position + batch.header.size as u64, newest })
     }
 
-    /// The largest timestamp of the records of a batch that were not deleted.
+    /// Returns the largest timestamp among a batch's records at or after the log start offset.
     fn newest_of_batch(&mut self, at: usize, batch: &Located) -> Result<Option<Timestamp>, ReadError> {
         let (log_start, mut newest) = (self.log_start, None);
         self.for_each_time(at, batch, |timestamp, offset| {

@@ -1,7 +1,7 @@
-//! Creating and opening a log.
+//! Creates and opens logs.
 //!
-//! A clean log is opened by its file names, sizes and last index entries: nothing is scanned but the last index
-//! interval. After a crash what lies above the recovery point is walked: see `recover`.
+//! After a clean shutdown, a log is opened from its file names, file sizes and last index entries, and only the last
+//! index interval is scanned. After a crash, everything above the recovery point is scanned; see `recover`.
 
 use super::files::{Files, list};
 use super::recover::{Recovery, RecoveryWatch, Tally};
@@ -17,10 +17,11 @@ use std::sync::Arc;
 use types::{LeaderEpoch, Offset};
 
 impl Log {
-    /// Makes the log of a new partition, beginning at offset 0.
+    /// Creates the empty log of a new partition, starting at `options.log_start`.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn create(disk: Arc<dyn Disk>, options: LogOptions) -> Result<Log, LogError> {
         let folder = options.folder.path();
         disk.create_dir(&folder).map_err(DiskError::on("create", &folder))?;
@@ -44,8 +45,7 @@ impl Log {
             folder_is_new: true,
             epochs_dirty: false,
             epoch_pending: false,
-            // An empty log has nothing but its names, which its first commit makes durable: a flush would find nothing
-            // to write down.
+            // An empty log has only directory entries, which its first commit syncs, so a flush has nothing to write.
             touched: false,
             unclosed: false,
             unsynced: Vec::new(),
@@ -55,18 +55,20 @@ impl Log {
         })
     }
 
-    /// Opens the log of a folder, recovering it when it was not closed.
+    /// Opens the log in a partition directory, recovering it if it was not closed cleanly.
     ///
     /// # Errors
-    /// Disk errors; damage below the recovery point (R26).
+    ///
+    /// Fails on a disk error or corruption below the recovery point.
     pub fn open(disk: Arc<dyn Disk>, options: LogOptions) -> Result<(Log, Recovery), LogError> {
         Log::open_watched(disk, options, &())
     }
 
-    /// As [`Log::open`]; `watch` hears how far the recovery is.
+    /// Opens a log like [`Log::open`] and reports recovery progress to `watch`.
     ///
     /// # Errors
-    /// As [`Log::open`].
+    ///
+    /// Fails in the same cases as [`Log::open`].
     pub fn open_watched(
         disk: Arc<dyn Disk>,
         options: LogOptions,
@@ -117,8 +119,8 @@ impl Log {
             return Err(corrupt(log.folder.file(last.base, "log"), last.size, what));
         }
         if log.log_end < options.log_start {
-            // The log start was moved past records that have not all reached the disk. The recovery point is not above
-            // the log's end.
+            // The log start offset was moved past records that never reached the disk. The recovery point is not above
+            // the log end offset.
             tally.recovery.truncated_bytes += log.size_bytes();
             log.begin_above(options.log_start)?;
             log.segments.shrink_to_fit();
@@ -132,7 +134,8 @@ impl Log {
         Ok((log, tally.recovery))
     }
 
-    /// A log whose folder has no segment. There was none yet, unless something was synced.
+    /// Opens a log whose directory has no segments. This is an error if the recovery point shows that records were
+    /// synced.
     fn begin_anew(disk: Arc<dyn Disk>, options: LogOptions, files: &Files, has_epochs: bool) -> Result<Log, LogError> {
         if options.recovery_point > options.log_start {
             let what = format!(
@@ -142,7 +145,7 @@ impl Log {
             );
             return Err(corrupt(options.folder.file(options.log_start, "log"), 0, what));
         }
-        // Epochs and producers of a log that is gone must not come back with the next start.
+        // Leader epochs and producer state of the previous log must not reappear on the next start.
         for (offset, _) in files.others.keys().filter(|(_, suffix)| suffix == "snapshot") {
             let file = options.folder.file(*offset, "snapshot");
             disk.remove_file(&file).map_err(DiskError::on("remove", &file))?;
@@ -154,12 +157,13 @@ impl Log {
         let last = self.segments.len() - 1;
         for at in 0..self.segments.len() {
             let next = self.segments.get(at + 1).map(|next| next.base);
-            // At the recovery point itself too: its bytes are synced, but its indexes were written when it rolled.
+            // Includes a segment that ends exactly at the recovery point: its data is synced, but its indexes were
+            // written only when it rolled.
             let unflushed = !clean && next.is_none_or(|next| next >= self.recovery_point);
             if unflushed {
                 continue;
             }
-            // Compaction may leave nothing of a segment; nothing else may.
+            // Only compaction can leave a non-active segment empty.
             if let Some(next) = next
                 && self.segments[at].size == 0
                 && !self.may_lack_records_before(next)
@@ -180,7 +184,7 @@ impl Log {
         Ok(())
     }
 
-    /// Loads a segment's indexes; false when they are missing or cannot be trusted.
+    /// Loads a segment's indexes. Returns false if they are missing or cannot be trusted.
     fn load_indexes(&mut self, at: usize, files: &Files) -> Result<bool, LogError> {
         let base = self.segments[at].base;
         let len = |suffix: &str| files.others.get(&(base, suffix.to_owned())).copied();
@@ -196,7 +200,7 @@ impl Log {
         Ok(within)
     }
 
-    /// The log's end: after the last batch of the active segment.
+    /// Sets the log end offset from the last batch of the active segment.
     pub(super) fn find_end(&mut self) -> Result<(), LogError> {
         let disk = Arc::clone(&self.disk);
         let folder = self.folder.clone();
@@ -229,7 +233,7 @@ impl Log {
         Ok(())
     }
 
-    /// The newest epoch that was appended in, `NONE` in an empty log.
+    /// Returns the latest leader epoch, or `NONE` for an empty log.
     #[must_use]
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.epochs.latest().unwrap_or(LeaderEpoch::NONE)

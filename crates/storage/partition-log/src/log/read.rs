@@ -1,4 +1,4 @@
-//! Looking offsets up by offset and by time. Nothing is copied: a reader gets a range of a file.
+//! Reads by offset and lookups by timestamp. Reads are zero-copy: the caller gets a file range.
 
 use super::Log;
 use crate::commit::sync_files;
@@ -11,40 +11,42 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Timestamp};
 
-/// Where the topic's id stands until it is synced.
+/// Temporary name of the topic ID file until it is synced.
 const TOPIC_ID_BESIDE: &str = "partition.metadata.tmp";
 
-/// A run of batches of one segment. The last may be cut off by the size limit, as Kafka's are, unless it is the first.
+/// A range of batches in one segment. As in Kafka, the size limit may cut off the last batch, unless it is also the
+/// first.
 #[derive(Clone, Debug)]
 pub struct Slice {
-    /// The file, which stays open until it is removed from the disk.
+    /// The segment file, which stays open until it is removed from disk.
     pub file: SegmentReader,
-    /// Where the first batch begins.
+    /// Position of the first batch.
     pub position: u64,
-    /// How many bytes; 0 when there is nothing below the bound.
+    /// Length in bytes. 0 if there are no records below the upper bound.
     pub len: usize,
-    /// From here on the file was written lately by this process: it is in memory, and looking would only cost a system
-    /// call.
+    /// Position from which this process wrote the file recently. That data is assumed to be in the page cache, which
+    /// saves a system call to check.
     pub recent_from: u64,
 }
 
-/// A record by its time.
+/// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundTimestamp {
     /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// The epoch that it was appended in.
+    /// The leader epoch in which the record was appended.
     pub epoch: LeaderEpoch,
 }
 
 impl Log {
-    /// The batches from the one that holds `from` on, up to `upper` (exclusive) and at most `bytes_max` bytes. With
-    /// `at_least_one` the first batch comes even when it is larger (KIP-74).
+    /// Returns the batches from the one containing `from` up to `upper` (exclusive), limited to `bytes_max` bytes. With
+    /// `at_least_one`, the first batch is returned even if it exceeds the limit (KIP-74).
     ///
     /// # Errors
-    /// [`ReadError::OutOfRange`] outside of the log; disk errors; damage.
+    ///
+    /// Returns [`ReadError::OutOfRange`] if `from` is outside the log. Also fails on a disk error or corrupt data.
     pub fn read(
         &mut self,
         from: Offset,
@@ -63,7 +65,7 @@ impl Log {
             let segment = &mut self.segments[at];
             let found = if from < upper { segment.locate(disk.as_ref(), &self.folder, from)? } else { None };
             let Some(first) = found.filter(|found| found.header.base_offset < upper) else {
-                // The offset may be in a gap at the end of a segment, which compaction leaves.
+                // The offset may be in a gap that compaction left at the end of a segment.
                 if next_base.is_some_and(|base| base < upper) {
                     at += 1;
                     continue;
@@ -77,7 +79,8 @@ impl Log {
                 segment.end_before(disk.as_ref(), &self.folder, upper)?
             };
             let available = usize::try_from(end - first.position).unwrap_or(usize::MAX);
-            // A reader can do nothing with a part of the first batch: as in Kafka, it gets nothing, and asks again.
+            // A partial first batch is useless to the client, so return nothing, as Kafka does. The client fetches
+            // again.
             let len = match first.header.size {
                 size if size <= bytes_max => available.min(bytes_max),
                 size if at_least_one => size,
@@ -93,10 +96,11 @@ impl Log {
         }
     }
 
-    /// The first record at or after `time`.
+    /// Returns the first record with a timestamp at or after `time`.
     ///
     /// # Errors
-    /// Disk errors; damage.
+    ///
+    /// Fails on a disk error or corrupt data.
     pub fn offset_for_time(&mut self, time: Timestamp) -> Result<Option<FoundTimestamp>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let first = self.segments.partition_point(|segment| segment.base <= self.log_start).saturating_sub(1);
@@ -108,7 +112,7 @@ impl Log {
             }
             let mut found = segment.locate_time(disk.as_ref(), &self.folder, time)?;
             if found.is_some_and(|batch| batch.header.last_offset() < self.log_start) {
-                // Batches that were deleted are not read one by one.
+                // Skip directly past deleted batches instead of reading each one.
                 let left = segment.locate(disk.as_ref(), &self.folder, self.log_start)?;
                 let from = left.map_or(segment.size, |batch| batch.position);
                 found = segment.scan(disk.as_ref(), &self.folder, from, |header| header.max_timestamp >= time)?;
@@ -125,7 +129,8 @@ impl Log {
         Ok(None)
     }
 
-    /// The first record of a batch at or after `time`, and within the log.
+    /// Returns the first record of a batch that has a timestamp at or after `time` and is not below the log start
+    /// offset.
     pub(super) fn record_at_time(
         &mut self,
         at: usize,
@@ -151,7 +156,7 @@ impl Log {
         Ok(found)
     }
 
-    /// Visits timestamp and offset of the records of a batch until `visit` breaks.
+    /// Calls `visit` with the timestamp and offset of each record in a batch, until it breaks.
     pub(super) fn for_each_time(
         &mut self,
         at: usize,
@@ -163,15 +168,17 @@ impl Log {
         let file = self.segments[at].file(self.disk.as_ref(), &self.folder)?;
         let read = file.read_at(&mut bytes, batch.position).map_err(DiskError::on("read", &log))?;
         let (view, _) = BatchView::parse(&bytes[..read])?;
-        // The config bounds one record, as in Kafka: the batch as a whole may be larger, and nothing of it is held.
+        // As in Kafka, the config limits a single record. The whole batch may be larger, and is not held in memory
+        // decompressed.
         view.for_each_time(&mut Scratch::default(), self.config.decompressed_bytes_max, visit)?;
         Ok(())
     }
 
-    /// Reads the bytes of a slice, fewer when the file has become shorter.
+    /// Reads the bytes of a slice. Returns fewer if the file has been truncated.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn read_slice(&self, slice: &Slice) -> Result<Vec<u8>, DiskError> {
         let mut bytes = vec![0; slice.len];
         let read = slice
@@ -182,30 +189,33 @@ impl Log {
         Ok(bytes)
     }
 
-    /// Reads the topic id that the folder's `partition.metadata` holds.
+    /// Reads the topic ID from `partition.metadata`.
     ///
     /// # Errors
-    /// Disk errors; a malformed file.
+    ///
+    /// Fails on a disk error or if the file is malformed.
     pub fn read_topic_id(&self) -> Result<Option<types::Uuid>, crate::LogError> {
         crate::topic_id::topic_id(self.disk.as_ref(), &self.folder.path())
     }
 
-    /// Writes `partition.metadata`; after a crash it is there whole or not at all, since a torn one would keep the log
-    /// from being opened. Its name is synced with the log's first records.
+    /// Writes `partition.metadata` atomically, because a torn file would prevent the log from opening. Its directory
+    /// entry is synced with the log's first records.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn write_topic_id(&mut self, id: types::Uuid) -> Result<(), DiskError> {
         let beside = self.write_topic_id_beside(id)?;
         sync_files(self.disk.as_ref(), &self.folder.path(), std::slice::from_ref(&beside))?;
         self.name_topic_id()
     }
 
-    /// The first part of [`Log::write_topic_id`], so that many logs' files can be synced at once: writes beside the
-    /// file, and says what is to be synced.
+    /// Writes the topic ID to a temporary file and returns the path to sync. This is the first step of
+    /// [`Log::write_topic_id`], split out so that the files of many logs can be synced together.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn write_topic_id_beside(&mut self, id: types::Uuid) -> Result<PathBuf, DiskError> {
         let beside = self.folder.join(TOPIC_ID_BESIDE);
         let text = crate::topic_id::text(id);
@@ -214,10 +224,11 @@ impl Log {
         Ok(beside)
     }
 
-    /// The second part, once what was written beside is synced: puts it in its place.
+    /// Renames the synced temporary file to `partition.metadata`.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn name_topic_id(&mut self) -> Result<(), DiskError> {
         let beside = self.folder.join(TOPIC_ID_BESIDE);
         self.disk

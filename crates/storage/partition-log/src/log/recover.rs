@@ -1,10 +1,9 @@
-//! Recovery after a crash: what lies above the recovery point is walked batch by batch, indexes are written anew, and a
-//! torn tail is cut.
+//! Crash recovery: scans the batches above the recovery point, rebuilds the indexes and truncates a torn tail.
 //!
-//! Below the recovery point everything was synced, indexes and epochs too. So the walk begins at the last batch below
-//! it that the index names, if index, epochs and batch agree, else at the start of the segment. The result is, to the
-//! byte, that of a walk from the start. Recovery does not know how many logs are recovered at once, nor what time it
-//! is.
+//! Everything below the recovery point was synced, including indexes and leader epochs. The scan therefore starts at
+//! the last indexed batch below it if the index, the epochs and that batch are consistent, and otherwise at the start
+//! of the segment. Either way, the result is byte-identical to that of a full scan. This module does not depend on the
+//! clock or on how many logs are recovered concurrently.
 
 use super::files::Files;
 use super::{Log, corrupt};
@@ -17,22 +16,22 @@ use record::BatchHeader;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
-/// The work that opening a log took.
+/// Statistics of the recovery done while opening a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Bytes that were walked.
+    /// Bytes scanned.
     pub scanned_bytes: u64,
-    /// Bytes of a torn tail that were cut.
+    /// Bytes truncated from a torn tail.
     pub truncated_bytes: u64,
-    /// Segments that were walked, whose indexes were rebuilt above the recovery point.
+    /// Number of scanned segments, whose indexes were rebuilt above the recovery point.
     pub rebuilt_segments: usize,
 }
 
-/// Hears how far the recovery of a log is, from the thread that opens it.
+/// Receives the recovery progress of a log, on the thread that opens it.
 pub trait RecoveryWatch: Sync {
-    /// So many more segments, or fewer, are left to be walked.
+    /// Reports a change in the number of segments left to scan.
     fn segments_left(&self, change: i64);
-    /// So many more bytes were walked.
+    /// Reports that `bytes` more bytes were scanned.
     fn walked(&self, bytes: u64);
 }
 
@@ -42,11 +41,11 @@ impl RecoveryWatch for () {
     fn walked(&self, _bytes: u64) {}
 }
 
-/// Counts the work of an opening so far, and tells a watch of it.
+/// Accumulates recovery statistics and reports progress to a watcher.
 pub(super) struct Tally<'w> {
     pub(super) recovery: Recovery,
     watch: &'w dyn RecoveryWatch,
-    /// Segments that the watch was told of and that are not walked yet.
+    /// Segments reported to the watcher but not scanned yet.
     left: i64,
 }
 
@@ -70,33 +69,33 @@ impl<'w> Tally<'w> {
 }
 
 impl Drop for Tally<'_> {
-    /// Segments that were cut off, or that an error kept from being walked, are left no more.
+    /// Subtracts the segments that were truncated, or were not scanned because of an error.
     fn drop(&mut self) {
         self.watch.segments_left(-self.left);
     }
 }
 
-/// A segment on its way to be walked, with what a walk from its start would know at `position`.
+/// Scan state of a segment, equivalent to that of a scan from its start up to `position`.
 struct Walk {
     segment: Segment,
     position: u64,
-    /// The offset that the next batch has at least.
+    /// The lowest valid base offset of the next batch.
     expected: Offset,
 }
 
 type IndexesAsFound = (Option<Index<OffsetEntry>>, Option<Index<TimeEntry>>);
 
 impl Log {
-    /// Walks what lies above the recovery point, cutting the log at the first batch that is not whole and sound.
-    /// Returns from which offset on producers' snapshots and aborted transactions are not to be trusted.
+    /// Scans the log above the recovery point and truncates it at the first incomplete or corrupt batch. Returns the
+    /// offset from which producer snapshots and aborted transaction entries cannot be trusted.
     pub(super) fn recover(&mut self, files: &Files, tally: &mut Tally<'_>) -> Result<Offset, LogError> {
         let from = self.segments.partition_point(|segment| segment.base < self.recovery_point).saturating_sub(1);
         tally.found(self.segments.len() - from);
         let mut walk = self.resume_walk(from, files)?;
         let base = self.segments[from].base;
         let (begins, untrusted) = walk.as_ref().map_or((base, base), |walk| (walk.expected, self.recovery_point));
-        // The batches that are walked say in which epochs they were appended; the file may list epochs of which no
-        // record is left.
+        // Rebuild the leader epochs from the scanned batches, because the checkpoint may list epochs whose records were
+        // lost.
         self.epochs.truncate_end(begins);
         let mut at = from;
         while at < self.segments.len() {
@@ -107,8 +106,8 @@ impl Log {
             let Some(end) = self.walk(at, begun, false, tally)? else { break };
             at += 1;
             self.expect_synced(at, end)?;
-            // A later segment may reach the disk before the bytes of an earlier one do. Only compaction leaves such a
-            // hole on purpose.
+            // A later segment can reach the disk before the tail of an earlier one. Only compaction leaves such a gap
+            // on purpose.
             if self.segments.get(at).is_some_and(|next| next.base > end && !self.may_lack_records_before(next.base)) {
                 self.drop_segments_from(at, &mut tally.recovery.truncated_bytes)?;
             }
@@ -116,13 +115,12 @@ impl Log {
         Ok(untrusted)
     }
 
-    /// Whether compaction may have left a hole that ends at `next`.
+    /// Returns whether compaction may have left an offset gap that ends at `next`.
     pub(super) fn may_lack_records_before(&self, next: Offset) -> bool {
         self.config.compact || next <= self.compacted_to
     }
 
-    /// The segment before `next` was walked and ends at `end`. Records below the recovery point were synced, so they
-    /// must still be there.
+    /// Checks that no synced records are missing, given that the segment before `next` ends at `end`.
     fn expect_synced(&self, next: usize, end: Offset) -> Result<(), LogError> {
         let next_base = self.segments.get(next).map(|segment| segment.base);
         let is_below =
@@ -139,7 +137,7 @@ impl Log {
         Err(corrupt(self.folder.file(segment.base, "log"), segment.size, what))
     }
 
-    /// A walk from the segment's start.
+    /// Starts a scan at the beginning of a segment.
     fn begin_walk(&self, at: usize) -> Walk {
         let Segment { base, size, has_aborted, .. } = self.segments[at];
         let mut segment = Segment::listed(base, size);
@@ -147,8 +145,8 @@ impl Log {
         Walk { segment, position: 0, expected: base }
     }
 
-    /// A walk from the last batch below the recovery point that the index names; `None` when there is none, or the
-    /// files do not agree on it, so that the segment has to be walked from its start.
+    /// Starts a scan after the last indexed batch below the recovery point. Returns `None` if there is no such batch or
+    /// the files are inconsistent, in which case the whole segment must be scanned.
     fn resume_walk(&mut self, at: usize, files: &Files) -> Result<Option<Walk>, LogError> {
         let Segment { base, size, has_aborted, .. } = self.segments[at];
         let below = self.recovery_point.0.saturating_sub(base.0);
@@ -186,7 +184,7 @@ impl Log {
         Ok(Some(Walk { segment, position, expected: header.next_offset() }))
     }
 
-    /// The batch that an entry of the index names, if it is sound and the one that the entry means.
+    /// Returns the header of the batch that an index entry points to, if it is valid and matches the entry.
     fn batch_of(&self, segment: &mut Segment, entry: OffsetEntry) -> Result<Option<BatchHeader>, LogError> {
         let Some(position) = u64::try_from(entry.position).ok().filter(|position| *position < segment.size) else {
             return Ok(None);
@@ -204,8 +202,7 @@ impl Log {
         }
     }
 
-    /// Whether the last time entry tells of a batch that is there, and that none up to `header`'s is newer as far as is
-    /// known.
+    /// Returns whether the last time index entry matches an existing batch and is not older than `header`.
     fn is_of_a_batch(&self, segment: &mut Segment, time: TimeEntry, header: &BatchHeader) -> Result<bool, LogError> {
         let offset = segment.at(time.relative_offset);
         match segment.locate(self.disk.as_ref(), &self.folder, offset) {
@@ -217,15 +214,16 @@ impl Log {
         }
     }
 
-    /// Walks a segment that was flushed and whose indexes cannot be trusted, and writes them anew.
+    /// Rebuilds the untrusted indexes of a flushed segment.
     pub(super) fn rebuild(&mut self, at: usize, tally: &mut Tally<'_>) -> Result<(), LogError> {
         let begun = self.begin_walk(at);
         self.walk(at, begun, true, tally).map(drop)
     }
 
-    /// Walks a segment and writes what its indexes lack; returns where it ends. Damage at or above the recovery point
-    /// cuts the log there (`None` is returned); damage below it is an error, and so is any in a segment that was
-    /// `flushed`.
+    /// Scans a segment, writes its missing index entries and returns its end offset.
+    ///
+    /// Corruption at or above the recovery point truncates the log there and returns `None`. Corruption below it, or
+    /// anywhere in a `flushed` segment, is an error.
     fn walk(
         &mut self,
         at: usize,
@@ -239,9 +237,9 @@ impl Log {
         let disk = disk.as_ref();
         let (base, log_path) = (segment.base, self.folder.file(segment.base, "log"));
         let file = segment.file(disk, &self.folder)?;
-        // After a sync that failed, what memory holds is not what a power cut would leave (R25).
+        // After a failed sync, the page cache can hold data that a power loss would discard.
         file.drop_cache().map_err(DiskError::on("drop the page cache of", &log_path))?;
-        // The file is longer now if that sync was to make a cut durable.
+        // If the failed sync was for a truncation, the file may now be longer again.
         segment.size = segment.size.max(file.len().map_err(DiskError::on("measure", &log_path))?);
         let size = segment.size;
         let as_found = if self.config.disabled_checks.skip_index_rebuild.is_active() {
@@ -264,7 +262,7 @@ impl Log {
                     return self.torn(at, Walk { segment, position, expected }, flushed, &what, tally);
                 }
             };
-            // The checksum leaves the base offset out, so that damage to it is seen only here.
+            // The CRC does not cover the base offset, so its corruption can be detected only here.
             if !self.can_follow(at, &segment, expected, &header) {
                 let what = format!("offset {} follows offset {expected}", header.base_offset);
                 return self.torn(at, Walk { segment, position, expected }, flushed, &what, tally);
@@ -295,7 +293,7 @@ impl Log {
             && self.segments.get(at + 1).is_none_or(|next| header.last_offset() < next.base)
     }
 
-    /// Loads the indexes as they are, as a recovery that trusts them would (negative control).
+    /// Loads the indexes without rebuilding them, as a faulty recovery would. Used as a negative control in tests.
     fn indexes_as_found(&self, base: Offset) -> Result<IndexesAsFound, LogError> {
         let len = |suffix: &str| -> Result<u64, LogError> {
             let file = self.folder.file(base, suffix);
@@ -307,7 +305,7 @@ impl Log {
         Ok((offsets, times))
     }
 
-    /// The walk has come upon damage.
+    /// Handles corruption found by a scan: truncates a torn tail, or fails if the data was synced.
     fn torn(
         &mut self,
         at: usize,
@@ -325,7 +323,7 @@ impl Log {
             return Err(corrupt(self.folder.file(segment.base, "log"), position, what));
         }
         tally.recovery.truncated_bytes += segment.size - position;
-        // R20: what follows goes first, and for good. Were the cut made before, a crash in between would leave a hole.
+        // Durably remove the later segments first. If the truncation came first, a crash in between would leave a gap.
         self.drop_segments_from(at + 1, &mut tally.recovery.truncated_bytes)?;
         self.cut(&mut segment, position)?;
         segment.flush_indexes(self.disk.as_ref(), &self.folder, false)?;

@@ -1,4 +1,4 @@
-//! The producers of a log that is opened: from the newest snapshot that can be trusted, and the batches after it.
+//! Restores producer state when a log is opened, from the latest trusted snapshot and the batches after it.
 
 use super::Log;
 use super::files::Files;
@@ -9,9 +9,10 @@ use std::sync::Arc;
 use types::{Offset, Timestamp};
 
 impl Log {
-    /// The producers' state: the newest sound snapshot, and the batches after it. After a crash snapshots above
-    /// `untrusted_from`, and aborted transactions from there on, may never have reached the disk, or tell of batches
-    /// that did not: they are made anew.
+    /// Loads the latest valid producer snapshot and replays the batches after it.
+    ///
+    /// After a crash, snapshots above `untrusted_from` and aborted transaction entries from that offset on are rebuilt.
+    /// They may not have reached the disk, or may refer to batches that did not.
     pub(super) fn load_producers(&mut self, files: &Files, untrusted_from: Option<Offset>) -> Result<(), LogError> {
         let mut from = self.segments[0].base;
         let mut is_found = false;
@@ -24,7 +25,7 @@ impl Log {
                 continue;
             }
             if *offset > self.log_end.min(untrusted_from.unwrap_or(self.log_end)) {
-                // It tells, or may tell, of batches that were cut off; others will have these offsets.
+                // The snapshot may cover truncated batches, whose offsets will be reused.
                 self.remove(&file)?;
                 continue;
             }
@@ -33,8 +34,8 @@ impl Log {
             }
             let bytes = self.disk.read(&file).map_err(DiskError::on("read", &file))?;
             match bytes.as_deref().and_then(ProducerStates::from_snapshot) {
-                // A crash may have torn any of them. The log would soon do without this one, but `storage verify` would
-                // call it damaged.
+                // A crash may have torn any snapshot. The log would soon stop needing this one, but `storage verify`
+                // would report it as corrupt.
                 None => self.remove(&file)?,
                 Some(_) if is_found || *offset < from => {}
                 Some(states) => {
@@ -53,7 +54,8 @@ impl Log {
         if from < self.log_end { self.replay_producers(from, untrusted_from.unwrap_or(self.log_end)) } else { Ok(()) }
     }
 
-    /// Of the segments from `untrusted` on the aborted transactions' files are gone, of the one that it lies in a part.
+    /// Discards aborted transaction entries from `untrusted` on. The index files of later segments are already removed,
+    /// and that of the containing segment is truncated.
     fn distrust_aborted(&mut self, untrusted: Offset) -> Result<(), LogError> {
         let first = self.segments.partition_point(|segment| segment.base < untrusted);
         self.segments[first..].iter_mut().for_each(|segment| segment.has_aborted = false);
@@ -68,7 +70,7 @@ impl Log {
         let folder = self.folder.clone();
         let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
         for at in first..self.segments.len() {
-            // Recovery has removed this segment's snapshot, which is needed when the segments before it are dropped.
+            // Recovery removed this segment's snapshot, which is needed once the earlier segments are deleted.
             if self.segments[at].base > untrusted_from {
                 self.store_producers(self.segments[at].base)?;
             }
@@ -86,7 +88,7 @@ impl Log {
                     file.read_at(&mut bytes, batch.position).map_err(DiskError::on("read", &log_path))?;
                 }
                 if header.has_producer_id() && written.is_none() {
-                    // When the batches were appended no file tells, only by when the last of them was.
+                    // Append times are not stored, so use the file's modification time as an upper bound.
                     written = Some(disk.modified(&log_path).map_err(DiskError::on("look at", &log_path))?);
                 }
                 let aborted = self.fold_producer(&header, &[&bytes], written.unwrap_or(Timestamp::NONE));
@@ -99,8 +101,8 @@ impl Log {
             }
             self.segments[at].release();
         }
-        // Everything that was read back lies below the high watermark or will be above it again: either way the markers
-        // count.
+        // The replayed batches are either below the high watermark or will be above it again; in both cases their
+        // markers apply.
         self.producers.on_high_watermark(self.log_end);
         Ok(())
     }

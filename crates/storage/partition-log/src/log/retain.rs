@@ -1,5 +1,5 @@
-//! Retention: deletes segments that are too old, too many, or below the log start. Files are renamed at once and
-//! removed after a delay, so that a reader in the middle of one is not cut off.
+//! Retention: deletes segments by age, by log size, or because they are below the log start offset. Files are renamed
+//! immediately and removed after a delay, so that reads in progress can finish.
 
 use super::Log;
 use crate::deletion::{Deletion, GivenUp};
@@ -10,14 +10,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{ErrorCode, Offset, Refusal, Timestamp};
 
-/// A new segment is begun only to give back at least so many bytes of the active one: it costs a few files of its own.
+/// Minimum size of the active segment for which rolling it to free space is worthwhile, since a new segment costs
+/// several files.
 const WORTH_ROLLING_BYTES: u64 = 1 << 20;
 
 impl Log {
-    /// Checks that the log may start at `offset`.
+    /// Checks that `offset` is a valid log start offset.
     ///
     /// # Errors
-    /// OFFSET_OUT_OF_RANGE above the high watermark.
+    ///
+    /// Returns `OFFSET_OUT_OF_RANGE` if it is above the high watermark.
     pub fn check_start(&self, offset: Offset, high_watermark: Offset) -> Result<(), Refusal> {
         if offset > high_watermark {
             let why = format!("offset {offset} is above the high watermark {high_watermark}");
@@ -26,20 +28,23 @@ impl Log {
         Ok(())
     }
 
-    /// Moves the log start up to `offset`, which may not be above `high_watermark`.
+    /// Advances the log start offset to `offset` and returns the resulting log start offset.
     ///
     /// # Errors
-    /// OFFSET_OUT_OF_RANGE above the high watermark.
+    ///
+    /// Returns `OFFSET_OUT_OF_RANGE` if `offset` is above `high_watermark`.
     pub fn delete_records(&mut self, offset: Offset, high_watermark: Offset) -> Result<Offset, Refusal> {
         self.check_start(offset, high_watermark)?;
         self.move_start(offset);
         Ok(self.log_start())
     }
 
-    /// Drops the segments that retention no longer keeps; never one that reaches above `high_watermark` (R27).
+    /// Deletes the segments that exceed the retention limits. Never deletes a segment that extends above
+    /// `high_watermark`.
     ///
     /// # Errors
-    /// Disk errors; damage.
+    ///
+    /// Fails on a disk error or corrupt data.
     pub fn retain(&mut self, now: Timestamp, high_watermark: Offset) -> Result<Option<Deletion>, ReadError> {
         let mut surplus = match u64::try_from(self.config.retention_bytes) {
             Ok(kept) if self.config.delete => self.size_bytes().saturating_sub(kept),
@@ -52,12 +57,12 @@ impl Log {
             let is_active = at + 1 == self.segments.len();
             let is_below_start = self.is_below_start(at);
             let segment = &mut self.segments[at];
-            // Compaction may have left nothing of a segment before the active one: it goes when its time has come, and
-            // what follows with it.
+            // Compaction can leave an earlier segment empty. It is deleted when it expires, so it does not block the
+            // segments after it.
             if end > high_watermark || (is_active && segment.size == 0) {
                 break;
             }
-            // A size limit counts only whole segments beyond it, as Kafka's does.
+            // As in Kafka, the size limit deletes only segments that fit entirely in the excess.
             let too_many = surplus > 0 && surplus >= segment.size;
             let too_old = self.config.delete && self.config.retention_ms >= 0 && {
                 let newest = segment.newest(disk.as_ref(), &self.folder)?;
@@ -66,8 +71,8 @@ impl Log {
             if !is_below_start && !too_many && !too_old {
                 break;
             }
-            // Records that only this log has stay, however old they are. The active segment is closed, so that it can
-            // be copied.
+            // Never delete records that are not in tiered storage yet, however old. Roll the active segment so that it
+            // can be uploaded.
             if self.config.tiered && !is_below_start && end > self.tiered_to {
                 rolls = is_active && segment.size >= WORTH_ROLLING_BYTES;
                 break;
@@ -81,17 +86,18 @@ impl Log {
         Ok(self.drop_front(dropped)?)
     }
 
-    /// Drops the segments of which every record was deleted. Kafka leaves that to the next retention, and keeps the
-    /// active segment.
+    /// Deletes the segments that are entirely below the log start offset. Kafka instead waits for the next retention
+    /// check and keeps the active segment.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn drop_deleted(&mut self) -> Result<Option<Deletion>, DiskError> {
         let deleted = (0..self.segments.len()).take_while(|at| self.is_below_start(*at)).count();
         self.drop_front(deleted)
     }
 
-    /// Whether all records of a segment were deleted, and dropping it gives space back.
+    /// Returns whether all records of a segment are deleted and removing it would free space.
     fn is_below_start(&self, at: usize) -> bool {
         match self.segments.get(at + 1) {
             Some(next) => next.base <= self.log_start,
@@ -99,7 +105,7 @@ impl Log {
         }
     }
 
-    /// Drops the first `count` segments. When these are all, a new one is begun first.
+    /// Deletes the first `count` segments, rolling a new one first if that is all of them.
     fn drop_front(&mut self, count: usize) -> Result<Option<Deletion>, DiskError> {
         if count == 0 {
             return Ok(None);
@@ -118,18 +124,19 @@ impl Log {
         }
         let first = self.segments[0].base;
         self.leave_to_tiers(first);
-        // Not up to the log start: until that is in its checkpoint, a crash takes it back to the first segment's base.
-        // The epochs of records in tiered storage tell which of its copies are this log's.
+        // Do not truncate the epochs up to the log start offset: until that is checkpointed, a crash resets it to the
+        // first segment's base offset. The epochs of tiered records are kept to identify which remote segments belong
+        // to this log.
         let is_shorter = self.epochs.truncate_start(first.min(self.log_start()));
-        // Recovery reads epochs that are not flushed back from the batches, which are here no more.
+        // Recovery rebuilds unflushed epochs from the batches, which are no longer stored locally.
         if is_shorter || (self.config.tiered && self.epochs_dirty) {
             self.epochs.store(self.disk.as_ref(), &self.folder.path())?;
         }
         Ok(Some(Deletion::of_files(paths, files, self.config.file_delete_delay_ms)))
     }
 
-    /// Syncs the producers' snapshot at `first`, unless a flush has. Once the segments before it are gone, it is all
-    /// that a recovery has of their batches and open transactions.
+    /// Syncs the producer snapshot at `first`, unless a flush already has. Once the earlier segments are deleted, it is
+    /// recovery's only record of their batches and open transactions.
     fn keep_producers_before(&self, first: Offset) -> Result<(), DiskError> {
         if self.producers.is_empty() || first < self.recovery_point {
             return Ok(());
@@ -137,8 +144,8 @@ impl Log {
         crate::sync_files(self.disk.as_ref(), self.folder.log_dir(), &[self.folder.file(first, SNAPSHOT)])
     }
 
-    /// Gives up the files that the log has open, because its topic was deleted. The log must not be used any more: what
-    /// has the names of its files from now on may be another topic's.
+    /// Releases the log's open files because its topic was deleted. The log must not be used afterward, since its file
+    /// names may then belong to another topic.
     pub fn give_up(&mut self) -> GivenUp {
         GivenUp(self.segments.iter_mut().filter_map(Segment::take_file).collect())
     }

@@ -1,4 +1,4 @@
-//! A log that goes on as another one, whose batches it has: how a replica moves to another log dir (KIP-113).
+//! Replaces a log with its complete copy, which is how a replica moves to another log directory (KIP-113).
 
 use super::Log;
 use crate::disk::Disk;
@@ -10,23 +10,25 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{Offset, Uuid};
 
-/// Lies in the folder of a log that was moved until the one that it comes from has lost its name. After a crash in
-/// between there are two folders of one name, and this file tells that both have all records.
+/// Marker file kept in the destination directory until the source directory has been renamed. A crash in between leaves
+/// two directories with the same name, and the marker shows that both have all records.
 const MOVED: &str = "thalweg.moved";
 
-/// Whether the folder is of a log that was being moved there: see [`Log::mark_moved`].
+/// Returns whether the directory is the destination of an unfinished move; see [`Log::mark_moved`].
 ///
 /// # Errors
-/// Disk errors.
+///
+/// Fails on a disk error.
 pub fn is_moved(disk: &dyn Disk, folder: &Path) -> Result<bool, DiskError> {
     let file = folder.join(MOVED);
     disk.read(&file).map(|found| found.is_some()).map_err(DiskError::on("read", &file))
 }
 
-/// Only the log of this folder has the name now.
+/// Removes the move marker, once this is the only directory with the partition's name.
 ///
 /// # Errors
-/// Disk errors.
+///
+/// Fails on a disk error.
 pub fn unmark_moved(disk: &dyn Disk, folder: &Path) -> Result<(), DiskError> {
     let file = folder.join(MOVED);
     match disk.remove_file(&file) {
@@ -36,29 +38,31 @@ pub fn unmark_moved(disk: &dyn Disk, folder: &Path) -> Result<(), DiskError> {
 }
 
 impl Log {
-    /// Tells a new copy of the producers whose batches it will not get: see [`ProducerStates::before`]. They are in
-    /// all of its snapshots then, so a recovery knows them too.
+    /// Initializes a future replica with the state of producers whose batches it will not receive; see
+    /// [`ProducerStates::before`]. That state is included in all its snapshots, so it survives recovery.
     pub fn inherit(&mut self, producers: ProducerStates) {
         self.touched |= !producers.is_empty();
         self.producers = producers;
     }
 
-    /// Marks the log as complete, before it gets the name of the one that it was copied from.
+    /// Marks the copy as complete, before it is renamed to the source log's name.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn mark_moved(&self) -> Result<(), DiskError> {
         let file = self.folder.join(MOVED);
         self.disk.replace(&file, b"").map_err(DiskError::on("write", &file))
     }
 
-    /// Goes on as `old`, in `folder`, which is the new name of this log's own.
+    /// Takes over from `old`. `folder` is the new name of this log's directory.
     ///
-    /// Batches alone do not tell all: the log may start within one, producers may have been heard of later, and an
-    /// epoch may have begun without a record. No sync or cleaning that began with `old` counts for this log.
+    /// Copies the state that the batches alone do not capture: a log start offset inside a batch, later producer
+    /// activity, and a leader epoch without records. Syncs and compactions started on `old` do not apply to this log.
     ///
     /// # Panics
-    /// When the logs do not end at the same offset.
+    ///
+    /// Panics if the logs have different end offsets.
     pub fn succeed(&mut self, old: &mut Log, folder: Folder, write_ahead: Arc<WriteAhead>, topic_id: Uuid) {
         assert_eq!(self.log_end, old.log_end, "the new log must be fully caught up with the old one");
         self.folder = folder;
@@ -70,22 +74,23 @@ impl Log {
         self.epochs_dirty |= !old.epoch_pending && self.epochs != old.epochs;
         self.epochs.clone_from(&old.epochs);
         self.epoch_pending = old.epoch_pending;
-        // Records that were copied before they were compacted are to be compacted again. Where nothing is compacted any
-        // more, this only says that records may be missing.
+        // Records copied before they were compacted must be compacted again. If compaction is no longer enabled, this
+        // offset only indicates that the log may have gaps.
         self.compacted_to = if self.config.compact { Offset::ZERO } else { old.compacted_to };
         self.touched = true;
     }
 
-    /// The settings, shared with the topic's other logs.
+    /// Returns the configuration shared with the topic's other logs.
     #[must_use]
     pub fn shared_config(&self) -> &Arc<super::LogConfig> {
         &self.config
     }
 
-    /// Removes a copy that nobody goes on with.
+    /// Removes the directory of an abandoned copy.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn discard(self) -> Result<(), LogError> {
         let folder = self.folder.path();
         match self.disk.remove_dir_all(&folder) {

@@ -1,10 +1,10 @@
-//! Finishes or undoes the replacement of segments that a cleaner was in the middle of when it stopped, ours or Apache
-//! Kafka's. A split of a segment in Kafka leaves the same.
+//! Completes or rolls back a segment swap that was interrupted in Thalweg's or Apache Kafka's cleaner. An interrupted
+//! segment split in Kafka leaves the same files.
 //!
-//! It writes and syncs the new files as `.cleaned` and renames them to `.swap`, the last segment first. Then the old
-//! files get `.deleted` after their names, and at last the new ones lose their `.swap`. So while there is a `.cleaned`,
-//! no new file counts yet. A `.swap` without one says that the new segment is whole, and may be the only copy. As
-//! Kafka's `LogLoader` does, the former are removed, and the latter take their place.
+//! The cleaner writes and syncs the new files as `.cleaned` and renames them to `.swap`, last segment first. It then
+//! renames the old files to `.deleted`, and finally removes the `.swap` suffix. While a `.cleaned` file exists, the new
+//! files are therefore not in effect. A `.swap` file without one means that the new segment is complete and may be the
+//! only copy. Like Kafka's `LogLoader`, this module deletes the former and swaps in the latter.
 
 use super::corrupt;
 use crate::clean::CLEANED;
@@ -18,10 +18,10 @@ use types::Offset;
 pub(crate) const SWAP: &str = ".swap";
 const DELETED: &str = ".deleted";
 
-/// A file of a segment with a mark after its name.
+/// A segment file with a temporary suffix.
 struct Marked<'n> {
     name: &'n str,
-    /// Its name without the mark.
+    /// The file name without the temporary suffix.
     plain: &'n str,
     base: Offset,
     is_log: bool,
@@ -36,10 +36,11 @@ fn marked<'n>(names: &'n [(String, bool)], mark: &str) -> Vec<Marked<'n>> {
     names.iter().filter_map(of_segment).collect()
 }
 
-/// Finishes or takes back what the `names` of a partition's folder tell of; false when that is nothing.
+/// Completes or rolls back any swap indicated by the `names` in a partition directory. Returns false if there was none.
 ///
 /// # Errors
-/// Disk errors; a segment that was to take its place and is damaged.
+///
+/// Fails on a disk error or if a replacement segment is corrupt.
 pub(super) fn finish(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> Result<bool, LogError> {
     let (mut swaps, cleaned) = (marked(names, SWAP), marked(names, CLEANED));
     if swaps.is_empty() && cleaned.is_empty() {
@@ -50,11 +51,11 @@ pub(super) fn finish(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> R
         disk.remove_file(&file).map_err(DiskError::on("remove", &file))
     };
     let sync = || disk.sync_dir(dir).map_err(DiskError::on("sync the directory", dir));
-    // KAFKA-6264: of a split that was not ready the later segments are `.swap` already.
+    // KAFKA-6264: in an incomplete split, the later segments are already renamed to `.swap`.
     let unready = cleaned.iter().map(|file| file.base).min().unwrap_or(Offset(i64::MAX));
     swaps.iter().filter(|file| file.base >= unready).try_for_each(|file| remove(file.name))?;
     swaps.retain(|file| file.base < unready);
-    // They must not come back without those that tell that they do not count.
+    // The removed `.swap` files must not reappear without the `.cleaned` files that invalidate them.
     sync()?;
     cleaned.iter().try_for_each(|file| remove(file.name))?;
     let mut replaced: Option<(Offset, Offset)> = None;
@@ -69,7 +70,7 @@ pub(super) fn finish(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> R
             !has_mark && offset_of_file(name).is_some_and(|(base, _)| base >= from && base < to)
         };
         names.iter().filter(|(name, is_dir)| !is_dir && is_old(name)).try_for_each(|(name, _)| remove(name))?;
-        // An old one must not come back beside a new one that no longer tells that it takes its place.
+        // An old segment must not reappear after the new one has lost its `.swap` suffix.
         sync()?;
     }
     swaps.sort_by_key(|file| !file.is_log);
@@ -81,7 +82,7 @@ pub(super) fn finish(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> R
     Ok(true)
 }
 
-/// The offset after the last batch of a segment's file; its own when it has none.
+/// Returns the offset after the last batch in a segment file, or `base` if it is empty.
 fn end_of(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offset, LogError> {
     let file = disk.open(log, OpenMode::Read).map_err(DiskError::on("open", log))?;
     let size = file.len().map_err(DiskError::on("measure", log))?;

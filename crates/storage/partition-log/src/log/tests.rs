@@ -71,7 +71,7 @@ fn sync(disk: &FaultyMemDisk, log: &mut Log) {
     log.flush().unwrap();
 }
 
-/// The values that a reader gets from `from` to the log's end.
+/// Returns the record values from `from` to the log end offset.
 fn read_all(log: &mut Log, from: Offset) -> Vec<i64> {
     let (mut at, mut values) = (from, Vec::new());
     while at < log.log_end() {
@@ -97,7 +97,7 @@ fn expect_prefix(log: &mut Log) {
 }
 
 #[test]
-fn what_is_appended_is_read_across_segments() {
+fn appended_records_are_read_across_segments() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
@@ -112,7 +112,7 @@ fn what_is_appended_is_read_across_segments() {
 }
 
 #[test]
-fn a_read_stops_below_its_bound_and_keeps_the_first_batch_whole() {
+fn read_respects_upper_bound_and_never_splits_first_batch() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..6 {
@@ -133,7 +133,7 @@ fn a_read_stops_below_its_bound_and_keeps_the_first_batch_whole() {
 }
 
 #[test]
-fn a_clean_log_opens_without_a_scan() {
+fn cleanly_closed_log_opens_without_scan() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
@@ -150,7 +150,7 @@ fn a_clean_log_opens_without_a_scan() {
 }
 
 #[test]
-fn times_are_found_across_segments() {
+fn timestamp_lookup_spans_segments() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
@@ -193,7 +193,7 @@ fn retention_by_size_time_and_log_start() {
 }
 
 #[test]
-fn truncation_ends_at_a_batch() {
+fn truncation_stops_at_batch_boundary() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..60 {
@@ -209,7 +209,7 @@ fn truncation_ends_at_a_batch() {
 }
 
 #[test]
-fn r20_r26_a_tail_torn_at_any_byte_is_cut_and_recovery_is_idempotent() {
+fn torn_tail_is_truncated_and_recovery_is_idempotent() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..8 {
@@ -230,7 +230,7 @@ fn r20_r26_a_tail_torn_at_any_byte_is_cut_and_recovery_is_idempotent() {
 }
 
 #[test]
-fn r26_every_flipped_bit_of_the_last_batch_is_found() {
+fn every_bit_flip_in_last_batch_is_detected() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 10);
@@ -241,7 +241,8 @@ fn r26_every_flipped_bit_of_the_last_batch_is_found() {
     let whole = disk.read(&file).unwrap().unwrap();
     let last_batch = whole.len() / 2;
     for at in last_batch..whole.len() {
-        // Offset and epoch lie outside of the checksum; a lower offset is found by order, a higher one cannot be.
+        // The CRC does not cover the base offset and leader epoch. A lower offset is detected by its order; a higher
+        // one cannot be.
         if (last_batch..last_batch + 16).contains(&at) {
             continue;
         }
@@ -257,7 +258,7 @@ fn r26_every_flipped_bit_of_the_last_batch_is_found() {
 }
 
 #[test]
-fn r26_damage_below_the_recovery_point_is_reported_not_cut() {
+fn corruption_below_recovery_point_is_reported_not_truncated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..4 {
@@ -274,7 +275,7 @@ fn r26_damage_below_the_recovery_point_is_reported_not_cut() {
 }
 
 #[test]
-fn r21_an_append_error_takes_the_log_offline_for_good() {
+fn append_error_takes_log_offline_permanently() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 10);
@@ -288,7 +289,7 @@ fn r21_an_append_error_takes_the_log_offline_for_good() {
 }
 
 #[test]
-fn r31_producers_survive_a_crash() {
+fn producer_state_survives_crash() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     let made = |sequence: i32| {
@@ -319,7 +320,7 @@ fn r31_producers_survive_a_crash() {
 }
 
 #[test]
-fn a_follower_keeps_offsets_and_refuses_gaps() {
+fn follower_append_keeps_offsets_and_rejects_gaps() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     let at = |offset: i64| {
@@ -337,7 +338,7 @@ fn a_follower_keeps_offsets_and_refuses_gaps() {
 }
 
 #[test]
-fn leftovers_of_interrupted_work_are_removed() {
+fn leftover_temporary_files_are_removed() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 10);
@@ -351,7 +352,8 @@ fn leftovers_of_interrupted_work_are_removed() {
     assert!(disk.list(Path::new(DIR)).unwrap().iter().all(|entry| !entry.name.ends_with("deleted")));
 }
 
-/// One run of appends, syncs and rolls with a power cut at the end. Returns what was confirmed and what was found.
+/// Runs appends, syncs and rolls, followed by a power loss. Returns the acknowledged offset, the log end offset and the
+/// recovered values.
 fn crash_run(seed: u64, steps: &[(u8, u8)], sync_names: bool) -> (Offset, Offset, Result<Vec<i64>, LogError>) {
     let disk = FaultyMemDisk::new(seed);
     let mut log = new_log(&disk);
@@ -380,9 +382,9 @@ fn crash_run(seed: u64, steps: &[(u8, u8)], sync_names: bool) -> (Offset, Offset
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// After a power cut everything confirmed is there, in order, and what is there was written.
+    /// After a power loss, all acknowledged records are present in order, and every present record was written.
     #[test]
-    fn nothing_confirmed_is_lost_in_a_power_cut(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u8>()), 1..60)) {
+    fn acknowledged_records_survive_power_loss(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u8>()), 1..60)) {
         let (confirmed, end, found) = crash_run(seed, &steps, true);
         let found = found.expect("recovery succeeds");
         prop_assert!(found.len() as i64 >= confirmed.0);
@@ -392,7 +394,7 @@ proptest! {
 }
 
 #[test]
-fn negative_control_without_folder_syncs_confirmed_records_are_lost() {
+fn negative_control_records_are_lost_without_directory_sync() {
     let lost = (0..50_u64).any(|seed| {
         let steps: Vec<_> = (0..40_u8).map(|i| (i.wrapping_mul(7).wrapping_add(seed as u8), 50)).collect();
         let (confirmed, _, found) = crash_run(seed, &steps, false);
@@ -402,7 +404,7 @@ fn negative_control_without_folder_syncs_confirmed_records_are_lost() {
 }
 
 #[test]
-fn r25_a_failed_sync_is_reported() {
+fn failed_sync_is_reported() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     sync(&disk, &mut log);

@@ -1,7 +1,7 @@
-//! A log that goes on in tiered storage (KIP-405): below its first segment its records are only there.
+//! Tiered storage support (KIP-405): records below the first local segment exist only in remote storage.
 //!
-//! The log start may lie below what is here. Retention drops a segment only when tiered storage holds all of it, which
-//! the log has to be told after each start: until then it drops nothing.
+//! The log start offset can be below the local log start offset. Retention deletes a local segment only if tiered
+//! storage holds all of it. The log must be given that offset after each start, and deletes nothing until then.
 
 use super::Log;
 use crate::disk::{Disk, SegmentReader};
@@ -12,60 +12,60 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
-/// A segment that takes no more records.
+/// A segment that is no longer active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClosedSegment {
-    /// Its first offset.
+    /// The segment's base offset.
     pub first: Offset,
     /// The last offset before the next segment.
     pub last: Offset,
-    /// Bytes of its file.
+    /// Size of the `.log` file in bytes.
     pub bytes: u64,
-    /// Its largest timestamp, or when it was written, where its records have none.
+    /// The largest timestamp, or the file's modification time if the records have no timestamps.
     pub newest: Timestamp,
 }
 
-/// The files of a closed segment, to be copied.
+/// The files of a closed segment, for upload to tiered storage.
 #[derive(Debug)]
 pub struct SegmentFiles {
-    /// The segment.
+    /// The `.log` file.
     pub log: SegmentReader,
-    /// Its indexes: of offsets, of times, and the producers' snapshot at its end.
+    /// Paths of the offset index, the time index and the producer snapshot at the segment's end.
     pub indexes: [PathBuf; 3],
-    /// Its aborted transactions, if it has any.
+    /// Path of the transaction index, if the segment has aborted transactions.
     pub aborted: Option<PathBuf>,
-    /// The leader epochs of the log up to the segment's end, as their checkpoint has them.
+    /// The leader epochs up to the segment's end, in checkpoint file format.
     pub epochs: String,
 }
 
-/// The indexes of a closed segment, as their files have them.
+/// The contents of a closed segment's index files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentIndexes {
-    /// `.index`.
+    /// Contents of the `.index` file.
     pub offsets: Vec<u8>,
-    /// `.timeindex`.
+    /// Contents of the `.timeindex` file.
     pub times: Vec<u8>,
-    /// The `.snapshot` of the producers at the segment's end.
+    /// Contents of the producer `.snapshot` file at the segment's end.
     pub producers: Vec<u8>,
-    /// `.txnindex`.
+    /// Contents of the `.txnindex` file, if any.
     pub aborted: Option<Vec<u8>>,
 }
 
 impl Log {
-    /// The first offset that is here.
+    /// Returns the local log start offset.
     #[must_use]
     pub fn local_start(&self) -> Offset {
         self.log_start
     }
 
-    /// Up to where tiered storage is known to hold the log.
+    /// Returns the offset up to which tiered storage is known to hold the log.
     #[must_use]
     pub fn tiered_to(&self) -> Offset {
         self.tiered_to
     }
 
-    /// Tells the log what tiered storage holds: everything from `from` on to the first segment, and everything up to
-    /// `to`. The log start moves up when records before `from` are lost.
+    /// Records that tiered storage holds the log from `from` up to the first local segment, and up to `to`. Advances
+    /// the log start offset if records before `from` are lost.
     pub fn set_tiered(&mut self, from: Offset, to: Offset) {
         if self.config.tiered {
             self.tiered_start = self.tiered_start.map(|start| start.max(from)).filter(|start| *start < self.log_start);
@@ -73,7 +73,7 @@ impl Log {
         }
     }
 
-    /// Moves the log start up, here or in tiered storage.
+    /// Advances the log start offset, whether it is local or in tiered storage.
     pub(super) fn move_start(&mut self, offset: Offset) {
         self.tiered_start = self.tiered_start.map(|start| start.max(offset)).filter(|start| *start < self.log_start);
         if self.tiered_start.is_none() {
@@ -81,17 +81,18 @@ impl Log {
         }
     }
 
-    /// The log begins with the segment at `first` from now on, and with tiered storage where that holds more.
+    /// Advances the local log start offset to `first`. For a tiered log, the log start offset stays in tiered storage.
     pub(super) fn leave_to_tiers(&mut self, first: Offset) {
         let start = self.log_start();
         self.log_start = self.log_start.max(first);
         self.tiered_start = Some(start).filter(|start| self.config.tiered && *start < self.log_start);
     }
 
-    /// The segments that take no more records and end at or below `upper`, in order.
+    /// Returns the closed segments that end at or below `upper`, in order.
     ///
     /// # Errors
-    /// Disk errors; damage.
+    ///
+    /// Fails on a disk error or corrupt data.
     pub fn closed_segments(&mut self, upper: Offset) -> Result<Vec<ClosedSegment>, ReadError> {
         let disk = Arc::clone(&self.disk);
         let mut closed = Vec::new();
@@ -107,10 +108,11 @@ impl Log {
         Ok(closed)
     }
 
-    /// The files of the closed segment that begins at `first`; `None` when there is no such segment any more.
+    /// Returns the files of the closed segment with base offset `first`, or `None` if it no longer exists.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn segment_files(&mut self, first: Offset) -> Result<Option<SegmentFiles>, DiskError> {
         let at = self.segments.partition_point(|segment| segment.base < first);
         let Some(end) = self.segments.get(at + 1).map(|next| next.base) else { return Ok(None) };
@@ -119,7 +121,7 @@ impl Log {
         if segment.base != first {
             return Ok(None);
         }
-        // Recovery may have left the last entries in memory.
+        // Recovery may have left the last index entries buffered.
         segment.flush_indexes(disk.as_ref(), &self.folder, false)?;
         let log = segment.reader(disk.as_ref(), &self.folder)?;
         let has_aborted = segment.has_aborted;
@@ -138,12 +140,12 @@ impl Log {
         }))
     }
 
-    /// Empties the log and begins again at `offset`, with what tiered storage says of the records before it: the leader
-    /// epochs and the producers at that offset. The log starts at `log_start`. The recovery point checkpoint must say
-    /// zero, or nothing.
+    /// Empties the log and restarts it at `offset`, with the leader epochs and producer state for that offset from
+    /// tiered storage. The log start offset becomes `log_start`. The recovery point checkpoint must be zero or absent.
     ///
     /// # Errors
-    /// Disk errors; epochs or producers that cannot be read.
+    ///
+    /// Fails on a disk error, or if the epochs or the producer snapshot cannot be parsed.
     pub fn begin_tiered(
         &mut self,
         offset: Offset,
@@ -172,10 +174,11 @@ impl Log {
 }
 
 impl SegmentFiles {
-    /// Reads the indexes; one that is missing is empty.
+    /// Reads the index files. A missing file is returned as empty.
     ///
     /// # Errors
-    /// Disk errors.
+    ///
+    /// Fails on a disk error.
     pub fn read(&self, disk: &dyn Disk) -> Result<SegmentIndexes, DiskError> {
         let read = |path: &PathBuf| disk.read(path).map_err(DiskError::on("read", path));
         let [offsets, times, producers] = &self.indexes;

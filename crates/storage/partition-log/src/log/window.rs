@@ -1,9 +1,9 @@
-//! The windows of producers whose state came from a snapshot.
+//! Restores the deduplication window of producers whose state was loaded from a snapshot.
 //!
-//! Kafka's snapshot keeps the last batch of each producer, while its retries may repeat any of the last five. A retry
-//! of an earlier one after a restart would be answered OUT_OF_ORDER_SEQUENCE_NUMBER, upon which a client bumps its
-//! epoch and writes the records again (R31). So the rest of the window is read back from the log when the first batch
-//! arrives that it may matter for.
+//! Kafka's snapshot keeps only each producer's last batch, but a retry can repeat any of the last five. After a
+//! restart, a retry of an earlier batch would get `OUT_OF_ORDER_SEQUENCE_NUMBER`, and the client would bump its epoch
+//! and write duplicates. The rest of the window is therefore read back from the log when the first batch that needs it
+//! arrives.
 
 use super::Log;
 use crate::error::{AppendError, ReadError};
@@ -13,12 +13,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use types::{Offset, ProducerEpoch, ProducerId};
 
-/// Bytes of the log before a producer's last batch that are searched. Batches that were in flight together lie close
-/// together.
+/// Maximum number of bytes searched before a producer's last batch. Batches that were in flight together are close to
+/// each other in the log.
 const LOOKBACK_BYTES_MAX: u64 = 32 << 20;
 
 impl Log {
-    /// As [`crate::ProducerStates::check`], with the producer's whole window.
+    /// Runs [`crate::ProducerStates::check`], restoring the producer's full window if necessary.
     pub(super) fn check_producer(&mut self, header: &BatchHeader) -> Result<Option<ProducerBatch>, AppendError> {
         match self.producers.check(header) {
             Err(ProducerRefusal::OutOfOrder { id, .. }) if self.complete_window(id)? => {
@@ -28,7 +28,8 @@ impl Log {
         }
     }
 
-    /// Reads back what is missing of a producer's window; false when nothing is. Done once for each producer.
+    /// Reads the missing part of a producer's window from the log. Returns false if nothing is missing. Runs at most
+    /// once per producer.
     fn complete_window(&mut self, id: ProducerId) -> Result<bool, AppendError> {
         let Some((epoch, upper, missing)) = self.producers.partial(id) else { return Ok(false) };
         let earlier = self.batches_before(id, epoch, upper, missing).map_err(|error| match error {
@@ -43,7 +44,7 @@ impl Log {
         Ok(true)
     }
 
-    /// The last batches of a producer's epoch before `upper`, oldest first.
+    /// Returns up to `missing` of the last batches of a producer epoch before `upper`, oldest first.
     fn batches_before(
         &mut self,
         id: ProducerId,

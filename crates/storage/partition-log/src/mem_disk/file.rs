@@ -1,8 +1,8 @@
-//! The bytes of one file: what a process reads, what is on the platter, and what lies between.
+//! A simulated file: its cached contents, its durable contents and the unsynced changes between them.
 
 use types::{SeededRng, Timestamp};
 
-/// Something that was done to a file and not synced.
+/// An unsynced change to a file.
 #[derive(Clone, Debug)]
 enum Change {
     Write { at: usize, bytes: Vec<u8> },
@@ -14,11 +14,11 @@ enum Change {
 pub(super) struct File {
     /// The bytes that a process sees: the page cache.
     pub(super) live: Vec<u8>,
-    /// The bytes that are sure to survive a power cut.
+    /// The bytes that are guaranteed to survive a power loss.
     durable: Vec<u8>,
-    /// In order, what was done since.
+    /// Changes since the last sync, in order.
     unsynced: Vec<Change>,
-    /// When it was last written to.
+    /// The modification time.
     pub(super) modified: Timestamp,
 }
 
@@ -35,7 +35,7 @@ fn apply(bytes: &mut Vec<u8>, change: &Change) {
 }
 
 impl File {
-    /// A file that is on the platter with these bytes.
+    /// Creates a fully synced file with these contents.
     pub(super) fn synced_with(bytes: Vec<u8>, modified: Timestamp) -> File {
         File { live: bytes.clone(), durable: bytes, unsynced: Vec::new(), modified }
     }
@@ -59,20 +59,20 @@ impl File {
         }
     }
 
-    /// A sync that failed as ext4's does: some of it may be on the platter, the rest is taken for written from now on,
-    /// and the next sync says that all is well.
+    /// Simulates a failed sync on ext4: some changes may become durable, the rest are marked clean, and the next sync
+    /// succeeds.
     pub(super) fn fail_sync(&mut self, rng: &mut SeededRng) {
         self.durable = self.after_power_cut(rng, 4_096);
         self.unsynced.clear();
     }
 
-    /// Forgets what is in memory and taken for written: a failed sync's bytes are gone then.
+    /// Drops the clean cached data, which discards the bytes lost by a failed sync.
     pub(super) fn drop_cache(&mut self) {
         self.live.clone_from(&self.durable);
         self.unsynced.iter().for_each(|change| apply(&mut self.live, change));
     }
 
-    /// Flips one bit on the platter and in memory.
+    /// Flips one bit in both the cached and the durable contents.
     pub(super) fn flip(&mut self, at: usize, bit: u32) {
         for bytes in [&mut self.live, &mut self.durable] {
             if let Some(byte) = bytes.get_mut(at) {
@@ -81,9 +81,8 @@ impl File {
         }
     }
 
-    /// The bytes that a power cut leaves. Of the changes that were not synced it leaves nothing, all, a beginning, or
-    /// any sectors of `sector` bytes, in any order. The length may have grown over bytes that were never written, which
-    /// then read as zeros.
+    /// Returns the contents after a power loss. Of the unsynced changes it keeps none, all, a prefix, or arbitrary
+    /// sectors of `sector` bytes. The file may be extended over unwritten bytes, which read as zeros.
     pub(super) fn after_power_cut(&self, rng: &mut SeededRng, sector: usize) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         if self.unsynced.is_empty() {
@@ -104,7 +103,7 @@ impl File {
         if let Some(Change::Write { at, bytes: torn }) = self.unsynced.get(whole) {
             let mut kept = rng.below(torn.len() as u64 + 1) as usize;
             if rng.below(2) == 0 {
-                // Sectors are whole: the cut is at a boundary of the file, not of the write.
+                // Sectors are written atomically, so the tear is at a sector boundary of the file, not of the write.
                 kept = ((at + kept) / sector * sector).saturating_sub(*at);
             }
             apply(bytes, &Change::Write { at: *at, bytes: torn[..kept].to_vec() });
@@ -126,7 +125,7 @@ impl File {
                 Change::Write { at, bytes: new } => {
                     for from in (at / sector * sector..at + new.len()).step_by(sector) {
                         let to = (from + sector).min(cache.len());
-                        // A sector is written as it is in memory then, with what was written to it before.
+                        // A sector is written with its cached contents at that time, including earlier writes to it.
                         if from < to && rng.below(8) < odds {
                             apply(bytes, &Change::Write { at: from, bytes: cache[from..to].to_vec() });
                         }

@@ -1,19 +1,19 @@
-//! Folders: which names a process sees, which a power cut leaves, and what was done to them in between.
+//! Simulated directories: their visible entries, their durable entries and the unsynced changes between them.
 //!
-//! The names of one folder reach the platter in the order in which they were changed, as a journal writes them; nothing
-//! orders two folders. Folders right below the root are mount points: they are there for good.
+//! Changes to one directory become durable in order, as with a journaling file system. There is no ordering between
+//! directories. Directories directly under the root act as mount points and are always durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path};
 use types::SeededRng;
 
-/// The file or folder that a name stands for.
+/// The file or directory that an entry refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Node {
-    /// A file, by its number.
+    /// A file, by index.
     File(usize),
-    /// A folder, by its number.
+    /// A directory, by index.
     Dir(usize),
 }
 
@@ -50,7 +50,7 @@ impl Dir {
     }
 }
 
-/// All folders; the root is number 0.
+/// The directory tree. The root has index 0.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
     dirs: Vec<Dir>,
@@ -60,7 +60,7 @@ pub(super) fn missing(path: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("{} does not exist", path.display()))
 }
 
-/// The folder of a path, and its last name.
+/// Splits a path into its parent directory and file name.
 fn split(path: &Path) -> io::Result<(&Path, String)> {
     let name = path.file_name().ok_or_else(|| missing(path))?;
     Ok((path.parent().unwrap_or(Path::new("/")), name.to_string_lossy().into_owned()))
@@ -92,7 +92,7 @@ impl Names {
         Ok(&self.dirs[self.dir(path)?].live)
     }
 
-    /// The numbers of all files in a folder and those in it.
+    /// Returns the indexes of all files under a directory, recursively.
     pub(super) fn files_below(&self, path: &Path) -> io::Result<BTreeSet<usize>> {
         let (mut files, mut folders) = (BTreeSet::new(), vec![self.dir(path)?]);
         while let Some(at) = folders.pop() {
@@ -106,7 +106,7 @@ impl Names {
         Ok(files)
     }
 
-    /// Whether a name can be made here.
+    /// Checks that the parent directory of `path` exists.
     pub(super) fn has_folder_of(&self, path: &Path) -> io::Result<()> {
         self.dir(split(path)?.0).map(drop)
     }
@@ -118,7 +118,7 @@ impl Names {
         Ok(())
     }
 
-    /// Makes a folder and those above it.
+    /// Creates a directory and any missing parents.
     pub(super) fn create_dir(&mut self, path: &Path) -> io::Result<()> {
         let mut above: Vec<&Path> = path.ancestors().collect();
         above.reverse();
@@ -166,7 +166,7 @@ impl Names {
         Ok(())
     }
 
-    /// Removes what is in a folder, name by name, and then the folder.
+    /// Removes a directory's entries one by one, and then the directory itself.
     pub(super) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
         let names: Vec<(String, Node)> = self.list(path)?.iter().map(|(name, node)| (name.clone(), *node)).collect();
         for (name, node) in names {
@@ -194,8 +194,8 @@ impl Names {
         (0..self.dirs.len()).for_each(|at| self.sync_at(at));
     }
 
-    /// The names that survive a power cut; `file` makes the surviving copy of the file with a number, and returns the
-    /// copy's number.
+    /// Returns the directory tree that survives a power loss. `file` creates the surviving copy of the file with a
+    /// given index and returns the copy's index.
     pub(super) fn after_power_cut(
         &self,
         rng: &mut SeededRng,

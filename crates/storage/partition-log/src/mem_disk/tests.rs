@@ -29,7 +29,7 @@ fn read(disk: &FaultyMemDisk, path: &str) -> Option<Vec<u8>> {
     disk.read(Path::new(path)).unwrap()
 }
 
-/// Everything that power cuts can leave of one file.
+/// Returns the set of states in which a power loss can leave one file.
 fn outcomes(make: impl Fn(&FaultyMemDisk)) -> BTreeSet<Option<Vec<u8>>> {
     let after = |seed| {
         let disk = disk(seed);
@@ -40,7 +40,7 @@ fn outcomes(make: impl Fn(&FaultyMemDisk)) -> BTreeSet<Option<Vec<u8>>> {
 }
 
 #[test]
-fn what_was_synced_is_there_and_of_the_rest_any_part() {
+fn power_loss_keeps_synced_data_and_any_part_of_the_rest() {
     assert_eq!(outcomes(|disk| drop(synced(disk, A, b"sync"))), BTreeSet::from([Some(b"sync".to_vec())]));
     let left = outcomes(|disk| {
         let file = synced(disk, A, &[1; 1_024]);
@@ -57,7 +57,7 @@ fn what_was_synced_is_there_and_of_the_rest_any_part() {
 }
 
 #[test]
-fn a_name_is_there_for_sure_only_once_its_folder_is_synced() {
+fn file_entry_is_durable_only_after_directory_sync() {
     let unsynced = outcomes(|disk| file(disk, A, b"x").sync_data().unwrap());
     assert_eq!(unsynced, BTreeSet::from([None, Some(b"x".to_vec())]));
     let renamed = outcomes(|disk| {
@@ -74,7 +74,7 @@ fn a_name_is_there_for_sure_only_once_its_folder_is_synced() {
 }
 
 #[test]
-fn a_folder_is_there_for_sure_only_once_the_one_above_it_is_synced() {
+fn directory_is_durable_only_after_parent_sync() {
     let is_there = |seed, sync: bool| {
         let disk = disk(seed);
         disk.create_dir(Path::new("/d/t-0")).unwrap();
@@ -89,7 +89,7 @@ fn a_folder_is_there_for_sure_only_once_the_one_above_it_is_synced() {
 }
 
 #[test]
-fn r25_a_sync_that_failed_is_followed_by_one_that_lies() {
+fn sync_after_failed_sync_falsely_succeeds() {
     let left = outcomes(|disk| {
         let file = synced(disk, A, b"");
         file.write_all_at(&[b"lost"], 0).unwrap();
@@ -102,7 +102,7 @@ fn r25_a_sync_that_failed_is_followed_by_one_that_lies() {
 }
 
 #[test]
-fn writes_and_reads_fail_where_they_are_told_to() {
+fn injected_write_and_read_faults_trigger() {
     let disk = disk(1);
     let file = synced(&disk, A, b"0123");
     disk.inject(DiskFault::Write, 1);
@@ -120,7 +120,7 @@ fn writes_and_reads_fail_where_they_are_told_to() {
 }
 
 #[test]
-fn the_power_can_be_cut_between_any_two_operations() {
+fn power_loss_can_occur_between_any_two_operations() {
     let disk = disk(1);
     let file = synced(&disk, A, b"old");
     disk.cut_power_after(1);

@@ -13,7 +13,7 @@ const ROOT: &str = "/d";
 const LOGS: usize = 100;
 const FILES_MAX: usize = 8;
 
-/// A disk that knows how many of its files are open.
+/// A disk that counts its open files.
 #[derive(Debug)]
 struct CountingDisk {
     inner: FaultyMemDisk,
@@ -88,7 +88,7 @@ impl Many {
         many
     }
 
-    /// Files that are open: the log dir's write-ahead file is one of them once it was written.
+    /// Returns the number of open files, including the write-ahead file once it has been written.
     fn open(&self) -> usize {
         Arc::strong_count(&self.open) - 2
     }
@@ -115,14 +115,14 @@ fn many_logs_are_written_and_read_with_few_files_open() {
         assert_eq!(record::Batches::new(&log.read_slice(&slice).unwrap()).count(), 3);
     }
     assert!(many.open() <= FILES_MAX, "{} files are open", many.open());
-    // Negative control: without a bound that is lower, each log holds one.
+    // Negative control: with a high limit, each log keeps one file open.
     let mut many = Many::new(10 * LOGS);
     many.append_to_each();
     assert_eq!(many.open(), LOGS);
 }
 
 #[test]
-fn a_round_of_many_logs_holds_none_of_them_open_and_makes_all_durable() {
+fn large_commit_round_is_durable_within_open_file_limit() {
     let mut many = Many::new(FILES_MAX);
     many.append_to_each();
     let tickets = many.tickets();
@@ -140,7 +140,7 @@ fn a_round_of_many_logs_holds_none_of_them_open_and_makes_all_durable() {
 }
 
 #[test]
-fn few_logs_are_synced_though_their_files_were_closed() {
+fn closed_files_are_reopened_for_individual_sync() {
     let mut many = Many::new(1);
     many.append_to_each();
     let mut tickets = many.tickets();
@@ -156,7 +156,7 @@ fn few_logs_are_synced_though_their_files_were_closed() {
 }
 
 #[test]
-fn a_log_that_was_deleted_meanwhile_is_no_fault_of_the_round() {
+fn concurrently_deleted_log_does_not_fail_commit() {
     let mut many = Many::new(1);
     many.append_to_each();
     let tickets = many.tickets();
@@ -167,7 +167,7 @@ fn a_log_that_was_deleted_meanwhile_is_no_fault_of_the_round() {
 }
 
 #[test]
-fn a_log_at_rest_holds_no_file() {
+fn idle_log_holds_no_open_file() {
     let mut many = Many::new(FILES_MAX);
     many.append_to_each();
     many.tickets();
@@ -177,7 +177,7 @@ fn a_log_at_rest_holds_no_file() {
     assert!(many.open() <= FILES_MAX, "what was let go leaves room");
 }
 
-/// One log of five segments, all of which are open.
+/// Creates a log with five open segments.
 fn segmented() -> (Many, Log) {
     let mut many = Many::new(10 * LOGS);
     many.append_to_each();
@@ -193,7 +193,7 @@ fn segmented() -> (Many, Log) {
 }
 
 #[test]
-fn a_deleted_segment_is_closed_though_it_was_used_lately() {
+fn deleted_segment_is_closed_despite_recent_use() {
     let (many, mut log) = segmented();
     log.delete_records(Offset(3), Offset(5)).unwrap();
     let deletion = log.drop_deleted().unwrap().unwrap();
@@ -212,9 +212,9 @@ fn a_deleted_segment_is_closed_though_it_was_used_lately() {
     assert_eq!(marked(&many), 0);
 }
 
-/// A consumer that is slow or paused may have an answer half read for minutes.
+/// A slow or paused consumer may leave a response half read for minutes.
 #[test]
-fn a_reader_keeps_a_deleted_segment_until_it_is_removed_and_no_longer() {
+fn deleted_segment_stays_readable_only_until_removed() {
     let (many, mut log) = segmented();
     let slice = log.read(Offset(0), Offset(5), 1 << 20, true).unwrap();
     log.delete_records(Offset(1), Offset(5)).unwrap();
@@ -228,7 +228,7 @@ fn a_reader_keeps_a_deleted_segment_until_it_is_removed_and_no_longer() {
 }
 
 #[test]
-fn a_deleted_log_gives_its_files_up() {
+fn deleted_log_releases_its_files() {
     let (many, mut log) = segmented();
     let slice = log.read(Offset(4), Offset(5), 1 << 20, true).unwrap();
     let given_up = log.give_up();
@@ -242,7 +242,7 @@ fn a_deleted_log_gives_its_files_up() {
 }
 
 #[test]
-fn what_a_cut_removes_is_closed_under_its_readers() {
+fn truncated_segments_are_closed_despite_readers() {
     let (many, mut log) = segmented();
     let slices = [0, 3].map(|from| log.read(Offset(from), Offset(5), 1 << 20, true).unwrap());
     log.truncate_to(Offset(2)).unwrap();
@@ -255,9 +255,9 @@ fn what_a_cut_removes_is_closed_under_its_readers() {
     assert_eq!(many.open(), 0);
 }
 
-/// Kafka keeps the active segment, so that deleting all records of a partition may give nothing back.
+/// Kafka keeps the active segment, so deleting all records of a partition may free no space there.
 #[test]
-fn the_active_segment_goes_when_all_of_it_was_deleted_and_it_is_large() {
+fn large_fully_deleted_active_segment_is_removed() {
     let (many, mut log) = segmented();
     log.delete_records(Offset(5), Offset(5)).unwrap();
     log.drop_deleted().unwrap().unwrap().remove(many.disk.as_ref()).unwrap();

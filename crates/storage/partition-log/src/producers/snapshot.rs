@@ -1,4 +1,5 @@
-//! The `.snapshot` file: version i16, CRC-32C of what follows, count i32, then an entry a producer.
+//! The producer `.snapshot` file format: an `i16` version, a CRC-32C of the rest, an `i32` count, and one entry per
+//! producer.
 
 use super::{ProducerBatch, ProducerEntry, ProducerStates};
 use record::crc32c;
@@ -8,14 +9,14 @@ const VERSION: i16 = 1;
 const ENTRY: usize = 46;
 const HEAD: usize = 10;
 
-/// The suffix of the file that holds the state before the offset in its name.
+/// Suffix of a snapshot file, which holds the producer state before the offset in its name.
 pub(crate) const SUFFIX: &str = "snapshot";
 
 impl ProducerStates {
-    /// The snapshot file's bytes. As in Kafka only the last batch of each producer is kept.
+    /// Serializes the state as a snapshot file. As in Kafka, only the last batch of each producer is included.
     ///
-    /// The timestamp is when the producer was last heard of, and not its last record's: Kafka forgets a producer by it,
-    /// also while it opens a log that this broker has written.
+    /// The timestamp is the producer's last activity time, not its last record's timestamp, because Kafka expires
+    /// producers by this field, including when it opens a log written by this broker.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
         let mut body = Vec::with_capacity(4 + self.producers.len() * ENTRY);
@@ -38,8 +39,8 @@ impl ProducerStates {
         bytes
     }
 
-    /// The state in a snapshot file; `None` when the file is damaged, so that the caller rebuilds it from the log
-    /// (R23).
+    /// Parses a snapshot file. Returns `None` if it is corrupt, in which case the caller rebuilds the state from the
+    /// log.
     #[must_use]
     pub fn from_snapshot(bytes: &[u8]) -> Option<ProducerStates> {
         let version = i16::from_be_bytes(bytes.get(..2)?.try_into().ok()?);
@@ -77,7 +78,7 @@ impl ProducerStates {
                 last_offset: Offset(last_offset),
                 timestamp: entry.last_timestamp,
             });
-            // A sequence of 0 is the first of its epoch: nothing of the window comes before it.
+            // Sequence 0 starts a producer epoch, so the window has no earlier batches.
             entry.is_partial = first != 0;
         }
         if let Some(first) = entry.txn_first_offset {

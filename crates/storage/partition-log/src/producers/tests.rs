@@ -2,7 +2,7 @@ use super::{ProducerRefusal, ProducerStates};
 use record::{BatchBuilder, BatchHeader, BatchOptions, NewRecord};
 use types::{Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// The broker's time, which is also the records'.
+/// The broker's time, also used as the record timestamp.
 const NOW: Timestamp = Timestamp(1_000);
 
 fn header(epoch: i16, sequence: i32, count: i32, offset: i64) -> BatchHeader {
@@ -20,7 +20,7 @@ fn header(epoch: i16, sequence: i32, count: i32, offset: i64) -> BatchHeader {
 }
 
 #[test]
-fn r31_the_last_five_batches_are_answered_again() {
+fn last_five_batches_are_deduplicated() {
     let mut states = ProducerStates::default();
     for i in 0..7 {
         let batch = header(0, i * 10, 10, i64::from(i) * 10);
@@ -39,7 +39,7 @@ fn r31_the_last_five_batches_are_answered_again() {
 }
 
 #[test]
-fn epochs_fence_and_begin_at_zero() {
+fn old_epoch_is_fenced_and_new_epoch_starts_at_sequence_zero() {
     let mut states = ProducerStates::default();
     states.apply(&header(3, 5, 1, 0), None, NOW);
     assert!(matches!(states.check(&header(2, 6, 1, 1)), Err(ProducerRefusal::Fenced { .. })));
@@ -62,7 +62,7 @@ fn sequences_wrap_to_zero() {
 }
 
 #[test]
-fn r23_snapshots_round_trip_and_damage_is_found() {
+fn snapshot_round_trips_and_corruption_is_detected() {
     let mut states = ProducerStates::default();
     states.apply(&header(0, 0, 3, 10), None, NOW);
     let bytes = states.to_snapshot();
@@ -76,7 +76,7 @@ fn r23_snapshots_round_trip_and_damage_is_found() {
 }
 
 #[test]
-fn open_transactions_hold_the_stable_offset_back() {
+fn open_transaction_holds_back_last_stable_offset() {
     let mut states = ProducerStates::default();
     let mut first = header(0, 0, 2, 5);
     first.attributes |= 0x10;
@@ -94,9 +94,9 @@ fn after(ms: i64) -> Monotonic {
     Monotonic::default().plus_millis(ms)
 }
 
-/// The records are dated long before the broker's time, or long after it: neither counts.
+/// Record timestamps far before or after the broker's time do not affect expiration.
 #[test]
-fn a_producer_is_forgotten_when_nothing_was_heard_of_it_for_long() {
+fn idle_producer_expires() {
     for dated in [0, 1_000, i64::MAX / 2] {
         let mut states = ProducerStates::default();
         let batch = |sequence: i32| {
@@ -120,7 +120,7 @@ fn a_producer_is_forgotten_when_nothing_was_heard_of_it_for_long() {
 }
 
 #[test]
-fn a_producer_that_is_read_back_counts_as_heard_of_then() {
+fn producer_loaded_from_snapshot_is_active_at_load_time() {
     let mut states = ProducerStates::default();
     states.apply(&header(0, 0, 1, 0), None, NOW);
     let mut states = ProducerStates::from_snapshot(&states.to_snapshot()).unwrap();
@@ -131,9 +131,9 @@ fn a_producer_that_is_read_back_counts_as_heard_of_then() {
     assert!(states.is_empty());
 }
 
-/// Kafka forgets a producer by the time in the snapshot, at the next housekeeping and while it opens the log.
+/// Kafka expires a producer by the timestamp in the snapshot, both in its periodic check and when it opens the log.
 #[test]
-fn a_snapshot_tells_when_a_producer_was_heard_of_not_what_its_records_are_dated() {
+fn snapshot_stores_activity_time_not_record_timestamp() {
     let told = |states: &ProducerStates| {
         let loaded = ProducerStates::from_snapshot(&states.to_snapshot()).unwrap();
         loaded.iter().map(|(_, entry)| entry.last_timestamp).next()
@@ -149,7 +149,8 @@ fn a_snapshot_tells_when_a_producer_was_heard_of_not_what_its_records_are_dated(
     assert_eq!(told(&states), Some(later), "written again without a word of the producer");
 }
 
-/// As a transaction's coordinator and its producer write: a marker carries the raised epoch.
+/// Returns the header of a transactional batch. In these tests, as with a real coordinator, markers carry the bumped
+/// epoch.
 fn transactional(epoch: i16, sequence: i32, offset: i64) -> BatchHeader {
     let header = header(epoch, sequence, 1, offset);
     BatchHeader { attributes: 0x10, ..header }
@@ -160,7 +161,7 @@ fn marker(epoch: i16, offset: i64) -> BatchHeader {
 }
 
 #[test]
-fn r33_a_batch_that_comes_after_the_end_of_its_transaction_is_refused() {
+fn batch_arriving_after_transaction_end_is_rejected() {
     let it = ProducerId(7);
     let mut states = ProducerStates::default();
     let asked = states.new_transaction(it, ProducerEpoch(0), false).unwrap();
@@ -170,7 +171,7 @@ fn r33_a_batch_that_comes_after_the_end_of_its_transaction_is_refused() {
     states.apply(&transactional(0, 0, 0), None, NOW);
     assert_eq!(states.new_transaction(it, ProducerEpoch(0), false), Ok(None), "it has written here");
     assert_eq!(states.check_transaction(&transactional(0, 1, 1), None), Ok(()));
-    // A client that keeps its epoch: only the marker tells the two transactions apart.
+    // If the client keeps its epoch, only the marker separates the two transactions.
     let asked = ProducerStates::default().new_transaction(it, ProducerEpoch(0), false).unwrap();
     states.apply(&marker(0, 1), Some((3, false)), NOW);
     assert_eq!(
@@ -181,15 +182,15 @@ fn r33_a_batch_that_comes_after_the_end_of_its_transaction_is_refused() {
     assert_eq!(states.check_transaction(&transactional(0, 0, 2), None), Ok(()), "a retry is answered again");
     let asked = states.new_transaction(it, ProducerEpoch(0), false).unwrap();
     assert_eq!(states.check_transaction(&transactional(0, 1, 2), asked), Ok(()));
-    // One whose epoch rises.
+    // If the epoch is bumped, the old one is fenced.
     states.apply(&marker(1, 2), Some((3, false)), NOW);
     assert!(matches!(states.new_transaction(it, ProducerEpoch(0), false), Err(ProducerRefusal::Fenced { .. })));
 }
 
-/// A client begins its next transaction as soon as the end of the last one is decided. The new one's first batch may
-/// then arrive before the marker of the old one.
+/// A client starts its next transaction as soon as the outcome of the previous one is decided, so the new transaction's
+/// first batch can arrive before the old one's marker.
 #[test]
-fn r33_the_marker_of_the_transaction_before_does_not_end_the_next() {
+fn previous_marker_does_not_end_next_transaction() {
     let it = ProducerId(7);
     let mut states = ProducerStates::default();
     states.apply(&transactional(0, 0, 0), None, NOW);
@@ -201,7 +202,7 @@ fn r33_the_marker_of_the_transaction_before_does_not_end_the_next() {
 }
 
 #[test]
-fn r34_a_marker_that_comes_again_does_not_end_the_next_transaction() {
+fn duplicate_marker_does_not_end_next_transaction() {
     let it = ProducerId(7);
     let mut states = ProducerStates::default();
     states.apply(&transactional(0, 0, 0), None, NOW);
@@ -216,7 +217,7 @@ fn r34_a_marker_that_comes_again_does_not_end_the_next_transaction() {
 }
 
 #[test]
-fn a_producer_writes_nothing_beside_its_open_transaction() {
+fn non_transactional_batch_is_rejected_during_open_transaction() {
     let mut states = ProducerStates::default();
     states.apply(&transactional(0, 0, 0), None, NOW);
     assert_eq!(states.check(&header(0, 1, 1, 1)), Err(ProducerRefusal::NotTransactional { id: ProducerId(7) }));
@@ -224,7 +225,7 @@ fn a_producer_writes_nothing_beside_its_open_transaction() {
 }
 
 #[test]
-fn the_first_batch_of_a_producer_that_nobody_knows_begins_at_zero() {
+fn unknown_producer_with_bumped_epoch_must_start_at_sequence_zero() {
     let states = ProducerStates::default();
     let asked = states.new_transaction(ProducerId(7), ProducerEpoch(0), false).unwrap();
     assert_eq!(states.check_transaction(&transactional(0, 4, 0), asked), Ok(()), "its epoch may be older than the log");

@@ -1,22 +1,25 @@
-//! The checks of a transaction's first batch in a log, and of the marker that ends it (KIP-890).
+//! Transaction verification (KIP-890): validates a transaction's first batch in a log and the marker that ends it.
 //!
-//! The coordinator has to know every partition that a transaction writes to, or no marker would ever come, and readers
-//! of committed records would wait for ever. So it is asked before the first batch of a transaction. The log is not
-//! locked meanwhile; should the transaction end before its batch is appended, the answer is worth nothing.
+//! The coordinator must know every partition that a transaction writes to. Otherwise no marker would arrive, and
+//! `read_committed` consumers would block forever. The broker therefore verifies a transaction with the coordinator
+//! before its first batch. The log is not locked in the meantime, so the verification is void if the transaction ends
+//! before the batch is appended.
 
 use super::{ProducerRefusal, ProducerStates};
 use record::BatchHeader;
 use types::{Offset, ProducerEpoch, ProducerId};
 
-/// A transaction that has written nothing here yet, as it was when its coordinator was asked about it.
+/// Verification guard for a transaction that has not written to this log yet. Captures the state at the time the
+/// coordinator was queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewTransaction {
     last_marker: Option<Offset>,
-    /// Each transaction of its producer has another epoch, and begins with sequence 0 (KIP-890).
+    /// Whether each of the producer's transactions has its own epoch and starts at sequence 0 (KIP-890).
     pub has_own_epoch: bool,
 }
 
-/// The last marker of a producer, as long as the log is open. It tells two transactions apart, and nothing of the log.
+/// Offset of a producer's last marker, kept only while the log is open. It only distinguishes transactions and is not
+/// part of the log's state, so all values compare equal.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LastMarker(pub(super) Option<Offset>);
 
@@ -29,11 +32,12 @@ impl PartialEq for LastMarker {
 impl Eq for LastMarker {}
 
 impl ProducerStates {
-    /// Whether the coordinator has to be asked about a producer's transaction; `None` when it has written here before.
-    /// `has_own_epoch` is kept with the answer.
+    /// Returns a guard if the producer's transaction must be verified with the coordinator, or `None` if it has already
+    /// written to this log. `has_own_epoch` is stored in the guard.
     ///
     /// # Errors
-    /// [`ProducerRefusal::Fenced`] when a later epoch has been seen.
+    ///
+    /// Returns [`ProducerRefusal::Fenced`] if a newer producer epoch has been seen.
     pub fn new_transaction(
         &self,
         id: ProducerId,
@@ -51,9 +55,11 @@ impl ProducerStates {
         Ok((!is_known).then_some(NewTransaction { last_marker, has_own_epoch }))
     }
 
-    /// Checks a transactional batch: its transaction is open here, or is `new` and has not ended since.
+    /// Validates a transactional batch. Its transaction must be open in this log, or be verified by `new` and not have
+    /// ended since.
     ///
     /// # Errors
+    ///
     /// See [`ProducerRefusal`].
     pub fn check_transaction(&self, header: &BatchHeader, new: Option<NewTransaction>) -> Result<(), ProducerRefusal> {
         if self.check(header)?.is_some() {
@@ -68,9 +74,11 @@ impl ProducerStates {
         Ok(())
     }
 
-    /// Whether a producer's transaction may write here: it has before, or is `new` and has not ended since.
+    /// Checks that a producer's transaction may write to this log: it already has, or it is verified by `new` and has
+    /// not ended since.
     ///
     /// # Errors
+    ///
     /// See [`ProducerRefusal`].
     pub fn admit(
         &self,
@@ -79,17 +87,20 @@ impl ProducerStates {
         new: Option<NewTransaction>,
     ) -> Result<(), ProducerRefusal> {
         let Some(now) = self.new_transaction(id, epoch, false)? else { return Ok(()) };
-        // With an epoch of its own it has not ended, or that would be an old one by now. The marker of the transaction
-        // before may have come meanwhile: the coordinator waits for it before it admits the next.
+        // A transaction with its own epoch cannot have ended, or that epoch would now be stale. The previous
+        // transaction's marker may have arrived in the meantime, since the coordinator waits for it before admitting
+        // the next.
         let is_it = new.is_some_and(|then| then.has_own_epoch || then.last_marker == now.last_marker);
         if is_it { Ok(()) } else { Err(ProducerRefusal::NoTransaction { id }) }
     }
 
-    /// Whether a marker that ends a transaction has to be written; not when it repeats one. With `raised` its epoch is
-    /// higher than that of the transaction.
+    /// Validates a transaction marker and returns whether it must be written, which is false for a duplicate. `raised`
+    /// means that the marker's epoch was bumped above the transaction's.
     ///
     /// # Errors
-    /// [`ProducerRefusal::Fenced`], and [`ProducerRefusal::CoordinatorFenced`] when another coordinator has taken over.
+    ///
+    /// Returns [`ProducerRefusal::Fenced`] for a stale producer epoch, and [`ProducerRefusal::CoordinatorFenced`] if
+    /// another coordinator has taken over.
     pub fn check_marker(
         &self,
         id: ProducerId,
@@ -105,7 +116,8 @@ impl ProducerStates {
             let current = entry.coordinator_epoch;
             return Err(ProducerRefusal::CoordinatorFenced { id, current, got: coordinator_epoch });
         }
-        // R34: what has this epoch already is the marker itself, and maybe the next transaction.
+        // If the log already has the bumped epoch, this marker was already written, and writing it again could end the
+        // next transaction.
         Ok(!(raised && epoch == entry.epoch))
     }
 }

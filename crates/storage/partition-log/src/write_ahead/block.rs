@@ -1,4 +1,4 @@
-//! The bytes of the write-ahead file: control slots, blocks and the records in them.
+//! On-disk format of the write-ahead file: control slots, blocks and records.
 
 use super::ALIGN;
 use crate::disk::DiskFile;
@@ -9,9 +9,9 @@ use types::{Offset, Uuid};
 
 const MAGIC: &[u8; 8] = b"thalwal1";
 const CONTROL_MAGIC: &[u8; 8] = b"thalctl1";
-/// Magic, generation, number, length, CRC.
+/// Size of a block header: magic, generation, block number, length and CRC.
 pub(super) const HEADER_BYTES: usize = 32;
-/// Magic, sequence, live generation, area bytes, CRC.
+/// Size of a control slot: magic, sequence, first live generation, area size and CRC.
 const CONTROL_BYTES: usize = 36;
 const CRC_AT: usize = 28;
 
@@ -19,21 +19,21 @@ const BYTES: u8 = 1;
 const CUT: u8 = 2;
 const FOLLOWS: u8 = 3;
 
-/// Where the two control slots are.
+/// Positions of the two control slots.
 pub(super) const SLOTS_AT: [u64; 2] = [0, ALIGN];
 
-/// The file's record about itself.
+/// The control record of the write-ahead file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Control {
-    /// Counts the writes: the higher of two sound slots counts.
+    /// Write counter. Of two valid slots, the one with the higher sequence wins.
     pub(super) sequence: u64,
-    /// Blocks of older generations are at their place in the segments.
+    /// The first live generation. The data of older generations is synced in the segments.
     pub(super) live_from: u64,
     pub(super) area_bytes: u64,
 }
 
 impl Control {
-    /// The bytes of a slot.
+    /// Serializes the record for a slot.
     pub(super) fn slot(self) -> Vec<u8> {
         let mut bytes = CONTROL_MAGIC.to_vec();
         for number in [self.sequence, self.live_from, self.area_bytes] {
@@ -43,7 +43,7 @@ impl Control {
         bytes
     }
 
-    /// The newest sound slot of the file's first bytes.
+    /// Parses the latest valid slot from the start of the file.
     pub(super) fn read(file: &[u8]) -> Option<Control> {
         let slot = |at: usize| {
             let bytes = file.get(at..at + CONTROL_BYTES)?;
@@ -63,7 +63,7 @@ fn number(bytes: &[u8], at: usize) -> u64 {
     u64::from_be_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// An empty block in a used buffer.
+/// Starts an empty block, reusing `buffer`.
 pub(super) fn begin(mut buffer: Vec<u8>) -> Vec<u8> {
     buffer.clear();
     buffer.resize(HEADER_BYTES, 0);
@@ -81,8 +81,8 @@ pub(super) fn seal(buffer: &mut [u8], generation: u64, block: u64) {
     buffer[CRC_AT..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// Of the header without the checksum itself, then of the records: two sums folded into one, since they do not lie
-/// together.
+/// Computes the checksum of the header, excluding its CRC field, and of the records. Combines two CRCs, because the two
+/// parts are not contiguous.
 fn checksum(block: &[u8]) -> u32 {
     crc32c(&block[..CRC_AT]).rotate_left(7) ^ crc32c(&block[HEADER_BYTES..])
 }
@@ -97,7 +97,7 @@ fn put_key(buffer: &mut Vec<u8>, kind: u8, key: &WriteAheadKey, base: Offset, po
     buffer.extend_from_slice(&position.to_be_bytes());
 }
 
-/// Adds bytes of a segment, read back from where they were written a moment ago.
+/// Appends a data record, reading the bytes back from the segment they were just written to.
 pub(super) fn put_bytes(
     buffer: &mut Vec<u8>,
     key: &WriteAheadKey,
@@ -109,7 +109,8 @@ pub(super) fn put_bytes(
     let from = len_at + 4;
     let len = usize::try_from(write.to - write.from).map_err(io::Error::other)?;
     buffer.resize(from + len, 0);
-    // Fewer when the log was cut since the ticket was made; the cut stands here too.
+    // The read is short if the log was truncated since the ticket was created. That truncation is also recorded in this
+    // file.
     let read = file.read_at(&mut buffer[from..], write.from)?;
     buffer.truncate(from + read);
     let len = u32::try_from(read).map_err(io::Error::other)?;
@@ -117,21 +118,22 @@ pub(super) fn put_bytes(
     Ok(())
 }
 
-/// Adds a cut.
+/// Appends a truncation record.
 pub(super) fn put_cut(buffer: &mut Vec<u8>, key: &WriteAheadKey, base: Offset, position: u64) {
     put_key(buffer, CUT, key, base, position);
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
 
-/// Adds how many blocks the generation before has: all were durable before this one began.
+/// Appends a record with the previous generation's block count. All those blocks were durable before this generation
+/// started.
 pub(super) fn put_follows(buffer: &mut Vec<u8>, blocks: u64) {
     let nobody = WriteAheadKey { folder: "".into(), topic_id: Uuid(0) };
     put_key(buffer, FOLLOWS, &nobody, Offset::ZERO, blocks);
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
 
-/// A block of `generation` with the number `block` at the start of `bytes`: its records, and how many bytes it takes.
-/// `None` when there is none, or not a whole one.
+/// Parses block number `block` of `generation` at the start of `bytes`, and returns its records and its aligned size.
+/// Returns `None` if the block is missing or not intact.
 pub(super) fn read(bytes: &[u8], generation: u64, block: u64, verify: bool) -> Option<(&[u8], usize)> {
     let header = bytes.get(..HEADER_BYTES)?;
     if !header.starts_with(MAGIC) || number(header, 8) != generation || number(header, 16) != block {
@@ -143,25 +145,25 @@ pub(super) fn read(bytes: &[u8], generation: u64, block: u64, verify: bool) -> O
     (!verify || checksum(whole) == crc).then(|| (&whole[HEADER_BYTES..], len.next_multiple_of(ALIGN as usize)))
 }
 
-/// The generation and number of what looks like a block's header.
+/// Returns the generation and block number from a header without validating the block.
 pub(super) fn peek(bytes: &[u8]) -> Option<(u64, u64)> {
     let header = bytes.get(..HEADER_BYTES)?;
     header.starts_with(MAGIC).then(|| (number(header, 8), number(header, 16)))
 }
 
-/// One record of a block.
+/// The operation of a record in a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change<'a> {
-    /// Bytes of a segment at a position.
+    /// Segment data to write at the record's position.
     Bytes(&'a [u8]),
-    /// Nothing from the position on counts any more.
+    /// A truncation: earlier records from this position onward are void.
     Cut,
-    /// The generation before has as many blocks as the position says. The first record of a generation, if there was
-    /// one before.
+    /// The record's position holds the previous generation's block count. This is the first record of every generation
+    /// that has a predecessor.
     Follows,
 }
 
-/// A record with whose and where it is.
+/// A record with the log, segment and position that it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record<'a> {
     pub(super) topic_id: Uuid,
@@ -171,7 +173,7 @@ pub(super) struct Record<'a> {
     pub(super) change: Change<'a>,
 }
 
-/// The records of a block; `None` for bytes that are none, which a sound block does not have.
+/// Parses the records of a block. Returns `None` for malformed bytes, which an intact block never contains.
 pub(super) fn records(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
     fn take<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
         let (head, tail) = bytes.split_at_checked(len)?;

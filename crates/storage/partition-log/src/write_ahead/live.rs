@@ -1,33 +1,36 @@
-//! The live blocks of the write-ahead file, in the order of writing; and what a power cut may leave told from damage
-//! (R26).
+//! Finds the live blocks of the write-ahead file in write order, and distinguishes the effects of a power loss from
+//! corruption.
 //!
-//! A power cut tears one of the two control slots, or the block that was being written, which is the last of all and
-//! was not confirmed yet. Anything else is damage: a block after one that is not whole, since none can have been
-//! written there yet; a generation that has fewer blocks than the next one says; blocks without any control. Damage of
-//! the very last block cannot be told from a torn one.
+//! A power loss can tear one of the two control slots, or the block that was being written, which is the last block and
+//! was not acknowledged yet. Corruption of that last block cannot be distinguished from a torn write. Anything else is
+//! corruption:
+//!
+//! - An intact block after one that is not intact, since it could not have been written yet.
+//! - A generation with fewer blocks than the next generation records.
+//! - Blocks without a valid control slot.
 
 use super::block::{self, Change, Control};
 use super::{ALIGN, AREAS_AT};
 use crate::error::LogError;
 use std::path::Path;
 
-/// Larger areas are not made; what says so is damaged.
+/// Maximum area size. A larger value in the control record indicates corruption.
 const AREA_BYTES_MAX: u64 = 1 << 30;
-/// Headers of live blocks in an area that are not whole: a power cut leaves one. More are not looked at, since a
-/// checksum each may take a pass over all that follows.
+/// Maximum number of torn live blocks examined in an area; a power loss leaves at most one. Limited because each
+/// checksum can require a pass over the rest of the area.
 const TORN_MAX: usize = 16;
 
 /// The live blocks of an area.
 pub(super) struct Run<'a> {
     generation: u64,
-    /// Where each begins in the file, and its records.
+    /// Each block's position in the file, and its records.
     pub(super) blocks: Vec<(usize, &'a [u8])>,
-    /// Where the next one would begin.
+    /// Position where the next block would start.
     end: usize,
 }
 
 impl Run<'_> {
-    /// How many blocks its first one says that the generation before has.
+    /// Returns the previous generation's block count, as recorded in the first block.
     fn follows(&self) -> Option<u64> {
         let (_, first) = self.blocks.first()?;
         let first = block::records(first)?.into_iter().next()?;
@@ -35,11 +38,11 @@ impl Run<'_> {
     }
 }
 
-/// The live blocks in a file with these `bytes`, the older generation first. Without `verify`, for a negative control,
-/// checksums do not count.
+/// Returns the live blocks in the file contents `bytes`, older generation first. If `verify` is false, checksums are
+/// ignored, which is used only as a negative control.
 pub(super) fn runs<'a>(file: &Path, bytes: &'a [u8], verify: bool) -> Result<Vec<Run<'a>>, LogError> {
     let Some(control) = Control::read(bytes) else {
-        // It was durable before the first byte of a block was written.
+        // The control record is durable before the first byte of any block is written.
         let has_blocks = bytes.iter().skip(AREAS_AT as usize).any(|byte| *byte != 0);
         let what = "blocks were written, but both control slots that identify the valid blocks are corrupt";
         return if has_blocks { Err(damaged(file, 0, what)) } else { Ok(Vec::new()) };
@@ -62,7 +65,7 @@ pub(super) fn runs<'a>(file: &Path, bytes: &'a [u8], verify: bool) -> Result<Vec
     Ok(runs)
 }
 
-/// The blocks from the start of an area on, as long as they are whole and follow each other.
+/// Returns the consecutive intact blocks at the start of an area.
 fn run(area: &[u8], area_at: usize, live_from: u64, verify: bool) -> Run<'_> {
     let generation = block::peek(area).map_or(0, |(generation, _)| generation);
     let mut run = Run { generation, blocks: Vec::new(), end: area_at };
@@ -78,8 +81,8 @@ fn run(area: &[u8], area_at: usize, live_from: u64, verify: bool) -> Run<'_> {
     run
 }
 
-/// A block is written once those before it are durable. So a whole one after the run's end proves that the block at the
-/// end was whole once, and is damaged.
+/// Checks that no intact block follows the run. A block is written only after the earlier ones are durable, so a later
+/// intact block proves that the one at the run's end is corrupt rather than torn.
 fn expect_nothing_behind(
     file: &Path,
     area: &[u8],
@@ -106,7 +109,8 @@ fn expect_nothing_behind(
     Ok(())
 }
 
-/// A generation begins once the blocks of the one `before` are durable, and says how many they are.
+/// Checks that the generation `before` has as many blocks as its successor recorded. They were all durable when the
+/// successor started.
 fn expect_all_before(file: &Path, run: &Run<'_>, before: &Run<'_>, live_from: u64) -> Result<(), LogError> {
     let Some(wanted) = run.follows().filter(|_| run.generation > live_from) else { return Ok(()) };
     let found = if before.generation == run.generation - 1 { before.blocks.len() as u64 } else { 0 };

@@ -1,12 +1,12 @@
-//! Where bytes of the write-ahead file belong in a segment, and whether they still do.
+//! Restores data from the write-ahead file to a segment, if it still belongs there.
 //!
-//! After a crash of this program, the segment holds at the place of a durable write that write, or the torn rest of it.
-//! It never holds another whole batch there: before records are written in the place of others that were cut off, the
-//! file gets a note of the cut.
+//! After a crash of this program, the position of a durable write holds either that write or a torn part of it. It
+//! never holds a different intact batch, because a truncation is recorded in the write-ahead file before new records
+//! replace the truncated ones.
 //!
-//! Another program, which did not know of the file, may have gone on with the log. It leaves a whole batch that
-//! differs, a batch across the place, a log that ends before it, or a later segment that begins within it. Its records
-//! were acknowledged later, and stay.
+//! Another program that is unaware of the file may have continued the log. It leaves a different intact batch, a batch
+//! that spans the position, a log that ends before it, or a later segment that starts within the write. Its records
+//! were acknowledged later and are kept.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, LogError, ReadError};
@@ -19,35 +19,35 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::Offset;
 
-/// A segment to which bytes go back.
+/// A segment that data is being restored to.
 pub(super) struct Place<'d> {
     disk: &'d dyn Disk,
     folder: Folder,
     log: PathBuf,
     base: Offset,
-    /// Where the next segment begins, if there is one.
+    /// Base offset of the next segment, if any.
     next_base: Option<Offset>,
     file: Arc<dyn DiskFile>,
     len: u64,
-    /// A place where a batch begins, and the least offset that it has.
+    /// A known batch boundary, and the lowest valid offset of the batch there.
     known: (u64, Offset),
 }
 
-/// The result of a write.
+/// The outcome of restoring one write.
 pub(super) enum Placed {
-    /// So many bytes were written; the others were there.
+    /// This many bytes were written; the rest were already present.
     Written(u64),
-    /// It does not belong there any more, and why.
+    /// The data no longer belongs there, for this reason.
     Refused(String),
 }
 
-/// The state of a segment at the place where a batch should begin.
+/// The state of a segment at the position where a batch should start.
 enum Found {
-    /// The batches before lead there, and the next one has this offset at least.
+    /// The preceding batches end there, and the next batch has at least this offset.
     Boundary(Offset),
-    /// They do not.
+    /// The preceding batches do not end there, for this reason.
     Elsewhere(String),
-    /// They are damaged, so that nobody can say.
+    /// The preceding batches are corrupt, so this cannot be determined.
     Damaged,
 }
 
@@ -60,13 +60,13 @@ impl<'d> Place<'d> {
     ) -> Result<Self, LogError> {
         let log = folder.file(base, "log");
         let file = disk.open(&log, OpenMode::Write).map_err(DiskError::on("open", &log))?;
-        // After a sync that failed, what memory holds is not what a power cut would leave (R25).
+        // After a failed sync, the page cache can hold data that a power loss would discard.
         file.drop_cache().map_err(DiskError::on("drop the page cache of", &log))?;
         let len = file.len().map_err(DiskError::on("measure", &log))?;
         Ok(Self { disk, folder: folder.clone(), log, base, next_base, file, len, known: (0, base) })
     }
 
-    /// Writes whatever stands there: in a negative control only.
+    /// Overwrites the segment without any checks. Used only as a negative control.
     pub(super) fn put_blindly(&mut self, position: u64, data: &[u8]) -> Result<Placed, LogError> {
         self.write(position, data).map(Placed::Written)
     }
@@ -79,12 +79,12 @@ impl<'d> Place<'d> {
         Ok(data.len() as u64)
     }
 
-    /// Puts `data`, which begins with a batch, back at `position`.
+    /// Restores `data`, which starts with a batch, at `position`.
     pub(super) fn put(&mut self, position: u64, data: &[u8]) -> Result<Placed, LogError> {
         let least = match self.look(position)? {
             Found::Boundary(offset) => Some(offset),
             Found::Elsewhere(why) => return Ok(Placed::Refused(why)),
-            // The log is read up to the damage at most, whatever comes after it.
+            // The log can be read only up to the corruption, so what follows it does not matter.
             Found::Damaged => None,
         };
         if let Some(why) = self.contradiction(data, least) {
@@ -101,7 +101,7 @@ impl<'d> Place<'d> {
         self.write(position + kept as u64, &data[kept..]).map(Placed::Written)
     }
 
-    /// Follows the headers of batches up to `position`.
+    /// Follows the batch headers up to `position`.
     fn look(&mut self, position: u64) -> Result<Found, LogError> {
         let mut segment = Segment::listed(self.base, self.len);
         if self.known.0 > position {
@@ -138,8 +138,8 @@ impl<'d> Place<'d> {
         }
     }
 
-    /// The last batch that begins before `position` according to the index, if one does begin there; else the segment's
-    /// start.
+    /// Returns the last indexed batch before `position` if the index entry is valid, and otherwise the start of the
+    /// segment.
     fn indexed_before(&self, segment: &mut Segment, position: u64) -> Result<(u64, Offset), LogError> {
         let start = (0, self.base);
         let index = self.folder.file(self.base, "index");
@@ -156,8 +156,7 @@ impl<'d> Place<'d> {
         }
     }
 
-    /// The reason why the batches of `data` cannot stand after offset `least` and before the next segment, if there is
-    /// one.
+    /// Returns the reason, if any, why the batches in `data` do not fit between offset `least` and the next segment.
     fn contradiction(&self, data: &[u8], least: Option<Offset>) -> Option<String> {
         let batches: Vec<BatchHeader> = headers(data);
         let (first, last) = (batches.first()?.base_offset, batches.last()?.last_offset());
@@ -171,8 +170,8 @@ impl<'d> Place<'d> {
         Some(format!("offset {last} belongs to the segment that starts at offset {next}"))
     }
 
-    /// How many bytes of `data`, whole batches, stand at `position` as they should; or the header of a whole batch that
-    /// is another one.
+    /// Returns how many bytes of `data` are already present at `position` as intact batches, or the header of a
+    /// different intact batch found there.
     fn already_there(
         &self,
         position: u64,
@@ -189,16 +188,15 @@ impl<'d> Place<'d> {
             let header = match window.batch(self.file.as_ref(), &self.log, at, self.len) {
                 Ok(header) => header,
                 Err(BadBatch::Disk(error)) => return Err(error.into()),
-                // The torn rest of a write: no record after it can be reached.
+                // This is a torn write, so no record after it is reachable.
                 Err(BadBatch::Bytes(_)) => break,
             };
-            // The checksum leaves the offset out, and a sector may end right after the offset: such a batch is torn,
-            // too.
+            // The CRC does not cover the base offset, and a sector can end right after it, so this batch is also torn.
             if header.base_offset < least {
                 break;
             }
             least = header.next_offset();
-            // The last batch of a write may be cut off, when a cut came between.
+            // The last batch of a write can be incomplete if the log was truncated in between.
             let len = header.size.min(data.len() - kept);
             there.resize(len, 0);
             let read = self.file.read_at(&mut there, at).map_err(DiskError::on("read", &self.log))?;
@@ -211,7 +209,7 @@ impl<'d> Place<'d> {
     }
 }
 
-/// The headers of the batches that begin in `data`, of which the last may be cut off.
+/// Returns the headers of the batches that start in `data`. The last batch may be incomplete.
 fn headers(mut data: &[u8]) -> Vec<BatchHeader> {
     let mut found = Vec::new();
     while let Ok(header) = BatchHeader::parse(data) {

@@ -1,9 +1,9 @@
-//! After a crash: puts the bytes of the write-ahead file at their place in the segments, before any log is opened.
+//! Crash recovery: replays the write-ahead file into the segments before any log is opened.
 //!
-//! Doing it twice is the same as once, and dying midway as not having begun: the file goes only once the segments are
-//! synced (R20). A folder or segment that is not there, or belongs to another topic, was deleted: nothing of it comes
-//! back (R30). Where another program, Apache Kafka itself, has written to the log since, what the file holds is older
-//! than what is there: `place` tells.
+//! Replay is idempotent and safe to interrupt, because the file is removed only after the segments are synced. A
+//! directory or segment that is missing or belongs to another topic was deleted, and none of its data is restored. If
+//! another program, such as Apache Kafka, has since written to a log, the write-ahead data is stale; `place` detects
+//! this.
 
 use super::block::{self, Change};
 use super::live::{self, Run, damaged};
@@ -18,35 +18,37 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{Offset, Uuid};
 
-/// The name that a write-ahead file gets which was not put back as a whole. The next one takes its place.
+/// Name given to a write-ahead file that was not fully replayed. Replaces any earlier file with this name.
 pub const PASSED_BY_FILE: &str = "thalweg.wal.stale";
 
 /// The result of a replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
-    /// Blocks that were read.
+    /// Number of blocks read.
     pub blocks: u64,
-    /// Bytes that were written to segments.
+    /// Number of bytes written to segments.
     pub bytes: u64,
-    /// Segments that they were written to.
+    /// Number of segments replayed.
     pub segments: u64,
-    /// Segments to which nothing, or not all, was put back, since another program has written there, and what shows it.
+    /// Segments that were partly or entirely skipped because another program has written to them, each with the
+    /// evidence.
     pub passed_by: Vec<String>,
 }
 
-/// The bytes that go to segments: by folder and topic, by segment, in the order of writing.
+/// The writes to replay, by directory and topic ID, then by segment, in write order.
 type Plan<'a> = BTreeMap<(&'a str, Uuid), BTreeMap<Offset, Vec<(u64, &'a [u8])>>>;
 
-/// Brings the segments of the log dir `root` up to what its write-ahead file says, syncs them and removes the file. For
-/// a log dir that was not stopped cleanly.
+/// Replays the write-ahead file of log directory `root` into its segments, syncs them and removes the file. Call this
+/// after an unclean shutdown.
 ///
 /// # Errors
-/// Disk errors; a block that was durable and is damaged, which is no torn end: the file is left as it is (R26).
+///
+/// Fails on a disk error, or if a block that was durable is corrupt rather than torn. The file is then left unchanged.
 pub fn replay(disk: &dyn Disk, root: &Path) -> Result<Replayed, LogError> {
     replay_checked(disk, root, true)
 }
 
-/// After a sync that failed, what memory holds of a file is not what a power cut would leave (R25).
+/// Drops a file from the page cache, which after a failed sync can hold data that a power loss would discard.
 fn forget(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
     let forgotten = disk.open(file, OpenMode::Read).and_then(|open| open.drop_cache());
     match forgotten {
@@ -55,7 +57,7 @@ fn forget(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// `verify` is false in a negative control only.
+/// Replays the file. `verify` is false only in negative controls.
 pub(super) fn replay_checked(disk: &dyn Disk, root: &Path, verify: bool) -> Result<Replayed, LogError> {
     let file = root.join(WRITE_AHEAD_FILE);
     forget(disk, &file)?;
@@ -74,7 +76,7 @@ pub(super) fn replay_checked(disk: &dyn Disk, root: &Path, verify: bool) -> Resu
         disk.sync_filesystem(root).map_err(DiskError::on("sync the file system of", root))?;
     }
     if !replayed.passed_by.is_empty() {
-        // The file holds records that were confirmed and are not put back, so it is kept under another name.
+        // The file holds acknowledged records that were not replayed, so keep it under another name.
         let aside = root.join(PASSED_BY_FILE);
         disk.rename(&file, &aside).map_err(DiskError::on("rename", &file))?;
         disk.sync_dir(root).map_err(DiskError::on("sync", root))?;
@@ -84,7 +86,7 @@ pub(super) fn replay_checked(disk: &dyn Disk, root: &Path, verify: bool) -> Resu
     Ok(replayed)
 }
 
-/// Adds the changes in a run's blocks to the plan, in the order of writing.
+/// Adds the records of a run's blocks to the plan, in write order.
 fn plan<'a>(file: &Path, run: &Run<'a>, verify: bool, plan: &mut Plan<'a>) -> Result<(), LogError> {
     for (at, body) in &run.blocks {
         let records = block::records(body);
@@ -124,7 +126,8 @@ fn put_back(
     let path = folder.path();
     match owner_known(disk, &path, topic_id)? {
         Owner::Asked => {}
-        // One that was never finished, so that no record of it was confirmed; or another topic's by now.
+        // The directory was never fully created, so none of its records were acknowledged, or it now belongs to another
+        // topic.
         Owner::None | Owner::Other(_) => return Ok(()),
     }
     let names = disk.list(&path).map_err(DiskError::on("list", &path))?;

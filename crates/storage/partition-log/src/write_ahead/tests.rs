@@ -30,7 +30,7 @@ fn options(dir: PathBuf, recovery_point: Offset, clean: bool) -> LogOptions {
     }
 }
 
-/// Records with ascending values from `first` on.
+/// Returns a batch of records with ascending values, starting at `first`.
 fn batch(first: i64, count: i64, size: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for i in first..first + count {
@@ -44,7 +44,7 @@ fn batch(first: i64, count: i64, size: usize) -> Vec<u8> {
     builder.build()
 }
 
-/// The values of a log from its start on.
+/// Returns all record values from the log start offset.
 fn values(log: &mut Log) -> Vec<i64> {
     let (mut at, mut found) = (log.log_start(), Vec::new());
     while at < log.log_end() {
@@ -64,7 +64,7 @@ fn values(log: &mut Log) -> Vec<i64> {
     found
 }
 
-/// Some logs on a disk with their write-ahead file; names are durable.
+/// Creates `count` logs with durable directories and a shared write-ahead file.
 fn logs(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAhead>, Vec<Log>) {
     let root = Path::new("/d");
     disk.create_dir(root).unwrap();
@@ -121,7 +121,7 @@ fn many_dirty_segments_cost_one_sync() {
 }
 
 #[test]
-fn small_rounds_of_one_segment_use_it_only_while_they_follow_each_other_closely() {
+fn small_single_segment_rounds_use_write_ahead_only_when_busy() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 1);
     let mut now = types::Monotonic::default();
@@ -139,7 +139,7 @@ fn small_rounds_of_one_segment_use_it_only_while_they_follow_each_other_closely(
 }
 
 #[test]
-fn its_size_is_bounded_and_its_space_used_again() {
+fn file_size_is_bounded_and_space_is_reused() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     let (mut passed_by, mut retired) = (0, 0);
@@ -164,7 +164,7 @@ fn its_size_is_bounded_and_its_space_used_again() {
 }
 
 #[test]
-fn r25_a_sync_of_the_write_ahead_file_that_failed_is_not_tried_again() {
+fn failed_write_ahead_sync_is_not_retried() {
     for fault in [DiskFault::Sync, DiskFault::Write, DiskFault::ShortWrite] {
         let disk = FaultyMemDisk::new(1);
         let (write_ahead, mut logs) = logs(&disk, 5);
@@ -183,7 +183,7 @@ fn r25_a_sync_of_the_write_ahead_file_that_failed_is_not_tried_again() {
 }
 
 #[test]
-fn r21_a_full_disk_fails_the_round() {
+fn full_disk_fails_round() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     append(&mut logs, 10);
@@ -193,7 +193,7 @@ fn r21_a_full_disk_fails_the_round() {
 }
 
 #[test]
-fn r26_a_damaged_block_that_is_not_the_last_is_reported_and_a_damaged_last_one_is_cut() {
+fn corrupt_block_is_reported_unless_it_is_the_last() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     for _ in 0..3 {
@@ -218,13 +218,12 @@ fn r26_a_damaged_block_that_is_not_the_last_is_reported_and_a_damaged_last_one_i
     }
 }
 
-/// The value of a log's first record, after a block was torn in whose place there had been an older one of the same
-/// shape.
+/// Tears a block that overwrote an older block with the same layout, and returns a log's first value after replay.
 fn first_value_after_a_torn_block(verify: bool) -> i64 {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     let path = Path::new("/d").join(WRITE_AHEAD_FILE);
-    // The file's first generation follows none, so that its block has another shape.
+    // The first generation has no predecessor, so its first block has a different layout.
     for _ in 0..2 {
         append(&mut logs[..4], 300);
         round(&disk, &write_ahead, &mut logs[..4]).unwrap();
@@ -234,7 +233,7 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
     round(&disk, &write_ahead, &mut logs).unwrap();
     let old = file(&disk);
     write_ahead.retire().unwrap();
-    // The last log is cut, and another record stands in place of its first.
+    // Truncate the last log and replace its first record.
     logs[4].truncate_to(Offset::ZERO).unwrap();
     let bytes = batch(7, 1, 300);
     logs[4].append(Timestamp(1_000), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
@@ -243,7 +242,8 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
     write_ahead.retire().unwrap();
     append(&mut logs, 300);
     round(&disk, &write_ahead, &mut logs).unwrap();
-    // One sector of the last round was written, and nothing of it confirmed: after that sector come the older bytes.
+    // Only one sector of the last round was written, and the round was not acknowledged. The older bytes follow that
+    // sector.
     let mut torn = file(&disk);
     let from = AREAS_AT as usize + 512;
     torn[from..from + 4_096 - 512].copy_from_slice(&old[from..from + 4_096 - 512]);
@@ -256,13 +256,13 @@ fn first_value_after_a_torn_block(verify: bool) -> i64 {
 }
 
 #[test]
-fn r20_a_torn_block_is_cut_and_without_the_checksum_it_would_bring_old_records_back() {
+fn checksum_keeps_torn_block_from_restoring_old_records() {
     assert_eq!(first_value_after_a_torn_block(true), 7);
     assert_eq!(first_value_after_a_torn_block(false), 0, "negative control");
 }
 
 #[test]
-fn replay_takes_any_bytes() {
+fn replay_does_not_panic_on_arbitrary_bytes() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 4);
     append(&mut logs, 100);
@@ -284,7 +284,7 @@ fn replay_takes_any_bytes() {
 }
 
 #[test]
-fn r25_what_a_failed_sync_of_a_segment_may_have_lost_is_not_retired() {
+fn nothing_is_retired_after_failed_segment_sync() {
     for seed in 0..50 {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 5);
@@ -293,7 +293,7 @@ fn r25_what_a_failed_sync_of_a_segment_may_have_lost_is_not_retired() {
         append(&mut logs[..1], 10);
         disk.inject(DiskFault::Sync, 0);
         round(&disk, &write_ahead, &mut logs[..1]).unwrap_err();
-        // The segments would be opened again for it, and synced without a word.
+        // Retiring would reopen the segments, and their sync would falsely succeed.
         write_ahead.retire().unwrap_err();
         write_ahead.settle().unwrap_err();
         drop(logs);
@@ -306,7 +306,7 @@ fn r25_what_a_failed_sync_of_a_segment_may_have_lost_is_not_retired() {
 }
 
 #[test]
-fn r25_a_sync_that_failed_elsewhere_meanwhile_is_the_rounds_failure() {
+fn concurrent_sync_failure_fails_round() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 1);
     append(&mut logs, 10);
@@ -319,7 +319,8 @@ fn r25_a_sync_that_failed_elsewhere_meanwhile_is_the_rounds_failure() {
     assert!(round(&disk, &write_ahead, &mut logs).is_err(), "and of every one after it");
 }
 
-/// Confirms one more record by the write-ahead file, cuts the power, and says whether the first log is as it was.
+/// Commits one more record through the write-ahead file, simulates a power loss, and returns whether the first log is
+/// intact.
 fn survive_a_power_cut(disk: &FaultyMemDisk, write_ahead: &WriteAhead, logs: &mut [Log]) -> bool {
     append(logs, 33);
     assert_eq!(round(disk, write_ahead, logs).unwrap(), Committed::WriteAhead);
@@ -329,9 +330,9 @@ fn survive_a_power_cut(disk: &FaultyMemDisk, write_ahead: &WriteAhead, logs: &mu
     is_whole && values(&mut log) == confirmed
 }
 
-/// The old ticket names bytes of the segment that are the middle of a new batch by now.
+/// The old ticket's byte range now falls in the middle of a new batch.
 #[test]
-fn a_ticket_from_before_a_cut_does_not_hide_what_is_confirmed_after_it() {
+fn ticket_from_before_truncation_does_not_hide_later_records() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 4);
@@ -348,10 +349,10 @@ fn a_ticket_from_before_a_cut_does_not_hide_what_is_confirmed_after_it() {
     }
 }
 
-/// A replica leaves the node and comes back with other records. Without the note of a cut, which is the negative
-/// control, the old records take their place.
+/// A replica is removed from the node and returns with different records. Without a truncation record (the negative
+/// control), the old records would overwrite them.
 #[test]
-fn a_log_that_is_made_again_gets_nothing_of_the_one_before() {
+fn recreated_log_gets_no_records_from_previous_log() {
     let survives = |seed, is_noted| {
         let disk = FaultyMemDisk::new(seed);
         let (write_ahead, mut logs) = logs(&disk, 4);

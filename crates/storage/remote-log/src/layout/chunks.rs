@@ -1,41 +1,42 @@
-//! The chunks of a `.log` object: each is packed by itself, so that a reader fetches no more than it needs.
+//! The chunks of a `.log` object. Each is compressed and encrypted separately, so that readers fetch only what they
+//! need.
 
 use super::BadObject;
 use std::ops::Range;
 
-/// Where the chunks of a segment lie, before and after they were packed.
+/// The chunk index: maps positions in the segment file to positions in the object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunks {
-    /// Bytes of the segment file in each chunk but the last.
+    /// Original size of each chunk except the last, in bytes.
     pub chunk_bytes: u64,
-    /// Bytes of the segment file.
+    /// Size of the segment file in bytes.
     pub file_bytes: u64,
     pub(super) stored: Stored,
 }
 
-/// The sizes of the chunks in the object.
+/// The stored sizes of the chunks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stored {
-    /// All of one size, but the last.
+    /// All chunks except the last have the same size.
     Even {
-        /// Of each chunk but the last.
+        /// Stored size of each chunk except the last.
         full: u64,
-        /// Of the last.
+        /// Stored size of the last chunk.
         last: u64,
     },
-    /// Each of its own, as compression leaves them: where each ends in the object.
+    /// Chunk sizes vary because of compression. Holds each chunk's end position in the object.
     Ends(Vec<u64>),
 }
 
 impl Chunks {
-    /// Chunks that are stored as they are, or with `added` bytes each, as encryption leaves them.
+    /// Creates the index of uncompressed chunks, each with `added` bytes of encryption overhead.
     #[must_use]
     pub fn even(chunk_bytes: u64, file_bytes: u64, added: u64) -> Chunks {
         let last = last_of(chunk_bytes, file_bytes) + added;
         Chunks { chunk_bytes, file_bytes, stored: Stored::Even { full: chunk_bytes + added, last } }
     }
 
-    /// Chunks that were compressed to these sizes.
+    /// Creates the index of chunks that were compressed to these sizes.
     #[must_use]
     pub fn packed(chunk_bytes: u64, file_bytes: u64, sizes: &[u32]) -> Chunks {
         let ends = sizes.iter().scan(0, |end, size| {
@@ -45,26 +46,26 @@ impl Chunks {
         Chunks { chunk_bytes, file_bytes, stored: Stored::Ends(ends.collect()) }
     }
 
-    /// How many there are.
+    /// Returns the number of chunks.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.file_bytes.div_ceil(self.chunk_bytes)
     }
 
-    /// The chunk that holds a position of the segment file.
+    /// Returns the chunk that contains a position in the segment file.
     #[must_use]
     pub fn at(&self, position: u64) -> u64 {
         position / self.chunk_bytes
     }
 
-    /// The part of the segment file that a chunk holds.
+    /// Returns a chunk's byte range in the segment file.
     #[must_use]
     pub fn part(&self, chunk: u64) -> Range<u64> {
         let start = chunk.saturating_mul(self.chunk_bytes).min(self.file_bytes);
         start..start.saturating_add(self.chunk_bytes).min(self.file_bytes)
     }
 
-    /// Where a chunk lies in the object.
+    /// Returns a chunk's byte range in the object.
     #[must_use]
     pub fn stored(&self, chunk: u64) -> Range<u64> {
         match &self.stored {
@@ -81,7 +82,7 @@ impl Chunks {
     }
 }
 
-/// Bytes of a file that its last chunk holds.
+/// Returns the original size of a file's last chunk.
 pub(super) fn last_of(chunk_bytes: u64, file_bytes: u64) -> u64 {
     match file_bytes % chunk_bytes {
         0 if file_bytes > 0 => chunk_bytes,
@@ -89,18 +90,20 @@ pub(super) fn last_of(chunk_bytes: u64, file_bytes: u64) -> u64 {
     }
 }
 
-/// Compresses a chunk. The plug-in needs the length that it unpacks to, which the frame's header holds.
+/// Compresses a chunk. The frame header includes the uncompressed size, which the plugin requires.
 ///
 /// # Errors
-/// When the codec has no memory.
+///
+/// Fails if the codec cannot allocate memory.
 pub fn seal_chunk(plain: &[u8]) -> Result<Vec<u8>, BadObject> {
     zstd::bulk::compress(plain, zstd::DEFAULT_COMPRESSION_LEVEL).map_err(|error| BadObject::Chunk(error.to_string()))
 }
 
-/// Unpacks a chunk to `len` bytes.
+/// Decompresses a chunk of `len` original bytes.
 ///
 /// # Errors
-/// When it is damaged, or holds another number of bytes.
+///
+/// Fails if the chunk is corrupt or decompresses to a different size.
 pub fn open_chunk(stored: &[u8], len: usize) -> Result<Vec<u8>, BadObject> {
     let plain = zstd::bulk::decompress(stored, len).map_err(|error| BadObject::Chunk(error.to_string()))?;
     if plain.len() != len {

@@ -1,38 +1,38 @@
-//! The `.indexes` object: the files beside a segment, one after another, each as Kafka writes it.
+//! The `.indexes` object: a segment's index files, concatenated, each in Kafka's format.
 
 use std::ops::Range;
 
-/// One of the files beside a segment.
+/// The type of an index file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum IndexKind {
-    /// `.index`.
+    /// The offset index (`.index`).
     Offsets,
-    /// `.timeindex`.
+    /// The time index (`.timeindex`).
     Times,
-    /// The `.snapshot` of the producers at the segment's end.
+    /// The producer `.snapshot` at the segment's end.
     Producers,
     /// The `leader-epoch-checkpoint` of the whole log up to the segment's end.
     Epochs,
-    /// `.txnindex`.
+    /// The transaction index (`.txnindex`).
     Aborted,
 }
 
-/// The files beside a segment.
+/// The contents of a segment's index files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Indexes {
-    /// `.index`.
+    /// The offset index (`.index`).
     pub offsets: Vec<u8>,
-    /// `.timeindex`.
+    /// The time index (`.timeindex`).
     pub times: Vec<u8>,
-    /// The `.snapshot` of the producers at the segment's end.
+    /// The producer `.snapshot` at the segment's end.
     pub producers: Vec<u8>,
     /// The `leader-epoch-checkpoint` of the whole log up to the segment's end.
     pub epochs: Vec<u8>,
-    /// `.txnindex`; `None` when no abort marker lies in the segment.
+    /// The transaction index (`.txnindex`). `None` if the segment contains no abort marker.
     pub aborted: Option<Vec<u8>>,
 }
 
-/// Where each file lies in the object.
+/// The byte range of each index file in the object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexRanges {
     pub(super) offsets: Range<u64>,
@@ -43,10 +43,11 @@ pub struct IndexRanges {
 }
 
 impl Indexes {
-    /// The files as `change` leaves them.
+    /// Applies `change` to each file.
     ///
     /// # Errors
-    /// The first of `change`.
+    ///
+    /// Returns the first error from `change`.
     pub fn map<E>(&self, change: impl Fn(&[u8]) -> Result<Vec<u8>, E>) -> Result<Indexes, E> {
         Ok(Indexes {
             offsets: change(&self.offsets)?,
@@ -57,7 +58,7 @@ impl Indexes {
         })
     }
 
-    /// The object, and where each file lies in it.
+    /// Concatenates the files, and returns the object with the byte range of each file.
     #[must_use]
     pub fn join(&self) -> (Vec<u8>, IndexRanges) {
         let mut object = Vec::new();
@@ -78,7 +79,7 @@ impl Indexes {
 }
 
 impl IndexRanges {
-    /// Where a file lies; `None` when the segment has none.
+    /// Returns the byte range of an index, or `None` if the segment has no such index.
     #[must_use]
     pub fn of(&self, kind: IndexKind) -> Option<Range<u64>> {
         match kind {

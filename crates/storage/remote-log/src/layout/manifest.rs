@@ -1,4 +1,4 @@
-//! The manifest: JSON that says how a segment was packed and where its indexes lie.
+//! The segment manifest: a JSON object that describes how a segment was encoded and where its indexes are.
 
 use super::chunks::{Chunks, Stored, last_of};
 use super::indexes::IndexRanges;
@@ -10,31 +10,31 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::ops::Range;
 
-/// Sizes of chunks that a manifest may hold: a segment of 2 GiB in chunks of 1 KiB.
+/// Maximum decompressed size of a manifest's chunk size list. Allows for a 2 GiB segment in 1 KiB chunks.
 const SIZES_BYTES_MAX: usize = 16 << 20;
 
 /// The manifest of a segment.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Manifest {
-    /// Where the chunks of the segment file lie.
+    /// The chunk index of the segment file.
     pub chunks: Chunks,
-    /// Where the indexes lie.
+    /// The byte ranges of the indexes.
     pub indexes: IndexRanges,
     /// Whether the chunks are compressed.
     pub is_compressed: bool,
-    /// How the objects are encrypted, if they are.
+    /// The encryption parameters, if the objects are encrypted.
     pub encryption: Option<Encryption>,
-    /// The segment's entry in the metadata: for people, nothing reads it.
+    /// The segment's metadata entry. Informational only; no code reads it.
     pub metadata: Value,
 }
 
-/// How objects are encrypted.
+/// Encryption parameters of a segment's objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Encryption {
-    /// The id of a key pair, a colon, and the data key that was encrypted with it.
+    /// The key pair ID, a colon, and the data key encrypted with that key pair.
     pub data_key: String,
-    /// Bytes that each chunk is authenticated with, in base64.
+    /// The additional authenticated data of each chunk, in base64.
     pub aad: String,
 }
 
@@ -67,7 +67,7 @@ enum JsonChunks {
     },
 }
 
-/// The plug-in asks for each of these fields, `null` or not.
+/// The plugin requires all of these fields to be present, even if `null`.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct JsonIndexes {
@@ -97,23 +97,24 @@ impl From<JsonRange> for Range<u64> {
 }
 
 impl Manifest {
-    /// The manifest of a segment whose chunks and indexes were stored.
+    /// Creates the manifest for a segment whose chunks and indexes are uploaded.
     #[must_use]
     pub fn new(place: &Place, segment: &RemoteSegment, chunks: Chunks, indexes: IndexRanges) -> Manifest {
         let is_compressed = matches!(chunks.stored, Stored::Ends(_));
         Manifest { chunks, indexes, is_compressed, encryption: None, metadata: described(place, segment) }
     }
 
-    /// Where an index lies in its object; `None` when the segment has none.
+    /// Returns the byte range of an index in its object, or `None` if the segment has no such index.
     #[must_use]
     pub fn index(&self, kind: IndexKind) -> Option<Range<u64>> {
         self.indexes.of(kind)
     }
 
-    /// The text of the object.
+    /// Serializes the manifest.
     ///
     /// # Panics
-    /// Never: each of its values has a form in JSON.
+    ///
+    /// Never panics: every field can be represented in JSON.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
         let Chunks { chunk_bytes, file_bytes, stored } = &self.chunks;
@@ -149,10 +150,11 @@ impl Manifest {
         serde_json::to_vec(&json).expect("a manifest serializes to JSON")
     }
 
-    /// Reads the text of an object.
+    /// Parses a manifest.
     ///
     /// # Errors
-    /// When it is no manifest of version 1, or its sizes contradict each other.
+    ///
+    /// Fails if the text is not a version 1 manifest or its sizes are inconsistent.
     pub fn from_json(text: &[u8]) -> Result<Manifest, BadObject> {
         let wrong = |why: String| BadObject::Manifest(why);
         let json: Json = serde_json::from_slice(text).map_err(|error| wrong(error.to_string()))?;
@@ -188,7 +190,7 @@ fn chunks(json: JsonChunks) -> Result<Chunks, String> {
             (original_chunk_size, original_file_size, Stored::Ends(sizes_from_text(&transformed_chunks)?))
         }
     };
-    // Kafka's segments are smaller than 2 GiB, which bounds all that is counted from these numbers.
+    // Kafka segments are smaller than 2 GiB, which bounds everything computed from these sizes.
     if chunk_bytes == 0 || file_bytes == 0 || file_bytes > i32::MAX as u64 || chunk_bytes > i32::MAX as u64 {
         return Err(format!("invalid sizes: segment of {file_bytes} bytes, chunks of {chunk_bytes} bytes"));
     }
@@ -207,8 +209,8 @@ fn chunks(json: JsonChunks) -> Result<Chunks, String> {
     }
 }
 
-/// The sizes as the plug-in has them: their count, the least of all but the last, the width of what each has beyond
-/// that, these numbers, and the last size in full. All of it compressed, in base64.
+/// Encodes chunk sizes in the plugin's format: the count, the minimum of all sizes but the last, the byte width of the
+/// deltas from that minimum, the deltas, and the last size in full. The result is compressed and base64-encoded.
 fn sizes_to_text(ends: &[u64]) -> String {
     let sizes: Vec<u32> =
         ends.iter().scan(0, |start, end| Some((end - std::mem::replace(start, *end)) as u32)).collect();
@@ -226,7 +228,7 @@ fn sizes_to_text(ends: &[u64]) -> String {
     STANDARD.encode(packed.expect("compressing a small in-memory buffer succeeds"))
 }
 
-/// Where each chunk ends.
+/// Decodes the chunk sizes and returns each chunk's end position.
 fn sizes_from_text(text: &str) -> Result<Vec<u64>, String> {
     let packed = STANDARD.decode(text).map_err(|error| format!("failed to decode the chunk sizes: {error}"))?;
     let bytes = zstd::bulk::decompress(&packed, SIZES_BYTES_MAX);

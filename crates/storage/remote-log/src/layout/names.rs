@@ -1,26 +1,27 @@
-//! The names of a copy's objects.
+//! Object keys of a remote segment.
 //!
-//! A copy may say in its custom metadata where they are, in the fields that the plug-in has for it: a topic that was
-//! brought back goes on with the objects of the deleted one.
+//! A segment's custom metadata can override its object keys, using the plugin's fields for that purpose. This lets a
+//! restored topic keep using the objects of the deleted one.
 
 use crate::{Place, RemoteSegment};
 use protocol::wire::{DecodeError, Reader, Sink, UnknownTags, Writer};
 
-/// The tags of the fields. The plug-in also has one for the bytes that a copy takes, with the number 0.
+/// Tags of the custom metadata fields. The plugin also uses tag 0 for the segment's stored size.
 const PREFIX: u32 = 1;
 const KEY: u32 = 2;
 
-/// The fields of a copy's custom metadata that name its objects.
+/// The custom metadata fields that determine a segment's object keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Named {
-    /// The text before the name, instead of the store's own prefix.
+    /// Key prefix that overrides the store's configured prefix.
     prefix: Option<String>,
-    /// The name without its ending.
+    /// The object key without its suffix.
     key: Option<String>,
 }
 
 impl Named {
-    /// Another plug-in's notes are none of these fields: its copies have the names that follow from the metadata.
+    /// Parses the segment's custom metadata. If another plugin wrote it, object names are derived from the segment
+    /// metadata.
     fn of(segment: &RemoteSegment) -> Named {
         segment.custom_metadata.as_deref().and_then(|bytes| Named::read(bytes).ok()).unwrap_or_default()
     }
@@ -57,7 +58,7 @@ impl Named {
     }
 }
 
-/// The name of one of a segment's objects. `prefix` is put before it as it is.
+/// Returns the key of one of a segment's objects. `prefix` is prepended verbatim.
 #[must_use]
 pub fn object_key(prefix: &str, place: &Place, segment: &RemoteSegment, suffix: &str) -> String {
     let Named { prefix: own, key } = Named::of(segment);
@@ -65,7 +66,7 @@ pub fn object_key(prefix: &str, place: &Place, segment: &RemoteSegment, suffix: 
     format!("{}{key}.{suffix}", own.as_deref().unwrap_or(prefix))
 }
 
-/// The custom metadata of a copy elsewhere whose objects are those of this one.
+/// Returns custom metadata that makes a segment in another topic refer to this segment's objects.
 #[must_use]
 pub fn reference(place: &Place, segment: &RemoteSegment) -> Box<[u8]> {
     let named = Named::of(segment);
@@ -83,15 +84,15 @@ mod tests {
     use crate::remote_log::tests::segment;
     use types::Uuid;
 
-    /// As `SegmentCustomMetadataSerdeTest` of the plug-in has it: eleven bytes for a size of 100 and the key `foo`.
+    /// Test vector from the plugin's `SegmentCustomMetadataSerdeTest`: eleven bytes for size 100 and key `foo`.
     #[test]
-    fn the_fields_of_the_plug_in_are_read() {
+    fn plugin_custom_metadata_is_parsed() {
         let bytes = [2, 0, 2, 200, 1, 2, 4, 4, b'f', b'o', b'o'];
         assert_eq!(Named::read(&bytes), Ok(Named { prefix: None, key: Some("foo".to_owned()) }));
     }
 
     #[test]
-    fn a_copy_may_be_where_another_topics_was() {
+    fn segment_can_reference_objects_of_another_topic() {
         let of = |topic_id| Place { topic: "rides".to_owned(), topic_id: Uuid(topic_id), partition: 3 };
         let mut copy = segment(7, (5, 9), &[(0, 5)]);
         let first = object_key("tiers/", &of(1), &copy, "log");
@@ -99,7 +100,7 @@ mod tests {
         assert_ne!(object_key("tiers/", &of(2), &copy, "log"), first);
         copy.custom_metadata = Some(reference(&of(1), &copy));
         assert_eq!(object_key("tiers/", &of(2), &copy, "log"), first);
-        // It may be brought back more than once.
+        // A topic can be restored more than once.
         copy.custom_metadata = Some(reference(&of(2), &copy));
         assert_eq!(object_key("tiers/", &of(3), &copy, "log"), first);
         copy.custom_metadata = Some([9, 9, 9].into());

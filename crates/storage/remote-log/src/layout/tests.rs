@@ -10,7 +10,7 @@ macro_rules! vector {
 
 const SEGMENT: &[u8] = vector!("source/segment.log");
 
-/// The segment that the vectors hold.
+/// Returns the segment that the test vectors contain.
 fn ledger() -> (Place, RemoteSegment) {
     let place = Place { topic: "ledger".to_owned(), topic_id: "V2O6cluBQ3O7mtvnDqhu_g".parse().unwrap(), partition: 0 };
     let segment = RemoteSegment {
@@ -44,14 +44,14 @@ fn json(text: &[u8]) -> serde_json::Value {
 }
 
 #[test]
-fn objects_are_named_as_the_plug_in_names_them() {
+fn object_keys_match_plugin() {
     let (place, segment) = ledger();
     let key = object_key("tiers/", &place, &segment, "log");
     assert_eq!(key, "tiers/ledger-V2O6cluBQ3O7mtvnDqhu_g/0/00000000000000000000-MXbaRxRvQDiZc6JV7pcZJQ.log");
 }
 
 #[test]
-fn manifests_and_indexes_are_the_plug_ins() {
+fn manifests_and_indexes_match_plugin() {
     let (place, segment) = ledger();
     let (object, ranges) = indexes().join();
     assert_eq!(object, vector!("plain/segment.indexes"));
@@ -68,7 +68,7 @@ fn manifests_and_indexes_are_the_plug_ins() {
     assert!(written.get("encryption").is_none());
 }
 
-/// All chunks of a `.log` object, unpacked.
+/// Decodes and concatenates all chunks of a `.log` object.
 fn unpack(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
     let mut file = Vec::new();
     for chunk in 0..manifest.chunks.count() {
@@ -85,7 +85,7 @@ fn unpack(manifest: &Manifest, object: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn chunks_of_the_plug_in_unpack_to_the_segment() {
+fn plugin_chunks_decode_to_original_segment() {
     let plain = Manifest::from_json(vector!("plain/segment.rsm-manifest")).unwrap();
     assert_eq!(unpack(&plain, vector!("plain/segment.log")), SEGMENT);
     let packed = Manifest::from_json(vector!("zstd/segment.rsm-manifest")).unwrap();
@@ -94,7 +94,7 @@ fn chunks_of_the_plug_in_unpack_to_the_segment() {
 }
 
 #[test]
-fn compressed_chunks_come_back_and_their_sizes_too() {
+fn compressed_chunks_and_sizes_round_trip() {
     let (place, segment) = ledger();
     for chunk_bytes in [100, 1024, 3044, 3045] {
         let sealed: Vec<Vec<u8>> = SEGMENT.chunks(chunk_bytes).map(|chunk| seal_chunk(chunk).unwrap()).collect();
@@ -108,7 +108,7 @@ fn compressed_chunks_come_back_and_their_sizes_too() {
 }
 
 #[test]
-fn a_manifest_that_lies_is_refused() {
+fn inconsistent_manifest_is_rejected() {
     let good = std::str::from_utf8(vector!("plain/segment.rsm-manifest")).unwrap();
     for (from, to) in [
         ("\"version\":\"1\"", "\"version\":\"2\""),

@@ -7,7 +7,7 @@ const ME: NodeId = NodeId(1);
 const KEEP_ALL: Policy =
     Policy { deletes: true, retention_ms: -1, retention_bytes: -1, copies: true, copy_lag_ms: 0, copy_lag_bytes: -1 };
 
-/// A log whose closed segments hold ten records each, of 100 bytes and with their offsets as timestamps.
+/// Returns a log whose closed segments each have 100 bytes and ten records, with offsets as timestamps.
 fn local(log_start: i64, firsts: &[i64]) -> LocalLog {
     let of = |first: &i64| LocalSegment {
         first: Offset(*first),
@@ -33,7 +33,7 @@ fn ask(now: i64, policy: &Policy, local: &LocalLog, remote: &RemoteLog) -> Plan 
 }
 
 #[test]
-fn segments_are_copied_in_order_and_once() {
+fn segments_are_uploaded_once_and_in_order() {
     let log = local(0, &[0, 10, 20]);
     assert_eq!(ask(0, &KEEP_ALL, &log, &RemoteLog::default()).copy, Some(log.segments[0]));
     assert_eq!(ask(0, &KEEP_ALL, &log, &tens(&[(1, 0)])).copy, Some(log.segments[1]));
@@ -56,20 +56,20 @@ fn a_copy_may_wait_for_age_or_for_newer_bytes() {
 }
 
 #[test]
-fn retention_moves_the_start_first_and_deletes_when_that_is_on_disk() {
+fn retention_deletes_only_after_log_start_is_persisted() {
     let remote = tens(&[(1, 0), (2, 10), (3, 20)]);
     let policy = Policy { retention_ms: 100, ..KEEP_ALL };
     let first = ask(115, &policy, &local(0, &[20, 30]), &remote);
     assert_eq!((first.log_start, &first.deletions[..]), (Offset(10), &[][..]));
     let second = ask(115, &policy, &local(10, &[20, 30]), &remote);
     assert_eq!((second.log_start, &second.deletions[..]), (Offset(10), &[Uuid(1)][..]));
-    // Bytes of the store and of the disk count together, and what is in both counts once.
+    // Remote and local bytes are added together, and segments in both count once.
     let by_size = Policy { retention_bytes: 250, ..KEEP_ALL };
     assert_eq!(ask(0, &by_size, &local(0, &[20, 30]), &remote).log_start, Offset(10));
     assert_eq!(ask(0, &Policy { deletes: false, ..by_size }, &local(0, &[20, 30]), &remote).log_start, Offset(0));
 }
 
-/// While the store is down, segments outlive their retention on the disk.
+/// While the object store is down, local segments can outlive their retention.
 #[test]
 fn a_segment_that_has_expired_is_not_copied() {
     let policy = Policy { retention_ms: 100, ..KEEP_ALL };
@@ -78,9 +78,10 @@ fn a_segment_that_has_expired_is_not_copied() {
     assert_eq!((plan.log_start, plan.copy), (Offset(20), Some(log.segments[2])));
 }
 
-/// KAFKA-17062, KAFKA-15168: the copy that a killed node left is deleted, but only once the records are elsewhere.
+/// KAFKA-17062, KAFKA-15168: a partial upload left by a killed node is deleted, but only once another remote segment
+/// holds its records.
 #[test]
-fn r46_half_copies_go_when_their_records_are_in_another() {
+fn partial_upload_is_deleted_once_superseded() {
     let mut remote = tens(&[(1, 0)]);
     remote.apply(Event::Begun(segment(2, (10, 19), &[(0, 10)])));
     let log = local(0, &[0, 10, 20]);
@@ -89,7 +90,7 @@ fn r46_half_copies_go_when_their_records_are_in_another() {
     remote.apply(Event::Begun(segment(3, (10, 19), &[(0, 10)])));
     remote.apply(change(3, SegmentState::CopyFinished));
     assert_eq!(ask(0, &KEEP_ALL, &log, &remote).deletions, [Uuid(2)]);
-    // It may be another node's, which still copies.
+    // The upload may belong to another node and still be in progress.
     let of_another = |now| plan_of(NodeId(2), now, &log, &remote);
     assert_eq!((of_another(0), of_another(600_001)), (vec![], vec![Uuid(2)]));
 }
@@ -99,7 +100,7 @@ fn plan_of(me: NodeId, now: i64, log: &LocalLog, remote: &RemoteLog) -> Vec<Uuid
 }
 
 #[test]
-fn a_deletion_that_has_begun_is_finished() {
+fn started_deletion_is_finished() {
     let mut remote = tens(&[(1, 0), (2, 10)]);
     remote.apply(change(2, SegmentState::DeleteStarted));
     let log = local(0, &[0, 10]);
@@ -109,9 +110,10 @@ fn a_deletion_that_has_begun_is_finished() {
     );
 }
 
-/// Apache Kafka 4.4 deletes all copies of a partition whose disk was replaced by an empty one, within seconds.
+/// Apache Kafka 4.4 deletes all remote segments of a partition within seconds after its disk is replaced with an empty
+/// one.
 #[test]
-fn an_empty_log_deletes_no_copy() {
+fn empty_local_log_deletes_no_remote_segment() {
     let remote = tens(&[(1, 0), (2, 10)]);
     let empty = LocalLog::default();
     assert_eq!(ask(i64::MAX, &Policy { retention_ms: 1, ..KEEP_ALL }, &empty, &remote), Plan::default());

@@ -17,7 +17,7 @@ fn kafkas() -> Vec<(Vec<u8>, Place, Event)> {
 }
 
 #[test]
-fn records_are_kafkas_to_the_byte() {
+fn records_are_byte_identical_to_kafka() {
     let all = kafkas();
     assert_eq!(all.len(), 10);
     for (value, place, event) in all {
@@ -26,7 +26,7 @@ fn records_are_kafkas_to_the_byte() {
 }
 
 #[test]
-fn a_copy_is_told_of_by_four_records() {
+fn segment_lifecycle_has_four_records() {
     let all = kafkas();
     let Event::Begun(segment) = &all[0].2 else { panic!("the first record begins a copy") };
     assert_eq!((segment.first, segment.last, segment.bytes), (Offset(0), Offset(22), 661));
@@ -43,7 +43,7 @@ fn a_copy_is_told_of_by_four_records() {
 }
 
 #[test]
-fn a_record_that_is_cut_off_or_foreign_is_an_error() {
+fn truncated_or_unknown_record_is_an_error() {
     let (value, ..) = kafkas().remove(0);
     for len in 0..value.len() {
         assert!(decode(&value[..len]).is_err(), "{len} bytes");
@@ -53,7 +53,7 @@ fn a_record_that_is_cut_off_or_foreign_is_an_error() {
 }
 
 #[test]
-fn a_deleted_partition_is_told_of_by_kafkas_own_record() {
+fn partition_delete_record_round_trips() {
     let place = kafkas().remove(0).1;
     for state in [DeletionState::Marked, DeletionState::Started, DeletionState::Finished] {
         let event = Event::Deleted { broker: NodeId(1), at: Timestamp(7), state };
@@ -61,15 +61,15 @@ fn a_deleted_partition_is_told_of_by_kafkas_own_record() {
     }
 }
 
-/// Asked of the class of Kafka 4.4.0 that decides it.
+/// The expected values come from the partitioner class of Kafka 4.4.0.
 #[test]
-fn the_partition_of_the_metadata_is_kafkas() {
+fn metadata_partition_matches_kafka() {
     for (topic_id, partition, of_50) in PARTITIONS {
         assert_eq!(metadata_partition(topic_id.parse::<Uuid>().unwrap(), *partition, 50), *of_50, "{topic_id}");
     }
 }
 
-/// Topic id, partition, and which of 50 partitions tells of it.
+/// Topic ID, partition, and the expected metadata partition out of 50.
 const PARTITIONS: &[(&str, i32, i32)] = &[
     ("V2O6cluBQ3O7mtvnDqhu_g", 0, 5),
     ("V2O6cluBQ3O7mtvnDqhu_g", 1, 16),

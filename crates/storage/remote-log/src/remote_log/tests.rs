@@ -2,7 +2,7 @@ use super::RemoteLog;
 use crate::{Event, Lineage, RemoteSegment, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// A copy of some offsets, with the epochs that it was written in.
+/// Returns a remote segment with the given offset range and leader epochs.
 pub(crate) fn segment(id: u128, range: (i64, i64), epochs: &[(i32, i64)]) -> RemoteSegment {
     RemoteSegment {
         id: Uuid(id),
@@ -27,7 +27,7 @@ pub(crate) fn change(id: u128, state: SegmentState) -> Event {
     Event::Changed { id: Uuid(id), broker: NodeId(1), at: Timestamp(0), custom_metadata: None, state }
 }
 
-/// Finished copies.
+/// Returns a remote log in which all these segments are fully uploaded.
 pub(crate) fn copied(segments: impl IntoIterator<Item = RemoteSegment>) -> RemoteLog {
     let mut log = RemoteLog::default();
     for segment in segments {
@@ -39,7 +39,7 @@ pub(crate) fn copied(segments: impl IntoIterator<Item = RemoteSegment>) -> Remot
 }
 
 #[test]
-fn a_copy_is_read_once_it_is_finished_and_until_its_deletion_begins() {
+fn segment_is_readable_from_upload_finish_until_delete_start() {
     let (mut log, lineage) = (RemoteLog::default(), lineage(&[(0, 0)]));
     let found = |log: &RemoteLog| log.find(Offset(5), &lineage).map(|segment| segment.id.0);
     log.apply(Event::Begun(segment(7, (0, 9), &[(0, 0)])));
@@ -48,7 +48,7 @@ fn a_copy_is_read_once_it_is_finished_and_until_its_deletion_begins() {
     assert_eq!(found(&log), Some(7));
     log.apply(change(7, SegmentState::DeleteStarted));
     assert_eq!(found(&log), None);
-    // A slow node tells late that it has copied.
+    // A slow node reports the finished upload late.
     log.apply(change(7, SegmentState::CopyFinished));
     assert_eq!(found(&log), None);
     assert!(!log.is_empty());
@@ -57,23 +57,23 @@ fn a_copy_is_read_once_it_is_finished_and_until_its_deletion_begins() {
     assert!(log.is_empty());
 }
 
-/// KAFKA-16890, KAFKA-15241: a leader that was replaced has copied records that no log has any more.
+/// KAFKA-16890, KAFKA-15241: a deposed leader uploaded records that no replica has anymore.
 #[test]
-fn r46_copies_of_another_lineage_are_not_read() {
+fn segments_with_divergent_epochs_are_not_read() {
     let of_epoch_1 = segment(1, (0, 99), &[(0, 0), (1, 50)]);
     let of_epoch_2 = segment(2, (0, 79), &[(0, 0), (2, 50)]);
     let log = copied([of_epoch_1, of_epoch_2]);
     let now = lineage(&[(0, 0), (2, 50)]);
     assert_eq!(log.find(Offset(60), &now).map(|segment| segment.id.0), Some(2));
     assert_eq!(log.covered_to(Offset(0), &now), Offset(80));
-    // As far back as the epochs are known, the second copy holds the same.
+    // Only the known epochs are compared, and the segment matches those.
     let cut = lineage(&[(1, 60)]);
     assert_eq!(log.covered_to(Offset(60), &cut), Offset(100));
     assert_eq!(log.find(Offset(60), &Lineage::default()), None, "without epochs nothing is known to be the log's");
 }
 
 #[test]
-fn overlapping_copies_cover_a_log_with_as_few_as_possible() {
+fn overlapping_segments_yield_minimal_cover() {
     let epochs = &[(0, 0)];
     let ranges = [(0, 9), (0, 4), (5, 14), (10, 19), (8, 21), (30, 39)];
     let log = copied(ranges.into_iter().zip(1..).map(|(range, id)| segment(id, range, &[(0, range.0)])));

@@ -22,8 +22,8 @@ impl Source for File {
     }
 }
 
-/// A segment of batches with two records each, whose timestamps are ten times their offsets, and its indexes with an
-/// entry for every third batch.
+/// Returns a segment of two-record batches whose timestamps are ten times their offsets, with an index entry for every
+/// third batch.
 fn segment(first: i64, batches: i64, value: &[u8]) -> (Copied, File, Indexes) {
     let (mut file, mut offsets, mut times) = (Vec::new(), Vec::new(), Vec::new());
     for at in 0..batches {
@@ -70,7 +70,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn copied_segments_are_read_by_offset_and_by_time() {
+fn remote_segments_are_read_by_offset_and_timestamp() {
     run(async {
         for (chunk_bytes, compresses) in [(100, false), (100, true), (1 << 20, false)] {
             let scratch = Scratch::new("stores");
@@ -87,7 +87,7 @@ fn copied_segments_are_read_by_offset_and_by_time() {
                 assert_eq!(records.read_at(0, &mut read), read.len());
                 assert_eq!(read, file.0[from..file.0.len().min(from + 3 * batch)], "{offset}");
             }
-            // KIP-74: a batch that is larger than the limit comes alone, or not at all.
+            // KIP-74: a batch larger than the limit is returned alone or not at all.
             assert_eq!(reader.read(&copied, Offset(104), 1, true).await.unwrap().len(), batch);
             assert!(reader.read(&copied, Offset(104), 1, false).await.unwrap().is_empty());
             for (time, from, found) in
@@ -112,7 +112,7 @@ fn a_copy_without_its_manifest_is_none() {
         assert_eq!(names.len(), 3, "{names:?}");
         let manifest = names.iter().find(|name| name.ends_with("rsm-manifest")).unwrap();
         std::fs::remove_file(scratch.join(manifest)).unwrap();
-        // A node that is killed leaves a file whose name is not given yet.
+        // A killed node leaves a staging file.
         std::fs::write(scratch.join(format!("{manifest}#1")), b"{").unwrap();
         let read = reader.read(&copied, Offset(0), 1000, true).await;
         assert!(matches!(read, Err(Fault::Gone(_))), "{read:?}");
@@ -123,10 +123,10 @@ fn a_copy_without_its_manifest_is_none() {
     });
 }
 
-/// A read used to fail as a whole when any of its chunks failed. A consumer of a store with occasional faults then
-/// stood still (found by the simulator).
+/// Regression test, found by the simulator: a read failed entirely if any of its chunks failed, so consumers stalled on
+/// a store with occasional errors.
 #[test]
-fn a_read_gives_the_batches_before_a_chunk_that_fails() {
+fn read_returns_batches_before_failed_chunk() {
     run(async {
         let scratch = Scratch::new("stores");
         let (store, reader) = open(StoreSettings { chunk_bytes: 100, ..StoreSettings::folder(&*scratch) });
@@ -141,9 +141,9 @@ fn a_read_gives_the_batches_before_a_chunk_that_fails() {
     });
 }
 
-/// A disk that fails leaves no whole copy.
+/// A disk failure must not leave a complete remote segment.
 #[test]
-fn a_segment_that_cannot_be_read_is_not_copied() {
+fn unreadable_segment_is_not_uploaded() {
     struct Broken;
     impl Source for Broken {
         fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
@@ -161,7 +161,7 @@ fn a_segment_that_cannot_be_read_is_not_copied() {
 }
 
 #[test]
-fn the_cache_is_bounded_while_much_is_read() {
+fn cache_stays_bounded_during_large_read() {
     run(async {
         let scratch = Scratch::new("stores");
         let settings = StoreSettings {
@@ -183,7 +183,7 @@ fn the_cache_is_bounded_while_much_is_read() {
 }
 
 #[test]
-fn one_reader_of_many_segments_fills_a_third_of_the_cache() {
+fn one_reader_of_many_segments_fills_a_third_of_cache() {
     run(async {
         let scratch = Scratch::new("stores");
         let (chunk_bytes, cache_bytes, read_ahead_bytes) = (4_000, 72_000, 8_000);
@@ -200,9 +200,9 @@ fn one_reader_of_many_segments_fills_a_third_of_the_cache() {
     });
 }
 
-/// Aiven's plug-in has written them for Apache Kafka.
+/// The test vectors were written by Aiven's plugin for Apache Kafka.
 #[test]
-fn objects_of_the_plug_in_are_read() {
+fn plugin_objects_are_readable() {
     let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
     let source = std::fs::read(vectors.join("source/segment.log")).unwrap();
     let (mut copied, ..) = segment(0, 50, b"");
@@ -225,7 +225,7 @@ fn objects_of_the_plug_in_are_read() {
     });
 }
 
-/// The key pair of the plug-in's objects, under this name.
+/// Returns the key pair of the plugin's test vectors, under the given ID.
 fn keys(id: &str, active: Option<&str>) -> EncryptionSettings {
     let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
     let [public, private] = ["public", "private"].map(|which| vectors.join(format!("test-only-{which}.pem")));
@@ -234,7 +234,7 @@ fn keys(id: &str, active: Option<&str>) -> EncryptionSettings {
 }
 
 #[test]
-fn encrypted_copies_are_read_with_their_key_pair_only() {
+fn encrypted_segment_is_readable_only_with_its_key_pair() {
     run(async {
         for compresses in [false, true] {
             let scratch = Scratch::new("stores");

@@ -1,5 +1,5 @@
-//! Committed offsets of groups: one committer each, growing offsets, so what is read lies between what was confirmed
-//! and what was asked for.
+//! Checks committed group offsets. Each has one committer and only increases, so a value read must lie between the last
+//! acknowledged and the last requested commit.
 
 use super::ends::regressions;
 use super::{Kind, Verdict};

@@ -1,11 +1,12 @@
-//! Ends of logs as clients learn them: an end that somebody has learnt, or an ack promises, is never taken back.
+//! Checks log end offsets as clients observe them: an end offset that was observed, or implied by an acknowledgment,
+//! never decreases.
 
 use super::{Kind, Verdict, after};
 use crate::events::{Acks, Event, Outcome, Span};
 use std::collections::BTreeMap;
 
 pub(super) fn check(history: &[Event], is_cluster: bool, verdict: &mut Verdict) {
-    // Per partition: what promises an end, and what tells it.
+    // For each partition, the operations that guarantee a minimum end offset and those that observe one.
     let mut promises: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
     let mut tellings: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
     for event in history {
@@ -32,7 +33,7 @@ pub(super) fn check(history: &[Event], is_cluster: bool, verdict: &mut Verdict) 
     }
 }
 
-/// Each telling that began after a larger promise was complete: (promise, telling).
+/// Returns `(guaranteed, observed)` for each observation that started after a larger value was guaranteed.
 pub(super) fn regressions(mut promises: Vec<(Span, i64)>, mut tellings: Vec<(Span, i64)>) -> Vec<(i64, i64)> {
     promises.sort_by_key(|(span, _)| span.completed);
     tellings.sort_by_key(|(span, _)| span.invoked);

@@ -1,11 +1,11 @@
-//! Whole logs after a restart: what was acked or seen before is in them, without holes, each producer's records in
-//! order.
+//! Checks complete logs read after a restart: they contain everything acknowledged or seen earlier, without gaps and in
+//! each producer's order.
 
 use super::{Kind, Verdict, after};
 use crate::events::{Acks, Event, Outcome, Run, Tick, Value};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// A log that was read.
+/// The contents of a log as read.
 struct Found<'a> {
     invoked: Tick,
     partition: i32,
@@ -32,7 +32,7 @@ pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
             of_partition.entry(*partition).or_default().push(event);
         }
     }
-    // A record that one log misses is missed by the next ones too: it is told once.
+    // A lost record is also missing from later reads of the log, so report it only once.
     let mut told = HashSet::new();
     for event in history {
         let Event::Log { span, partition, start, end, runs } = event else { continue };

@@ -1,4 +1,4 @@
-//! One record at an offset, one offset for a record, and each of them written by somebody.
+//! Checks that each offset holds one record, each record has one offset, and every record was written by a producer.
 
 use super::{Kind, Verdict, after};
 use crate::events::{Event, FOREIGN, Run, Value};
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 struct Partition {
     at: HashMap<i64, Value>,
     of: HashMap<Value, i64>,
-    /// How many values each producer has sent.
+    /// Number of values that each producer has sent.
     sent: BTreeMap<u32, u64>,
 }
 

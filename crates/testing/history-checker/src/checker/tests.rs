@@ -59,8 +59,8 @@ fn kinds(history: &[Event]) -> Vec<Kind> {
     kinds
 }
 
-/// Producers 0 (acks=all), 1 (acks=1) and 2 (acks=0), two cuts, a reader, a group and a topic; nothing is wrong with
-/// it.
+/// Returns a valid history with producers 0 (`acks=all`), 1 (`acks=1`) and 2 (`acks=0`), two power losses, a consumer,
+/// a group and a topic.
 fn good() -> Vec<Event> {
     let whole = [run(0, 0, 0, 3), run(3, 1, 0, 2), run(5, 0, 3, 2), run(7, 2, 1, 1)];
     vec![
@@ -89,13 +89,13 @@ fn good() -> Vec<Event> {
     ]
 }
 
-/// A batch that was sent at 22 and answered after a restart.
+/// Returns a batch that was sent at tick 22 and acknowledged after a restart.
 fn answered_late() -> Event {
     let outcome = Outcome::Acked { base: 5 };
     Event::Sent { span: span(22, 35), partition: 0, first: value(0, 3), count: 2, acks: Acks::All, outcome }
 }
 
-/// The good history with the event at `at` replaced.
+/// Returns the valid history with the event at index `at` replaced.
 fn with(at: usize, event: Event) -> Vec<Event> {
     let mut history = good();
     history[at] = event;
@@ -103,7 +103,7 @@ fn with(at: usize, event: Event) -> Vec<Event> {
 }
 
 #[test]
-fn a_good_history_has_no_anomaly_and_its_figures() {
+fn valid_history_has_no_anomalies_and_correct_counts() {
     let verdict = check(&good());
     assert_eq!(verdict.anomalies, []);
     assert_eq!((verdict.acked_all, verdict.acked_leader, verdict.lost), (5, 3, 0));
@@ -117,14 +117,14 @@ fn lost() {
         kinds(&[sent(1, 0, 0, 3, Acks::All, Some(0)), cut(3), log(4, 0, &[])]),
         [Kind::Lost, Kind::EndRegressed]
     );
-    // The last records of an acked batch.
+    // Only the last records of an acknowledged batch are lost.
     assert_eq!(
         kinds(&[sent(1, 0, 0, 3, Acks::All, Some(0)), log(4, 2, &[run(0, 0, 0, 2)])]),
         [Kind::Lost, Kind::EndRegressed]
     );
-    // acks=1 without a power cut: kill -9 keeps the page cache.
+    // `acks=1` without a power loss: `kill -9` preserves the page cache.
     assert_eq!(kinds(&[sent(1, 1, 0, 1, Acks::Leader, Some(0)), log(4, 0, &[])]), [Kind::Lost]);
-    // A cut before the ack, or after the log was read, takes nothing.
+    // A power loss before the acknowledgment, or after the log was read, does not excuse a loss.
     let acked = sent(2, 1, 0, 1, Acks::Leader, Some(0));
     assert_eq!(kinds(&[cut(1), acked.clone(), log(4, 0, &[]), cut(9)]), [Kind::Lost]);
     assert_eq!(kinds(&[acked, cut(4), log(5, 0, &[])]), []);
@@ -134,7 +134,7 @@ fn lost() {
 }
 
 #[test]
-fn an_answer_that_is_read_while_the_power_goes_confirms_nothing() {
+fn response_during_power_loss_is_not_an_acknowledgment() {
     let cut = Event::PowerCut(span(2, 6));
     let answers = [
         sent(4, 0, 0, 3, Acks::All, Some(0)),
@@ -153,7 +153,8 @@ fn an_answer_that_is_read_while_the_power_goes_confirms_nothing() {
 
 #[test]
 fn vanished() {
-    // Seen, though only acked with acks=1, or not acked at all: a power cut may not take it back.
+    // A record that a consumer has seen must survive a power loss, even if it was acknowledged only with `acks=1` or
+    // not at all.
     let seen = [read(3, 1, &[run(0, 1, 0, 1)]), cut(6), log(7, 0, &[])];
     let all = [&[sent(1, 1, 0, 1, Acks::None, None)], &seen[..]].concat();
     assert_eq!(kinds(&all), [Kind::Vanished, Kind::EndRegressed]);
@@ -197,7 +198,7 @@ fn skipped() {
     assert_eq!(kinds(&history), [Kind::Skipped]);
     let history = [sent(1, 0, 0, 3, Acks::All, None), log(3, 2, &[run(0, 0, 1, 2)])];
     assert_eq!(kinds(&history), [Kind::FirstSkipped]);
-    // A producer that does not repeat may leave gaps.
+    // A producer that does not retry may leave gaps.
     let history = [sent(1, 1, 0, 3, Acks::Leader, None), log(3, 2, &[run(0, 1, 0, 1), run(1, 1, 2, 1)])];
     assert_eq!(kinds(&history), []);
 }
@@ -221,7 +222,7 @@ fn hole() {
 }
 
 #[test]
-fn beyond_the_high_watermark() {
+fn read_beyond_high_watermark_is_detected() {
     assert_eq!(
         kinds(&[sent(1, 1, 0, 2, Acks::None, None), read(3, 1, &[run(0, 1, 0, 2)])]),
         [Kind::BeyondHighWatermark]
@@ -229,11 +230,11 @@ fn beyond_the_high_watermark() {
 }
 
 #[test]
-fn end_regressed() {
+fn end_offset_regression_is_detected() {
     assert_eq!(kinds(&[latest(1, 5), latest(3, 4)]), [Kind::EndRegressed]);
     assert_eq!(kinds(&[read(1, 5, &[]), latest(3, 4)]), [Kind::EndRegressed]);
     assert_eq!(kinds(&[sent(1, 0, 0, 2, Acks::All, Some(0)), latest(3, 1)]), [Kind::EndRegressed]);
-    // Side by side, either may come first; acks=1 promises nothing about what is visible.
+    // Concurrent operations may be ordered either way, and `acks=1` guarantees nothing about visibility.
     assert_eq!(kinds(&[latest(1, 5), Event::Latest { span: span(2, 9), partition: 0, offset: 4 }]), []);
     assert_eq!(kinds(&[sent(1, 1, 0, 2, Acks::Leader, Some(0)), latest(3, 1)]), []);
     let elsewhere = Event::Latest { span: span(3, 4), partition: 1, offset: 4 };
@@ -241,21 +242,21 @@ fn end_regressed() {
 }
 
 #[test]
-fn commit_regressed() {
+fn committed_offset_regression_is_detected() {
     assert_eq!(kinds(&[commit(1, 3, true), committed(3, -1)]), [Kind::CommitRegressed]);
     assert_eq!(kinds(&[commit(1, 3, true), commit(3, 4, true), committed(5, 3)]), [Kind::CommitRegressed]);
-    // Not confirmed, but seen once.
+    // The commit was not acknowledged, but was observed once.
     assert_eq!(kinds(&[commit(1, 3, false), committed(3, 3), committed(5, -1)]), [Kind::CommitRegressed]);
     assert_eq!(kinds(&[commit(1, 3, false), committed(5, -1), committed(7, 3)]), []);
 }
 
 #[test]
-fn commit_foreign() {
+fn offset_that_was_never_committed_is_detected() {
     assert_eq!(kinds(&[commit(1, 3, true), committed(3, 4)]), [Kind::CommitForeign]);
 }
 
 #[test]
-fn topic_lost_and_foreign() {
+fn lost_and_unexpected_topics_are_detected() {
     assert_eq!(kinds(&[topic(1, false, true), topics(3, &[])]), [Kind::TopicLost]);
     assert_eq!(kinds(&[topic(1, false, false), topics(3, &[])]), []);
     assert_eq!(kinds(&[topic(1, false, true), topic(3, true, false), topics(5, &["t"]), topics(7, &[])]), []);
@@ -269,9 +270,9 @@ fn refused() {
     assert_eq!(kinds(&history), [Kind::Refused]);
 }
 
-/// Each way to spoil the last log of the good history is noticed, at every record.
+/// Every kind of corruption of the valid history's last log is detected, at every record.
 #[test]
-fn a_good_history_spoilt_anywhere_is_noticed() {
+fn any_corruption_of_valid_history_is_detected() {
     let Event::Log { runs, end, .. } = good()[19].clone() else { panic!("the last log") };
     let records: Vec<_> =
         runs.iter().flat_map(|r| (0..r.count).map(|n| (r.first.producer, r.first.counter + n))).collect();
@@ -284,7 +285,7 @@ fn a_good_history_spoilt_anywhere_is_noticed() {
     for at in 0..records.len() {
         let mut without = records.clone();
         without.remove(at);
-        // The very last one was sent with acks=0 and never seen: it may be missing.
+        // The last record was sent with `acks=0` and never seen, so it may be missing.
         assert_eq!(spoilt(&without, end - 1).is_empty(), at == records.len() - 1, "record {at} cut out");
         let mut twice = records.clone();
         twice.insert(at, records[at]);
@@ -301,7 +302,7 @@ fn a_good_history_spoilt_anywhere_is_noticed() {
 }
 
 #[test]
-fn in_a_cluster_a_fetch_may_tell_a_lower_end_and_list_offsets_may_not() {
+fn cluster_allows_lower_end_in_fetch_but_not_in_list_offsets() {
     let acked = sent(1, 0, 0, 2, Acks::All, Some(0));
     let fetched = [acked.clone(), read(3, 0, &[])];
     assert!(check(&fetched).has(Kind::EndRegressed));

@@ -1,4 +1,5 @@
-//! Topics: there once their creation was confirmed, gone once their deletion was, in between as it comes.
+//! Checks topic existence. A topic must be listed after its creation is acknowledged and absent after its deletion is
+//! acknowledged. While either is in flight, both outcomes are valid.
 
 use super::{Kind, Verdict};
 use crate::events::{Event, Span};

@@ -1,4 +1,5 @@
-//! Checks transactions: what `read_committed` consumers see, and copies that must be exactly once.
+//! Checks transactions: what `read_committed` consumers see, and that consume-transform-produce pipelines are
+//! exactly-once.
 
 use super::{Kind, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,9 +18,9 @@ pub enum Ending {
 /// One attempt at a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// How many records it was going to write, over all partitions.
+    /// The number of records that the transaction intended to write, across all partitions.
     pub records: usize,
-    /// How it ended.
+    /// The outcome of the transaction.
     pub ending: Ending,
 }
 
@@ -28,22 +29,22 @@ pub struct Transaction {
 pub struct Visible {
     /// The ID of the transaction that wrote it.
     pub transaction: String,
-    /// Its value.
+    /// The record value.
     pub value: String,
 }
 
 /// The transactions of a run, and the records that were readable after all of them had ended.
 #[derive(Clone, Debug, Default)]
 pub struct TransactionHistory {
-    /// Every attempt, by an ID that is unique to it.
+    /// All transaction attempts, keyed by a unique ID.
     pub transactions: BTreeMap<String, Transaction>,
     /// The records of each partition that the transactions wrote to, in offset order.
     pub outputs: BTreeMap<String, Vec<Visible>>,
-    /// For each output partition that is a copy: the values of its input, which are all different.
+    /// The input values of each output partition that mirrors an input partition. The values are distinct.
     pub inputs: BTreeMap<String, Vec<String>>,
 }
 
-/// Finds aborted reads, torn and lost transactions, and copies that are not exactly once.
+/// Finds aborted reads, torn and lost transactions, and violations of exactly-once processing.
 #[must_use]
 pub fn check_transactions(history: &TransactionHistory) -> Verdict {
     let (mut verdict, mut visible) = (Verdict::default(), BTreeMap::<&str, usize>::new());

@@ -1,4 +1,4 @@
-//! Writes the words that the application counts, and in the end compares its results with the topic of words.
+//! Produces the words that the application counts, and finally verifies its output against the input topic.
 
 use super::PAUSE;
 use client::{Admin, Client, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend};
@@ -24,19 +24,20 @@ pub(super) struct Witness {
     pub(super) rng: SeededRng,
     pub(super) handle: Rc<RefCell<Option<Handle>>>,
     pub(super) has_topics: watch::Sender<bool>,
-    /// The application has no record cache, which would leave counts out.
+    /// `true` if the application has no record cache. A cache would suppress intermediate counts.
     pub(super) expects_every_count: bool,
 }
 
 impl Witness {
-    /// Writes until `stop`, and waits for the results. Returns how many words there were, or what is wrong.
+    /// Produces words until `stop`, then waits for the results. Returns the number of words, or a description of the
+    /// violation.
     pub(super) async fn run(mut self, client: Client, stop: watch::Receiver<bool>) -> Result<u64, String> {
         patiently(async || make_topics(&client).await).await;
         self.has_topics.send_replace(true);
         patiently(async || self.write(&client, &stop).await).await;
         loop {
             let counts = patiently(async || read(&client, COUNTS).await).await;
-            // Read second, since a word whose producer has given up may still arrive.
+            // Read the input last, because a word may still be appended after its producer has timed out.
             let words = patiently(async || read(&client, WORDS).await).await;
             if self.is_complete(&words, &counts)? && self.stores_agree(&words).await? {
                 return Ok(words.len() as u64);
@@ -57,7 +58,7 @@ impl Witness {
         producer.flush().await
     }
 
-    /// Whether each word has been counted to its end. A count that is told twice or is too high is an error.
+    /// Returns whether every word has reached its final count. Fails if a count is duplicated or too high.
     fn is_complete(&self, words: &Records, counts: &Records) -> Result<bool, String> {
         let mut newest = BTreeMap::<&[u8], i64>::new();
         for (word, count) in counts {
@@ -71,7 +72,8 @@ impl Witness {
         Ok(newest.values().sum::<i64>() == words.len() as i64)
     }
 
-    /// Whether one instance tells every count, its own and those of the other one. A store may lag behind its commit.
+    /// Returns whether interactive queries to one instance return every final count, both local and remote. A store may
+    /// lag behind its commit.
     async fn stores_agree(&self, words: &Records) -> Result<bool, String> {
         let Some(handle) = self.handle.borrow().clone() else { return Ok(false) };
         for word in VOCABULARY {
@@ -90,7 +92,7 @@ fn times(words: &Records, word: &[u8]) -> i64 {
     words.iter().filter(|(_, value)| value == word).count() as i64
 }
 
-/// Tries until it works. A run in which it never does ends with a breach of its own.
+/// Retries until `attempt` succeeds. If it never does, the run reports a separate violation.
 async fn patiently<T>(mut attempt: impl AsyncFnMut() -> Result<T, client::Error>) -> T {
     loop {
         match attempt().await {

@@ -1,6 +1,7 @@
-//! The one who makes, grows, configures and removes topics, and deletes records. It does one thing at a time: when it
-//! cannot know whether a change happened it looks the topics up, after a change that did happen, and then one of the
-//! two must be true.
+//! Admin client: creates, expands, configures and deletes topics, and deletes records.
+//!
+//! It has one operation in flight at a time. If the outcome of a change is unknown, it completes a barrier change and
+//! then describes the topics, which must match the state either before or after the uncertain change.
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick};
 use crate::model::{Change, Key, Topic};
@@ -18,15 +19,15 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
-/// Topics that come and go.
+/// Topics that are created and deleted during the run.
 const NAMES: [&str; 3] = ["north", "south", "east"];
 const PARTITIONS_MAX: i32 = 3;
 const TIMEOUT_MS: i32 = 30_000;
-/// A config's value is the topic's own.
+/// The config source for a topic-level override.
 const SOURCE_TOPIC: i8 = 1;
 const RESOURCE_TOPIC: i8 = 2;
 const SET: i8 = 0;
-/// The config that barriers change; it is left out where configs are compared.
+/// The config that barriers change. It is ignored when configs are compared.
 const BARRIER_CONFIG: &str = "file.delete.delay.ms";
 
 enum Sent {
@@ -35,23 +36,23 @@ enum Sent {
         key: Key,
         offset: i64,
     },
-    /// Any change at all, after which everything before is known to be over.
+    /// An arbitrary change. Once it succeeds, all earlier changes have either completed or failed.
     Barrier,
-    /// Whether the asked node knows of the barrier by now.
+    /// A check of whether the connected node has applied the barrier.
     Arrival,
     Topics,
     Configs(BTreeMap<String, Topic>),
 }
 
-/// The administrator.
+/// The admin client.
 pub(crate) struct Admin {
     rng: SeededRng,
     wire: Wire<Sent>,
-    /// A change was neither confirmed nor refused.
+    /// Whether the outcome of a change is unknown.
     is_doubtful: bool,
-    /// The barrier is behind, so the topics tell the truth.
+    /// Whether the barrier has completed, so that topic metadata is final.
     is_settled: bool,
-    /// In a cluster: the node that is asked knows of the barrier.
+    /// Whether the connected node has applied the barrier. Only used in a cluster.
     has_arrived: bool,
     barriers: u64,
     rests_until: Monotonic,
@@ -203,7 +204,7 @@ impl Admin {
         self.wire.send(cx, 2, &request, Sent::Delete { key, offset });
     }
 
-    /// A change was answered, or not: `code` is the answer's.
+    /// Handles the response to a change. `code` is its error code.
     fn changed(&mut self, cx: &mut Cx<'_>, change: &Change, code: i16, id: Option<Uuid>) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => {
@@ -216,13 +217,14 @@ impl Admin {
                 cx.model.topics.confirmed(id);
             }
             Some(ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError) => self.doubt(),
-            // A node asks the next controller again when it has heard nothing of the last one, which may have done it.
+            // A node retries with the next controller if the previous one did not respond, but the previous one may
+            // have applied the change.
             Some(
                 ErrorCode::NotController
                 | ErrorCode::TopicAlreadyExists
                 | ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::InvalidPartitions
-                // Too few nodes are there at the moment.
+                // Too few brokers are currently available.
                 | ErrorCode::InvalidReplicationFactor,
             ) if cx.is_cluster => self.doubt(),
             other => cx.model.breach(format!("{change:?} was refused with {other:?}")),
@@ -233,7 +235,7 @@ impl Admin {
         (self.is_doubtful, self.is_settled, self.has_arrived) = (true, false, false);
     }
 
-    /// Gets out of doubt: a barrier, then all topics, then their configs.
+    /// Resolves an unknown outcome: sends a barrier, then lists all topics, then describes their configs.
     fn settle(&mut self, cx: &mut Cx<'_>) {
         if self.is_settled && cx.is_cluster && !self.has_arrived {
             let topics = BTreeMap::from([(STATIC_TOPICS[0].to_owned(), Topic::default())]);
@@ -246,7 +248,7 @@ impl Admin {
         self.wire.send(cx, 1, &set(STATIC_TOPICS[0], BARRIER_CONFIG, &self.barrier()), Sent::Barrier);
     }
 
-    /// The value that the last barrier has set.
+    /// Returns the config value set by the latest barrier.
     fn barrier(&self) -> String {
         (60_000 + self.barriers).to_string()
     }
@@ -343,7 +345,7 @@ impl Admin {
             }
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
             code if is_elsewhere(cx, code) => {}
-            // A new leader learns only by and by what was committed.
+            // A new leader's high watermark takes time to catch up.
             Some(ErrorCode::OffsetOutOfRange) if cx.is_cluster => {}
             other => cx.model.breach(format!("DeleteRecords before {offset} was refused with {other:?}")),
         }
@@ -364,7 +366,7 @@ impl Client for Admin {
             return;
         }
         match self.rng.below(8) {
-            // In a cluster the asked node may lack the last change.
+            // In a cluster, the connected node may not have applied the latest change yet.
             0 if cx.is_cluster => self.doubt(),
             0 => self.look(cx),
             1 | 2 => self.delete_records(cx),
@@ -395,7 +397,7 @@ impl Client for Admin {
         if self.wire.drain().iter().any(|sent| matches!(sent, Sent::Change(_))) {
             self.doubt();
         }
-        // A barrier that was lost has to be sent again, and another node may be asked now.
+        // A lost barrier must be resent, and the next connection may go to another node.
         (self.is_settled, self.has_arrived) = (false, false);
         self.rests_until = cx.now.plus_millis(self.rng.below(300) as i64);
     }
@@ -405,7 +407,7 @@ impl Client for Admin {
     }
 
     fn may_be_late(&self) -> bool {
-        // It could not tell any more what is true.
+        // A late request would make the topic state impossible to determine.
         false
     }
 }

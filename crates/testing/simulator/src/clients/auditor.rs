@@ -1,4 +1,4 @@
-//! A reader of committed records: goes through the ledger from its start again and again.
+//! A `read_committed` consumer that repeatedly reads the ledger topic from the beginning.
 
 use super::teller::NUMBER;
 use super::{Client, Cx, Wire, decode, is_elsewhere, plain_fetch};
@@ -12,16 +12,16 @@ use record::control::ControlType;
 use std::collections::BTreeSet;
 use types::{ErrorCode, Monotonic, SeededRng};
 
-/// A record of the simulator decompresses to far less.
+/// The decompression limit in bytes. The simulator's records are far smaller.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
-/// A fetch that leaves out what is not committed.
+/// Builds a `read_committed` Fetch request.
 pub(crate) fn committed_fetch(key: Key, epoch: i32, offset: i64) -> FetchRequest<'static> {
     FetchRequest { isolation_level: 1, ..plain_fetch(key, epoch, offset) }
 }
 
-/// The committed records of an answer from `position` on, and where the next fetch begins. As in a client, what the
-/// broker names as aborted is left out.
+/// Returns the committed records of a response from `position` on, and the next fetch offset. Like a real client, skips
+/// the transactions that the broker lists as aborted.
 pub(crate) fn committed(data: &PartitionData<'_>, position: i64) -> Result<(Vec<Entry>, i64), String> {
     let Records::Bytes(bytes) = &data.records else { return Ok((Vec::new(), position)) };
     let mut ended: Vec<&AbortedTransaction> = data.aborted_transactions.iter().flatten().collect();
@@ -55,10 +55,10 @@ pub(crate) fn committed(data: &PartitionData<'_>, position: i64) -> Result<(Vec<
     Ok((entries, next))
 }
 
-/// A reader of committed records.
+/// A `read_committed` consumer.
 pub(crate) struct Auditor {
     rng: SeededRng,
-    /// The partition and the position of the fetch under way.
+    /// Tracks the partition and offset of the in-flight fetch.
     wire: Wire<(i32, i64)>,
     partition: i32,
     position: i64,
@@ -71,7 +71,7 @@ impl Auditor {
         Auditor { rng, wire, partition: 0, position: 0, rests_until: Monotonic(0) }
     }
 
-    /// Begins the next partition from its start.
+    /// Moves to the beginning of the next partition.
     fn turn_over(&mut self, partitions: i32) {
         (self.partition, self.position) = ((self.partition + 1) % partitions.max(1), 0);
     }

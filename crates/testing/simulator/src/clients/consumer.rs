@@ -1,5 +1,4 @@
-//! A consumer: reads all partitions from their beginning with a fetch session, and asks for the ends of logs now and
-//! then.
+//! A consumer that reads all partitions from the beginning using a fetch session, and occasionally sends ListOffsets.
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick};
 use crate::model::{Branch, Floor, Key};
@@ -14,11 +13,11 @@ use types::{ErrorCode, Monotonic, SeededRng};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-/// A record of the simulator decompresses to far less.
+/// The decompression limit in bytes. The simulator's records are far smaller.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 enum Sent {
-    /// Positions and floors of what the session covers.
+    /// The fetch offset and expected lower bounds of each partition in the session.
     Fetch(BTreeMap<Key, (i64, Floor)>),
     Offsets {
         key: Key,
@@ -33,9 +32,9 @@ pub(crate) struct Consumer {
     wire: Wire<Sent>,
     version: i16,
     positions: BTreeMap<Key, i64>,
-    /// The session's id, and the epoch of its next request.
+    /// The fetch session ID and the epoch of its next request.
     session: (i32, i32),
-    /// The partitions of the session, with their offsets.
+    /// The partitions in the fetch session, with the fetch offsets last sent.
     told: BTreeMap<Key, i64>,
     rests_until: Monotonic,
 }
@@ -69,7 +68,7 @@ impl Consumer {
                 let start = cx.model.log(key).log_start();
                 self.positions.entry(key).or_insert(start);
             }
-            // Partitions are only ever added to or taken from a new session.
+            // This client changes the set of partitions only by starting a new session.
             self.begin_session();
         }
         if cx.is_cluster {
@@ -112,7 +111,7 @@ impl Consumer {
         self.wire.send(cx, self.version, &request, Sent::Fetch(floors));
     }
 
-    /// Fetches one partition, since each may have another leader.
+    /// Fetches a single partition, because each may have a different leader.
     fn fetch_one(&mut self, cx: &mut Cx<'_>) {
         let all: Vec<(Key, i64)> = self.positions.iter().map(|(key, position)| (*key, *position)).collect();
         let Some((key, position)) = pick(&mut self.rng, &all).copied() else { return };
@@ -126,7 +125,7 @@ impl Consumer {
         self.wire.send(cx, self.version, &request, Sent::Fetch(floors));
     }
 
-    /// Reads partitions that are gone.
+    /// Returns whether the consumer has positions for deleted partitions.
     fn is_behind(&self, keys: &[Key]) -> bool {
         self.positions.keys().any(|key| !keys.contains(key))
     }
@@ -165,7 +164,7 @@ impl Consumer {
                 | ErrorCode::InvalidFetchSessionEpoch
                 | ErrorCode::FetchSessionTopicIdError,
             ) => {
-                // The session went with the node.
+                // The session was lost along with the node.
                 return self.begin_session();
             }
             other => return cx.model.breach(format!("a Fetch was refused with {other:?}")),
@@ -218,13 +217,13 @@ impl Consumer {
         }
     }
 
-    /// Legal only when the log's start has passed the position.
+    /// Handles `OFFSET_OUT_OF_RANGE`, which is only valid if the log start offset has passed `position`.
     fn out_of_range(&mut self, cx: &mut Cx<'_>, key: Key, position: i64) {
         let log = cx.model.log(key);
         if position >= log.deleted_to && !log.has_retention && !log.is_doomed && !cx.model.is_damaged {
             cx.model.breach(format!("{key:?}: offset {position}, which was read up to before, is out of range"));
         }
-        // The start may be anywhere up to there; what is skipped is read at the run's end.
+        // The log start offset may be anywhere up to this offset. Skipped records are read at the end of the run.
         let start = cx.model.log(key).deleted_to;
         self.positions.insert(key, start.max(position + 1));
         self.begin_session();
@@ -249,11 +248,11 @@ impl Consumer {
     }
 }
 
-/// The records of a response from `position` on: offset and value of each.
+/// Returns the offset and value of each record in a response, from `position` on.
 pub(crate) fn read(bytes: &[u8], position: i64) -> Result<Vec<(i64, u64)>, String> {
     let mut records = Vec::new();
     let mut scratch = Vec::new();
-    // The last batch may be cut off.
+    // The last batch may be incomplete.
     for batch in Batches::new(bytes).map_while(Result::ok) {
         batch.verify_crc().map_err(|error| format!("a batch at {}: {error}", batch.header.base_offset))?;
         for record in batch.records(&mut scratch, RECORD_BYTES_MAX).map_err(|error| error.to_string())? {
@@ -305,7 +304,7 @@ impl Client for Consumer {
     }
 }
 
-/// A fetch of one partition without a session, from the leader of an epoch or, with -1, of any.
+/// Builds a sessionless Fetch request for one partition. An `epoch` of -1 matches any leader epoch.
 pub(crate) fn plain_fetch((topic_id, index): Key, epoch: i32, offset: i64) -> FetchRequest<'static> {
     FetchRequest {
         replica_id: -1,

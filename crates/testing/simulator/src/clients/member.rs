@@ -1,4 +1,5 @@
-//! Those who commit offsets: members of a classic group, which rebalance, and committers that are alone in their group.
+//! Clients that commit offsets: members of a classic group, which rebalance, and standalone committers with a group of
+//! their own.
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode};
 use crate::model::Handle;
@@ -19,7 +20,7 @@ const TOPIC: &str = STATIC_TOPICS[0];
 const COMMIT_VERSION: i16 = 8;
 const FETCH_VERSION: i16 = 8;
 
-/// A commit of one partition of [`TOPIC`].
+/// Builds an OffsetCommit request for one partition of [`TOPIC`].
 fn commit(group: &str, member: (i32, &str), partition: i32, offset: i64, tag: &str) -> OffsetCommitRequest<'static> {
     OffsetCommitRequest {
         group_id: Cow::Owned(group.to_owned()),
@@ -40,7 +41,7 @@ fn commit(group: &str, member: (i32, &str), partition: i32, offset: i64, tag: &s
     }
 }
 
-/// A look-up of all partitions of [`TOPIC`].
+/// Builds an OffsetFetch request for all partitions of [`TOPIC`].
 pub(crate) fn fetch_offsets(group: &str, partitions: i32) -> OffsetFetchRequest<'static> {
     OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
@@ -62,13 +63,13 @@ fn partitions(cx: &Cx<'_>) -> i32 {
     cx.model.topics.get(TOPIC).map_or(0, |topic| topic.partitions)
 }
 
-/// How far a partition of [`TOPIC`] has been read.
+/// Returns the highest end offset observed for a partition of [`TOPIC`].
 fn position(cx: &mut Cx<'_>, partition: i32) -> Option<i64> {
     let id = cx.model.topics.get(TOPIC)?.id;
     Some(cx.model.log((id, partition)).seen_end())
 }
 
-/// Codes upon which a coordinator is asked again.
+/// Returns whether a coordinator error is retriable.
 fn is_passing(code: Option<ErrorCode>) -> bool {
     matches!(
         code,
@@ -81,7 +82,7 @@ fn is_passing(code: Option<ErrorCode>) -> bool {
     )
 }
 
-/// The code in a commit's answer; shared by all clients that commit.
+/// Applies an OffsetCommit response to the model and returns its error code. Shared by all committing clients.
 fn committed(cx: &mut Cx<'_>, frame: &[u8], version: i16, handle: &Handle) -> Option<ErrorCode> {
     let answer = match decode::<OffsetCommitRequest<'_>>(frame, version) {
         Ok(answer) => answer,
@@ -109,7 +110,7 @@ fn committed(cx: &mut Cx<'_>, frame: &[u8], version: i16, handle: &Handle) -> Op
     code
 }
 
-/// Compares a look-up's answer with the model.
+/// Checks an OffsetFetch response against the model.
 pub(crate) fn looked_up(cx: &mut Cx<'_>, frame: &[u8], version: i16, group: &str, asked: u64) {
     let answer = match decode::<OffsetFetchRequest<'_>>(frame, version) {
         Ok(answer) => answer,
@@ -143,7 +144,7 @@ enum Sent {
 enum State {
     Out,
     Joining,
-    /// Joined, and sent or about to send its assignment: generation, and what the leader assigns.
+    /// JoinGroup has completed and SyncGroup is next. Holds the generation and, on the leader, the assignment.
     Joined(i32, Vec<(String, Vec<i32>)>),
     Syncing,
     In(i32, Vec<i32>),
@@ -266,7 +267,7 @@ impl Member {
         }
     }
 
-    /// The group has gone on without it, or goes on to another generation.
+    /// Handles an error that requires rejoining: the member was removed, or the group is rebalancing.
     fn lost(&mut self, cx: &mut Cx<'_>, code: Option<ErrorCode>, api: &str) {
         match code {
             Some(ErrorCode::UnknownMemberId) => self.id.clear(),
@@ -352,7 +353,7 @@ impl Client for Member {
     }
 }
 
-/// One who commits alone in its group, without being a member.
+/// A client that commits offsets for its own group without joining it.
 pub(crate) struct Committer {
     rng: SeededRng,
     group: String,

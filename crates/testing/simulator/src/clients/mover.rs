@@ -1,5 +1,5 @@
-//! The one who moves replicas: between the nodes of a cluster (AlterPartitionReassignments), and between the log dirs
-//! of a node (AlterReplicaLogDirs). The others write and read meanwhile, and none of them may notice.
+//! A client that moves replicas between brokers (AlterPartitionReassignments) and between a broker's log directories
+//! (AlterReplicaLogDirs). The moves must not affect the clients that produce and consume concurrently.
 
 use super::{Client, Cx, Wire, decode, pick};
 use crate::model::Key;
@@ -13,22 +13,22 @@ use std::borrow::Cow;
 use types::{ErrorCode, Monotonic, SeededRng};
 
 const TIMEOUT_MS: i32 = 10_000;
-/// Most moves are over before the next one begins; some are not.
+/// The maximum pause between moves, in milliseconds. Most moves, but not all, finish before the next one starts.
 const REST_MS_MAX: u64 = 4_000;
-/// Once in so many times, a move is taken back instead.
+/// One in this many requests cancels a reassignment instead of starting one.
 const CANCELS: u64 = 6;
 
-/// The log dirs of those machines that have two.
+/// The log directories of machines that have two.
 const DIRS: [&str; 2] = ["/d1", "/d2"];
 
 enum Sent {
-    /// A partition is to have these replicas; `None` takes back what is under way.
+    /// A partition reassignment. `None` cancels the reassignment in progress.
     Nodes { key: Key, replicas: Option<Vec<i32>> },
-    /// The replica of some node is to be in another log dir.
+    /// A move of a replica to another log directory.
     Dir,
 }
 
-/// The mover.
+/// The client that moves replicas.
 pub(crate) struct Mover {
     rng: SeededRng,
     wire: Wire<Sent>,
@@ -62,7 +62,7 @@ impl Mover {
         let code = answer.results.first().and_then(|topic| topic.partitions.first()).map(|one| one.error_code);
         match code.and_then(ErrorCode::from_code) {
             Some(ErrorCode::None) => cx.model.seen.dir_moves += 1,
-            // The machine has one log dir, or one has failed, or it has no replica.
+            // The broker has only one log directory, a directory has failed, or the broker does not host the replica.
             Some(
                 ErrorCode::LogDirNotFound
                 | ErrorCode::KafkaStorageError
@@ -73,7 +73,7 @@ impl Mover {
         }
     }
 
-    /// Some of the nodes, in any order: the first is the preferred leader. Most sets bear the loss of one.
+    /// Returns a random replica set, with the preferred leader first. Most sets tolerate the loss of one replica.
     fn draw_replicas(&mut self) -> Vec<i32> {
         let least = if self.rng.below(8) == 0 { 1 } else { 2 };
         let count = least + self.rng.below((self.nodes - least + 1) as u64) as i32;
@@ -131,7 +131,7 @@ impl Client for Mover {
                 cx.model.replicas.moves.insert(key, replicas);
             }
             (Some(ErrorCode::None | ErrorCode::NoReassignmentInProgress), None) => {}
-            // Also when none of the nodes is there at the moment, or the controller's disk has failed.
+            // These also occur when none of the target brokers is alive, or the controller's disk has failed.
             (
                 Some(
                     ErrorCode::RequestTimedOut
@@ -141,7 +141,7 @@ impl Client for Mover {
                 ),
                 _,
             ) => {}
-            // The administrator has removed the topic meanwhile.
+            // The admin client has deleted the topic in the meantime.
             (Some(ErrorCode::UnknownTopicOrPartition), _) if cx.model.log(key).is_doomed => {}
             (other, replicas) => {
                 let why = partition.and_then(|partition| partition.error_message.as_deref());
@@ -161,7 +161,7 @@ impl Client for Mover {
     }
 
     fn may_be_late(&self) -> bool {
-        // The last move would not be the one that counts.
+        // A late request would override the most recent reassignment.
         false
     }
 }

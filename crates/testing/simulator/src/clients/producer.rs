@@ -1,5 +1,5 @@
-//! A producer. With idempotence it keeps up to five batches in flight and sends them again, in order and with their
-//! sequence numbers, until they are confirmed, as Kafka's clients do; without, it sends each batch once.
+//! A producer. With idempotence, it keeps up to five batches in flight and, like Kafka's clients, retries them in order
+//! with the same sequence numbers until they are acknowledged. Without idempotence, it sends each batch once.
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, pick};
 use crate::controls::Control;
@@ -14,12 +14,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng};
 
-/// Batches in flight: Kafka's limit for idempotence.
+/// The maximum number of in-flight batches: Kafka's limit for idempotent producers.
 const IN_FLIGHT_MAX: usize = 5;
-/// With topic ids, and the newest before.
+/// The Produce versions in use: one with topic IDs, and an older one with topic names.
 const VERSIONS: [i16; 2] = [13, 9];
 
-/// A batch that is not confirmed.
+/// An unacknowledged batch.
 #[derive(Clone, Debug)]
 struct Batch {
     key: Key,
@@ -27,13 +27,13 @@ struct Batch {
     values: Vec<u64>,
     bytes: Vec<u8>,
     acks: i16,
-    /// It was sent before.
+    /// Whether the batch has been sent before.
     is_retry: bool,
-    /// No record of its partition was known when it was made.
+    /// Whether the partition had no known records when the batch was created.
     is_first: bool,
-    /// How often the process had ended when it was made.
+    /// The number of node process exits before the batch was created.
     ends_before: u64,
-    /// Of the disks' shortages of room, when it was made.
+    /// The disk space shortage marker at the time the batch was created.
     shortages_mark: u64,
 }
 
@@ -50,18 +50,18 @@ pub(crate) struct Producer {
     version: i16,
     idempotent: bool,
     acks: i16,
-    /// Its id and epoch, once it has one.
+    /// The producer ID and epoch, once initialized.
     id: Option<(i64, i16)>,
     sequences: BTreeMap<Key, i32>,
     orders: u64,
-    /// Batches to be sent again, in order.
+    /// Batches to retry, in order.
     again: VecDeque<Batch>,
-    /// Not before then.
+    /// The end of the current backoff.
     rests_until: Monotonic,
 }
 
 impl Producer {
-    /// In a cluster its batches are always confirmed by all replicas: others may go with their leader.
+    /// Creates a producer. In a cluster it always uses acks=all, because other batches may be lost with their leader.
     pub(crate) fn new(number: usize, options: &Options, mut rng: SeededRng) -> Producer {
         let is_cluster = options.nodes > 1;
         let idempotent = rng.below(3) != 0;
@@ -113,7 +113,7 @@ impl Producer {
             compression: Compression { codec, level: None },
             ..BatchOptions::default()
         });
-        // Now and then more than a response copies, so that a fetch is sent from the file.
+        // Occasionally exceed the size that is copied into a response, so that a fetch is sent from the file.
         let padding = if self.rng.below(6) == 0 { 4_000 } else { self.rng.below(300) as usize };
         for value in &values {
             self.orders += 1;
@@ -186,7 +186,7 @@ impl Producer {
                     cx.model.breach(format!("{code:?} for a partition of {}, which exists", batch.topic));
                 }
                 if self.idempotent && !is_gone {
-                    // Everything in flight is sent again in its order, on a new connection.
+                    // Resend all in-flight batches in order on a new connection.
                     self.again.push_front(batch);
                     cx.disconnect = true;
                 }
@@ -216,17 +216,18 @@ impl Producer {
         cx.model.check_log(found.map_err(|what| format!("{} {:?}: {what}", self.wire.name, batch.key)));
     }
 
-    /// Legal in these cases only:
-    /// - An earlier batch is missing: one that is in flight too or one that acks=1 may lose.
-    /// - The batch was written, and a restart since left nothing that tells of it: Kafka's snapshot has each producer's
-    ///   last batch only.
-    /// - The batch was refused for want of room: a producer that is not known yet may begin with any sequence, also
-    ///   with that of the next batch.
-    /// - Leaders have changed: the first of two batches was refused by one that did not lead yet, and the second was
-    ///   taken, for the same reason. A new tiered partition does the same while it looks for its records in the store.
+    /// Handles `OUT_OF_ORDER_SEQUENCE_NUMBER`, which is only valid in these cases:
+    /// - An earlier batch is missing: it is also in flight, or it was sent with acks=1 and lost.
+    /// - The batch was written, but a restart has since lost track of it: Kafka's producer snapshot stores only each
+    ///   producer's last batch.
+    /// - The batch was rejected for lack of disk space: an unknown producer may start at any sequence, including that
+    ///   of the next batch.
+    /// - The leader changed: the first of two batches was rejected by a broker that was not yet the leader, and the
+    ///   second was accepted as the start of an unknown producer. A new tiered partition does the same while it looks
+    ///   up its remote segments.
     fn out_of_order(&mut self, cx: &mut Cx<'_>, batch: Batch, answer: &PartitionProduceResponse<'_>) {
         let earlier = self.again.iter().any(|before| before.key == batch.key && before.values[0] < batch.values[0]);
-        // Of a topic that is to be removed batches are given up.
+        // Batches for a topic that is being deleted are abandoned.
         let is_doomed = cx.model.log(batch.key).is_doomed;
         let was_refused = batch.is_retry && cx.model.shortages.has_been_since(batch.shortages_mark);
         let is_forgotten = batch.is_retry && cx.model.seen.ends() > batch.ends_before;
@@ -243,7 +244,7 @@ impl Producer {
         if earlier {
             self.again.push_back(batch);
         } else {
-            // It begins anew, as a client does that cannot know what was written.
+            // Start over with a new producer ID, like a client that cannot know what was written.
             self.id = None;
             self.again.clear();
         }

@@ -1,4 +1,4 @@
-//! A member of a share group: takes records, and accepts, releases or rejects them.
+//! A share group member that acquires records and accepts, releases or rejects them.
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick, read};
 use crate::controls::Control;
@@ -15,7 +15,7 @@ pub(crate) const SHARE_GROUP: &str = "shift";
 const SHARED: &str = STATIC_TOPICS[1];
 const HEARTBEAT_MS: i64 = 2_000;
 
-/// The numbers of AcknowledgeTypes.
+/// The wire values of AcknowledgeTypes.
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
@@ -23,11 +23,11 @@ const REJECT: i8 = 3;
 enum Sent {
     Heartbeat,
     Fetch(Key, Asked),
-    /// Records with what was said of them.
+    /// An offset range and its acknowledge type.
     Acknowledge(Key, (i64, i64), i8),
 }
 
-/// A member.
+/// A share group member.
 pub(crate) struct Sharer {
     number: usize,
     rng: SeededRng,
@@ -35,19 +35,20 @@ pub(crate) struct Sharer {
     id: String,
     epoch: i32,
     heartbeat_at: Monotonic,
-    /// A group gives a member its partitions again only when it says all about itself, as after a lost answer.
+    /// Whether the next heartbeat is a full one, as after a lost response. The coordinator resends the assignment only
+    /// for a full heartbeat.
     tells_all: bool,
     assigned: Vec<Key>,
-    /// The partition that it reads, and the epoch of its next request.
+    /// The share session: its partition and the epoch of its next request.
     session: Option<(Key, i32)>,
-    /// Records that it has yet to say something of.
+    /// Acquired offset ranges that are not yet acknowledged.
     holds: Vec<(i64, i64)>,
-    /// The partition's leader epoch when it asked for them.
+    /// The partition's leader epoch when the records were fetched.
     held_in: i32,
     rests_until: Monotonic,
-    /// At the end: the partitions in which nothing is left.
+    /// The partitions that are fully consumed. Used at the end of the run.
     empty: Vec<Key>,
-    /// The record that was missing when it last found a partition empty.
+    /// Describes the record that was still undelivered when a fetch last returned nothing.
     lacks: Option<String>,
 }
 
@@ -97,7 +98,7 @@ impl Sharer {
             Some(
                 ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress,
             ) => {
-                // The heartbeat may have been carried out all the same.
+                // The coordinator may have applied the heartbeat despite the error.
                 (self.heartbeat_at, self.tells_all) = (cx.now.plus_millis(20), true);
                 return;
             }
@@ -112,7 +113,7 @@ impl Sharer {
         }
     }
 
-    /// Begins with another partition, or goes on with the same one.
+    /// Sends a ShareFetch for the current partition, or starts a session for another one.
     fn fetch(&mut self, cx: &mut Cx<'_>) {
         if self.session.is_none() || self.rng.below(10) == 0 {
             let open = self.assigned.iter().filter(|key| !self.empty.contains(key)).copied().collect::<Vec<_>>();
@@ -127,7 +128,7 @@ impl Sharer {
             group_id: Some(Cow::Borrowed(SHARE_GROUP)),
             member_id: Some(Cow::Owned(self.id.clone())),
             share_session_epoch: *epoch,
-            // Long enough for the leader to read what the group knows.
+            // Long enough for the leader to load the share-partition state.
             max_wait_ms: if cx.is_ending { 500 } else { self.rng.below(300) as i32 },
             min_bytes: 1,
             max_bytes: 60_000,
@@ -154,7 +155,7 @@ impl Sharer {
             other => return cx.model.breach(format!("a ShareFetch was refused with {other:?}")),
         }
         let data = answer.responses.first().and_then(|topic| topic.partitions.first());
-        // A partition of which nothing has changed is left out.
+        // The response omits unchanged partitions.
         let data = data.cloned().unwrap_or_default();
         if is_passing(cx, ErrorCode::from_code(data.error_code)) {
             return self.begin_anew(cx);
@@ -188,10 +189,11 @@ impl Sharer {
             self.holds.push((first, last));
             self.held_in = asked.epoch;
         }
-        // The first answers of a session may come before the leader has read what the group knows.
+        // The first responses of a session may be sent before the leader has loaded the share-partition state.
         let is_sure = asked.at >= cx.model.shares.quiet_from() && self.session.is_some_and(|(_, epoch)| epoch > 3);
         if cx.is_ending && data.acquired_records.is_empty() && is_sure {
-            // A slow share coordinator makes answers empty, too. A record that is never given ends no run well.
+            // A slow share coordinator also causes empty responses, so keep fetching. A record that is never delivered
+            // fails the run.
             self.lacks = cx.model.check_shared(key, asked.end).err();
             if self.lacks.is_none() {
                 self.empty.push(key);
@@ -200,11 +202,11 @@ impl Sharer {
         }
     }
 
-    /// Says something of the first records that it holds.
+    /// Acknowledges one range of acquired records.
     fn acknowledge(&mut self, cx: &mut Cx<'_>) {
         let Some((key, epoch)) = &mut self.session else { return self.holds.clear() };
         let Some((first, last)) = self.holds.pop() else { return };
-        // Some are divided.
+        // Split some of the ranges.
         let middle = first + self.rng.below((last - first + 1).unsigned_abs()).cast_signed();
         if middle < last {
             self.holds.push((middle + 1, last));
@@ -252,12 +254,12 @@ impl Sharer {
                 cx.model.seen.accepted += 1;
                 cx.model.shares.confirm(key, range, cx.step);
             }
-            // The lock has run out, or went with the leader.
+            // The acquisition lock has expired, or was lost with the leader.
             Some(
                 ErrorCode::InvalidRecordState | ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch,
             ) => self.begin_anew(cx),
-            // A leader forgets its locks with each epoch. As in Kafka, records beyond those that it has given out since
-            // make the request invalid.
+            // A leader drops its acquisition locks on each epoch change. As in Kafka, acknowledging records beyond
+            // those acquired since then is an invalid request.
             Some(ErrorCode::InvalidRequest) if cx.model.leader_epoch(key) > self.held_in => self.begin_anew(cx),
             code if is_passing(cx, code) => self.begin_anew(cx),
             other => cx.model.breach(format!("a ShareAcknowledge of {key:?} was refused with {other:?}")),
@@ -273,7 +275,7 @@ impl Sharer {
     }
 }
 
-/// Codes upon which the partition's leader is asked again.
+/// Returns whether an error from the partition leader is retriable.
 fn is_passing(cx: &Cx<'_>, code: Option<ErrorCode>) -> bool {
     let passes = matches!(
         code,

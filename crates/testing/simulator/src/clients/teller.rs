@@ -1,7 +1,8 @@
-//! A transactional producer: one transaction after the other, each with records to several partitions of the ledger,
-//! and each asked about until its outcome is known.
+//! A transactional producer. It runs transactions one at a time, writes each to several partitions of the ledger topic,
+//! and retries EndTxn until the outcome is known.
 //!
-//! Its connection breaks like any other, and what it had sent may arrive later: in the next transaction (R33, R34).
+//! Its connection can break, so a request may arrive late, during the next transaction. Such a request must not affect
+//! that transaction.
 
 use super::{Client, Cx, Wire, decode};
 use protocol::messages::end_txn_request::EndTxnRequest;
@@ -13,25 +14,25 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng, Uuid};
 
-/// Keys of each producer, which no other writes to.
+/// The number of keys per producer. No two producers share a key.
 const KEYS: u8 = 6;
-/// How long a transaction may be open. Time jumps by up to two seconds, and clocks are put off by minutes.
+/// The transaction timeout in milliseconds. Time jumps by up to two seconds, and clocks are skewed by minutes.
 const TIMEOUT_MS: i32 = 20_000;
-/// The header with the number of a record.
+/// The name of the header that holds a record's unique number.
 pub(crate) const NUMBER: &str = "number";
 
-/// The transaction that is open.
+/// The ongoing transaction.
 #[derive(Clone, Debug)]
 struct Current {
     number: u64,
-    /// Batches that are still to be sent.
+    /// The number of batches left to send.
     left: u64,
-    /// The batch that is not confirmed: its partition and its bytes.
+    /// The partition and bytes of the unacknowledged batch.
     batch: Option<(i32, Vec<u8>)>,
-    /// How it ends, once that is asked for.
+    /// Whether to commit or abort, once decided.
     commits: Option<bool>,
     began: Monotonic,
-    /// How often the wall clock had jumped when it began.
+    /// The number of wall clock jumps before the transaction began.
     jumps_before: usize,
 }
 
@@ -47,11 +48,11 @@ pub(crate) struct Teller {
     id: String,
     rng: SeededRng,
     wire: Wire<Sent>,
-    /// Its producer id and epoch, once it has them.
+    /// The producer ID and epoch, once initialized.
     producer: Option<(i64, i16)>,
     sequences: BTreeMap<i32, i32>,
     current: Option<Current>,
-    /// A request for a producer id may still arrive, and fence it.
+    /// Whether an InitProducerId from a closed connection may still arrive and fence this producer.
     has_lost_init: bool,
     rests_until: Monotonic,
 }
@@ -87,7 +88,7 @@ impl Teller {
         self.wire.send(cx, 5, &request, Sent::Init);
     }
 
-    /// A batch of one to three records for one partition.
+    /// Builds a batch of one to three records for a random partition.
     fn new_batch(&mut self, cx: &mut Cx<'_>, transaction: u64, partitions: i32) -> (i32, Vec<u8>) {
         let partition = self.rng.below(partitions.unsigned_abs().into()) as i32;
         let (id, epoch) = self.producer.unwrap_or((-1, -1));
@@ -150,11 +151,11 @@ impl Teller {
             ..EndTxnRequest::default()
         };
         self.wire.send(cx, 5, &request, Sent::End);
-        // Now and then it does not wait for the answer, and asks again on another connection.
+        // Occasionally disconnect before the response and retry on a new connection.
         cx.disconnect |= self.rng.below(4) == 0;
     }
 
-    /// The next request of the open transaction.
+    /// Sends the next request of the ongoing transaction.
     fn go_on(&mut self, cx: &mut Cx<'_>, mut current: Current) {
         let Some((topic_id, partitions)) = cx.model.ledger.topic else { return };
         cx.model.ledger.epochs.insert(self.id.clone(), self.producer.map_or(-1, |(_, epoch)| epoch));
@@ -191,7 +192,7 @@ impl Teller {
                 current.left -= 1;
                 current.batch = None;
             }
-            // Only an abort is left.
+            // The transaction can only be aborted.
             Some(
                 ErrorCode::InvalidProducerEpoch
                 | ErrorCode::ProducerFenced
@@ -203,7 +204,7 @@ impl Teller {
                 current.commits = Some(false);
                 self.explain(cx, code);
             }
-            // A leader may still ask a coordinator that was deposed before it heard of this id, as in Kafka.
+            // As in Kafka, a leader may still contact a former coordinator that never saw this transactional ID.
             Some(ErrorCode::InvalidProducerIdMapping) if cx.is_cluster => current.commits = Some(false),
             _ if is_passing(code) => self.rest(cx),
             other => cx.model.breach(format!("{}: Produce was refused with {other:?}", self.id)),
@@ -220,7 +221,7 @@ impl Teller {
                 cx.model.seen.transactions += u64::from(committed);
                 self.decided(cx, number, committed);
             }
-            // A commit that was decided is confirmed however often it is asked for, so this one was not.
+            // Retries of a decided commit always succeed, so this transaction was not committed.
             Some(
                 ErrorCode::ProducerFenced
                 | ErrorCode::InvalidProducerEpoch
@@ -236,10 +237,10 @@ impl Teller {
         }
     }
 
-    /// A transaction fails only when its time is over, or another producer has taken the id.
+    /// Checks that a transaction failure is justified: the transaction timed out, or the producer was fenced.
     fn explain(&self, cx: &mut Cx<'_>, code: i16) {
         let Some(current) = &self.current else { return };
-        // The coordinator goes by the wall clock, which may have jumped ahead and back again.
+        // The coordinator uses the wall clock, which may have jumped forward and back.
         let latest = cx.now.plus_millis(cx.model.jumps.most_gained_ms(current.jumps_before));
         let is_late = latest >= current.began.plus_millis(i64::from(TIMEOUT_MS));
         if !is_late && !self.has_lost_init && !cx.is_troubled {
@@ -255,7 +256,7 @@ impl Teller {
     }
 }
 
-/// Whether the same request may succeed a moment later.
+/// Returns whether an error code is retriable.
 fn is_passing(code: i16) -> bool {
     ErrorCode::from_code(code).is_some_and(|code| code.is_retriable() || code == ErrorCode::KafkaStorageError)
 }

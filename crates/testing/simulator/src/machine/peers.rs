@@ -1,5 +1,6 @@
-//! The network between the nodes of a cluster: connections whose frames arrive in order and when the scheduler says
-//! so, that break, and that can be cut in one direction or both. And the other nodes of a machine that is alone: none.
+//! The simulated network between nodes. Frames arrive in order, when the scheduler delivers them. Connections can
+//! break, and the network can be partitioned in one or both directions. Also provides a stub network for a standalone
+//! node.
 
 use crate::controls::Control;
 use crate::link::Link;
@@ -15,20 +16,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use types::Monotonic;
 
-/// Connections that were given up with frames on their way; more would only make a run slower.
+/// The maximum number of closed connections whose frames can still arrive. More would only slow the run down.
 const LATE_MAX: usize = 16;
-/// The lane for what clients ask the controller.
+/// The channel for client requests forwarded to the controller.
 const FORWARDED: usize = 2;
-/// The lane for the records of partitions.
+/// The channel for replica fetches.
 const FOR_REPLICAS: usize = 3;
-/// The lane for the metadata of tiered storage; the next one is for fetches of it.
+/// The channel for remote log metadata. Fetches of that metadata use the next channel.
 const FOR_TIERS: usize = 8;
-/// The first lane of a program that is no node. It has one for each API, as if each had a connection of its own.
+/// The first channel of a client application. It uses one channel per API, as if each had its own connection.
 const FOR_PROGRAMS: usize = 100;
-/// How often a watched node that is gone is told of.
+/// The interval between notifications that a watched node has exited, in milliseconds.
 const WATCH_INTERVAL_MS: i64 = 200;
 
-/// Nothing listens anywhere.
+/// The network of a standalone node, in which no peer is reachable.
 #[derive(Debug)]
 pub(crate) struct Alone;
 
@@ -48,7 +49,7 @@ impl Peers for Alone {
     }
 }
 
-/// The way of one process: what it has begun ends with it.
+/// The transport of one process. Requests fail once the process has exited.
 #[derive(Debug)]
 pub(crate) struct OfProcess {
     pub(crate) way: Arc<dyn Peers>,
@@ -68,7 +69,7 @@ impl Peers for OfProcess {
     }
 }
 
-/// A request that a node has handed over.
+/// A request submitted by a node.
 struct Question {
     from: usize,
     lane: usize,
@@ -77,17 +78,17 @@ struct Question {
     answered: Answered,
 }
 
-/// A node that another one watches.
+/// A liveness watch that one node holds on another.
 struct Watched {
     from: usize,
     port: u16,
     gone: Gone,
     until_dropped: Weak<()>,
-    /// It is not told of again before.
+    /// The earliest time of the next notification.
     next: Monotonic,
 }
 
-/// Requests and watches that nodes have handed over since the last look.
+/// Requests and watches that nodes have submitted since the last poll.
 #[derive(Default)]
 struct Mail {
     questions: Vec<Question>,
@@ -115,7 +116,7 @@ impl std::fmt::Debug for Lane {
 
 impl Peers for Lane {
     fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
-        // A fetch may wait for records, and the client of tiered storage has a connection of its own for it.
+        // A fetch may block waiting for records, so the tiered storage client uses a separate connection for it.
         let lane = match self.lane {
             FOR_TIERS => FOR_TIERS + usize::from(request.key == ApiKey::Fetch),
             FOR_PROGRAMS => FOR_PROGRAMS + request.key as usize,
@@ -134,10 +135,10 @@ impl Peers for Lane {
     }
 }
 
-/// A connection: the machine and the lane that it is from, and the port that it goes to.
+/// Identifies a connection by source machine, channel and destination port.
 type Way = (usize, usize, u16);
 
-/// A request that waits for its response.
+/// An in-flight request.
 struct Asked {
     key: ApiKey,
     version: i16,
@@ -147,7 +148,7 @@ struct Asked {
 
 struct Line {
     to: usize,
-    /// None to a machine without power: nothing is heard of it.
+    /// `None` if the destination is powered off and therefore never responds.
     link: Option<Link>,
     asked: VecDeque<Asked>,
     correlation: i32,
@@ -165,16 +166,16 @@ impl Line {
 pub(crate) enum Hop {
     /// The next request reaches its node.
     Deliver(Way),
-    /// The first reply in line gets further.
+    /// The first response in the queue makes progress.
     Settle(Way),
-    /// The next reply reaches the one who asked.
+    /// The next response reaches the requester.
     Receive(Way),
-    /// A frame arrives that nobody waits for any more.
+    /// A frame from an already closed connection arrives.
     Late(usize),
 }
 
 impl Hop {
-    /// For the trace.
+    /// Encodes the step for the trace.
     pub(crate) fn numbers(self) -> [i64; 4] {
         let of = |kind: i64, (from, lane, port): Way| [kind, from as i64, lane as i64, i64::from(port)];
         match self {
@@ -186,26 +187,26 @@ impl Hop {
     }
 }
 
-/// Fetch responses of one node that do not reach applications for a while. The node loses its leaderships meanwhile.
+/// A node whose Fetch responses to applications are delayed while it loses its leaderships.
 #[derive(Clone, Copy)]
 struct HeldFetches {
     machine: usize,
-    /// When the node is deposed; `None` once it is.
+    /// When the node loses its leaderships, or `None` if it already has.
     deposed_at: Option<Monotonic>,
     released_at: Monotonic,
 }
 
-/// Everything that is on its way between the nodes.
+/// The simulated network: all traffic in flight between nodes.
 #[derive(Default)]
 pub(crate) struct Between {
     mailbox: Mailbox,
     lines: BTreeMap<Way, Line>,
     late: Vec<(usize, Link)>,
-    /// Directions in which nothing arrives: from a machine to another.
+    /// The partitioned directions, as (source, destination) machine pairs.
     cuts: BTreeSet<(usize, usize)>,
     held: Option<HeldFetches>,
     control: Option<Control>,
-    /// How often the controller refused another node's change of an ISR.
+    /// The number of AlterPartition requests from other nodes that the controller rejected.
     pub(crate) isr_refusals: u64,
 }
 
@@ -218,17 +219,17 @@ impl Between {
         Arc::new(Lane { from, lane, mailbox: Arc::clone(&self.mailbox) })
     }
 
-    /// The way of the client that a node with tiered storage has of its own cluster.
+    /// Returns the transport for the internal client that a node uses for tiered storage metadata.
     pub(crate) fn tiers(&self, from: usize) -> Arc<dyn Peers> {
         self.lane(from, FOR_TIERS)
     }
 
-    /// The way of a program on a machine without a node.
+    /// Returns the transport for an application on a machine without a node.
     pub(crate) fn program(&self, from: usize) -> Arc<dyn Peers> {
         self.lane(from, FOR_PROGRAMS)
     }
 
-    /// The ways of a machine's node to the others.
+    /// Returns a node's connections to the other nodes.
     pub(crate) fn lanes(&self, from: usize) -> PeerConnections {
         let lane = |lane| self.lane(from, lane);
         PeerConnections {
@@ -246,7 +247,7 @@ impl Between {
         }
     }
 
-    /// The steps that are possible now.
+    /// Returns the steps that are currently possible.
     pub(crate) fn hops(&self) -> impl Iterator<Item = Hop> {
         let of_line = |(way, line): (&Way, &Line)| {
             let (way, from, to) = (*way, way.0, line.to);
@@ -308,19 +309,19 @@ impl Between {
         self.late.extend(left.filter(|_| self.may_be_late(way)));
     }
 
-    /// Whether frames of a connection that has ended may still arrive. A change of metadata that an administrator has
-    /// given up may not: nobody could say any more what is true.
+    /// Returns whether frames of a closed connection may still arrive. Forwarded metadata changes may not, because the
+    /// model could then no longer determine the metadata state.
     fn may_be_late(&self, way: Way) -> bool {
         way.1 != FORWARDED && self.late.len() < LATE_MAX
     }
 
-    /// Whether a request that a machine has forwarded is still on its way to the controller.
+    /// Returns whether a request forwarded by a machine is still in flight to the controller.
     pub(crate) fn is_forwarding(&self, at: usize) -> bool {
         let mut lines = self.lines.iter().filter(|(way, _)| (way.0, way.1) == (at, FORWARDED));
         lines.any(|(_, line)| line.link.as_ref().is_some_and(Link::has_frame))
     }
 
-    /// Sends what the nodes have handed over, and tells them of what has become of it by now.
+    /// Times out expired requests, notifies watchers, and sends newly submitted requests.
     pub(crate) fn go_on(&mut self, now: Monotonic, machines: &mut [Machine]) {
         let is_over = |line: &Line| line.asked.iter().any(|asked| asked.until <= now);
         let over: Vec<Way> = self.lines.iter().filter(|(_, line)| is_over(line)).map(|(way, _)| *way).collect();
@@ -369,7 +370,8 @@ impl Between {
         line.asked.push_back(Asked { key: request.key, version: request.version, until, answered });
     }
 
-    /// A process that has ended refuses connections. A machine without power is silent, and so is one that is cut off.
+    /// Notifies the watchers of exited processes, which refuse connections. A powered-off or partitioned machine does
+    /// not respond at all.
     fn tell_watchers(&mut self, now: Monotonic, machines: &[Machine]) {
         let mut watched = std::mem::take(&mut open(&self.mailbox).watched);
         watched.retain(|watched| watched.until_dropped.strong_count() > 0);
@@ -385,9 +387,9 @@ impl Between {
         open(&self.mailbox).watched.append(&mut watched);
     }
 
-    /// Tells each watcher of a machine, once, that nothing listens there. Returns how many there are.
+    /// Falsely reports to each watcher of a machine, once, that its process has exited. Returns the number of watchers.
     pub(crate) fn false_alarm(&mut self, at: usize) -> u64 {
-        // The mailbox is not held meanwhile: a node that is told hands requests over.
+        // Do not hold the mailbox lock: a notified node submits requests.
         let mut watched = std::mem::take(&mut open(&self.mailbox).watched);
         let is_meant = |one: &&Watched| one.until_dropped.strong_count() > 0 && Machine::at_port(one.port) == at;
         let mut told = 0;
@@ -399,13 +401,14 @@ impl Between {
         told
     }
 
-    /// Holds back a node's Fetch responses to applications, and moves its leaderships, so that they arrive from a
+    /// Delays a node's Fetch responses to applications and moves its leaderships, so that the responses arrive from a
     /// former leader.
     pub(crate) fn hold_fetches(&mut self, machine: usize, deposed_at: Monotonic, released_at: Monotonic) {
         self.held = Some(HeldFetches { machine, deposed_at: Some(deposed_at), released_at });
     }
 
-    /// A machine's node has ended. The others are told, unless the machine has no power.
+    /// Handles the exit of a machine's process. Its peers see their connections close, unless the machine is powered
+    /// off.
     pub(crate) fn ended(&mut self, at: usize, is_dark: bool) {
         self.late.retain(|(to, _)| *to != at);
         open(&self.mailbox).questions.retain(|question| question.from != at);
@@ -425,19 +428,19 @@ impl Between {
         }
     }
 
-    /// A machine's node runs again: connections of before are refused by it.
+    /// Handles a node restart by resetting the connections that predate it.
     pub(crate) fn started(&mut self, at: usize) {
         let is_old = |line: &Line| line.to == at && line.link.is_none();
         let old: Vec<Way> = self.lines.iter().filter(|(_, line)| is_old(line)).map(|(way, _)| *way).collect();
         old.into_iter().for_each(|way| self.end(way, &PeerError::Broken("the connection was reset".to_owned())));
     }
 
-    /// Nothing arrives from a machine at another any more.
+    /// Partitions the network in the direction from `from` to `to`.
     pub(crate) fn cut(&mut self, from: usize, to: usize) {
         self.cuts.insert((from, to));
     }
 
-    /// Everything arrives again.
+    /// Heals all network partitions.
     pub(crate) fn heal(&mut self) {
         self.cuts.clear();
     }

@@ -1,7 +1,7 @@
-//! Situations that have cost other systems records, by their numbers in the table of known losses (R01 to R19): a
-//! simulator in which one of them never comes about says nothing of it.
+//! Coverage of scenarios that have caused data loss in other systems. If a scenario never occurs, the simulation proves
+//! nothing about it.
 //!
-//! All of them are seen from outside: in what the nodes say of their partitions and of the quorum, step by step.
+//! Scenarios are detected from the outside, from the partition and quorum state that nodes report after each step.
 
 use super::Key;
 use metadata::{MetadataImage, PartitionRegistration};
@@ -10,48 +10,48 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
-/// A situation.
+/// A risky scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Branch {
-    /// R01: a replica is elected that does not know yet all that is committed.
+    /// A replica with a stale high watermark is elected leader.
     StaleWatermarkLeads,
-    /// R02, R03: a replica has missed an epoch.
+    /// A replica misses a leader epoch.
     EpochMissed,
-    /// R04: a leader is elected in whose predecessor's epoch nothing was written.
+    /// A leader is elected after an epoch in which nothing was written.
     EpochWithoutRecords,
-    /// R05: a node leads on though another one was elected.
+    /// A node still acts as leader after another has been elected.
     DeposedLeads,
-    /// R06: a follower cuts its log.
+    /// A follower truncates its log.
     Cut,
-    /// R07: a replica comes into the ISR.
+    /// A replica joins the ISR.
     Joined,
-    /// R08: a replica leaves the ISR.
+    /// A replica leaves the ISR.
     Left,
-    /// R09, R10: the controller refuses a change of the ISR.
+    /// The controller rejects an ISR change.
     IsrRefused,
-    /// R11: a partition without enough replicas in sync keeps others that may lead (KIP-966).
+    /// A partition below min ISR adds an eligible leader replica (ELR, KIP-966).
     Eligible,
-    /// R11: one of those leads.
+    /// An ELR member is elected leader.
     EligibleLeads,
-    /// R12: a node with the only copy of a record that is not on disk loses its power.
+    /// A leader with records that are not yet on disk loses power.
     TailLost,
-    /// R13: a follower empties its log and begins anew.
+    /// A follower truncates its log fully and restarts at the leader's log start offset.
     BegunAnew,
-    /// R14: a node cuts its metadata log.
+    /// A node truncates its metadata log.
     MetadataCut,
-    /// R15: the active controller's node ends, and starts again in the epoch that it led.
+    /// The active controller exits and restarts in the epoch that it led.
     ControllerRestarted,
-    /// R16: the active controller gives up while its node goes on.
+    /// The active controller resigns while its node keeps running.
     ControllerResigned,
-    /// R17: the active controller is taken out of the voters.
+    /// The active controller is removed from the voter set.
     LeaderRemoved,
-    /// R18: a node becomes a voter.
+    /// A node becomes a voter.
     VoterJoined,
-    /// R19: a coordinator or leader that was elected a moment ago refuses to answer yet.
+    /// A newly elected coordinator or leader rejects a request because it is not ready yet.
     NotReady,
 }
 
-/// All of them, in order.
+/// All scenarios, in declaration order.
 pub const BRANCHES: [Branch; 18] = [
     Branch::StaleWatermarkLeads,
     Branch::EpochMissed,
@@ -73,17 +73,17 @@ pub const BRANCHES: [Branch; 18] = [
     Branch::NotReady,
 ];
 
-/// How often each situation came about.
+/// The number of occurrences of each scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reached([u64; BRANCHES.len()]);
 
 impl Reached {
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Reached) {
         self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum += more);
     }
 
-    /// How often a situation came about.
+    /// Returns how often a scenario occurred.
     #[must_use]
     pub fn count(&self, branch: Branch) -> u64 {
         self.0[branch as usize]
@@ -100,18 +100,18 @@ impl Reached {
     }
 }
 
-/// A replica as it was seen last.
+/// The last observed state of a replica.
 #[derive(Clone, Copy, Debug)]
 struct Replica {
     leads: bool,
-    /// It leads though another one was elected.
+    /// Whether the replica still acts as leader after another has been elected.
     is_deposed: bool,
     epoch: LeaderEpoch,
     log_end: Offset,
     recovery_point: Offset,
 }
 
-/// The quorum as one node described it last.
+/// The quorum state last reported by one node.
 #[derive(Clone, Debug, Default)]
 struct Controller {
     epoch: LeaderEpoch,
@@ -120,28 +120,29 @@ struct Controller {
     has_restarted: bool,
 }
 
-/// Changes of the quorum that are told when a run fails.
+/// The maximum number of quorum changes printed when a run fails.
 const TOLD_MAX: usize = 80;
 
-/// Compares what nodes say with what they said before.
+/// Detects scenarios by comparing each node's state with its previous state.
 #[derive(Debug, Default)]
 pub(crate) struct Branches {
     pub(crate) reached: Reached,
     replicas: BTreeMap<(usize, Key), Replica>,
-    /// The newest leader of each partition: its epoch, and the end of its log when it was elected.
+    /// The latest leader epoch of each partition, and the leader's log end offset when it was elected.
     elected: BTreeMap<Key, (LeaderEpoch, Offset)>,
     high_watermarks: BTreeMap<Key, Offset>,
     controllers: BTreeMap<usize, Controller>,
     partitions: BTreeMap<Key, PartitionRegistration>,
-    /// The newest metadata that were looked at, as each node has published them.
+    /// The last inspected metadata image of each node.
     images: BTreeMap<usize, Arc<MetadataImage>>,
-    /// The quorum as each node described it, when that changed.
+    /// A log of changes to each node's view of the quorum.
     told: VecDeque<String>,
     last_told: BTreeMap<usize, (LeaderEpoch, NodeId, Offset)>,
 }
 
 impl Branches {
-    /// Whether a follower has emptied its log since the last look, to go on at its leader's log start.
+    /// Returns whether a follower has fully truncated its log since the last check, to resume at the leader's log start
+    /// offset.
     pub(crate) fn has_begun_anew(&self, at: usize, key: Key, view: &PartitionView) -> bool {
         let has_jumped = self.replicas.get(&(at, key)).is_some_and(|before| view.log_end > before.log_end);
         has_jumped && view.log_start == view.log_end && !view.leads
@@ -170,7 +171,7 @@ impl Branches {
         reached.note_if(is_deposed && !before.is_some_and(|before| before.is_deposed), Branch::DeposedLeads);
     }
 
-    /// A machine's node has ended, together with what was in memory if `is_dark`.
+    /// Records that a machine's node has exited. If `is_dark`, it lost power and its page cache.
     pub(crate) fn ended(&mut self, at: usize, is_dark: bool) {
         self.last_told.remove(&at);
         self.told.push_back(format!("node {} ends{}", at + 1, if is_dark { " with its power" } else { "" }));
@@ -183,7 +184,7 @@ impl Branches {
         }
     }
 
-    /// The last changes of the quorum, a line each.
+    /// Returns the most recent quorum changes, one per line.
     pub(crate) fn quorum_told(&self) -> String {
         self.told.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
     }

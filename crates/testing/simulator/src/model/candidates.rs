@@ -1,6 +1,6 @@
-//! The invariants that tie the metadata to the replicas. Each node that may be elected has all that was confirmed (I1,
-//! I3), a leader waits for all of them (I4), and confirmed records are on two disks (I10). All nodes fold the metadata
-//! log to the same state (I7), in which ISR and ELR fit together (I8).
+//! Invariants that relate the metadata to the replicas. Every leader candidate has all acknowledged records (I1, I3), a
+//! leader waits for all candidates (I4), and acknowledged records are on two disks (I10). All nodes replay the metadata
+//! log to the same state (I7), in which ISR and ELR are consistent (I8).
 
 use super::Key;
 use metadata::{MetadataImage, PartitionRegistration};
@@ -16,29 +16,29 @@ const IN_SYNC_MIN: usize = 2;
 pub(crate) struct Candidates {
     /// The first image that any node has published at each offset of the metadata log.
     images: BTreeMap<Offset, Arc<MetadataImage>>,
-    /// The image that each machine has had last.
+    /// The latest image of each machine.
     last: BTreeMap<usize, Arc<MetadataImage>>,
     /// The highest high watermark of the metadata log on any node.
     committed: Offset,
     partitions: BTreeMap<Key, Promised>,
 }
 
-/// The confirmed records of one partition.
+/// The acknowledged records of one partition.
 #[derive(Debug, Default)]
 struct Promised {
-    /// The candidates of the newest image have to have the records before this offset.
+    /// The leader candidates in the newest image must have all records before this offset.
     end: i64,
-    /// Later ends, each with the end of the committed metadata at its time. An older image may name a node that had
-    /// left the ISR by then.
+    /// Later acknowledged end offsets, each with the metadata high watermark at that time. An older image may list a
+    /// node that had already left the ISR.
     waiting: VecDeque<(Offset, i64)>,
-    /// The most that each machine has had on its disk.
+    /// The highest durable end offset that each machine has reached.
     durable: BTreeMap<usize, Offset>,
-    /// Whether it has had a single replica at some time.
+    /// Whether the partition has ever had only one replica.
     was_alone: bool,
 }
 
 impl Candidates {
-    /// A node shows this image, and knows the metadata log to be committed up to `committed`.
+    /// Checks the image that a node has published. `committed` is the node's metadata high watermark.
     pub(crate) fn look_at_metadata(
         &mut self,
         at: usize,
@@ -68,8 +68,8 @@ impl Candidates {
         Ok(())
     }
 
-    /// A replica is as `view` says. `new_disk` is the first log dir of its machine, if an empty disk has replaced the
-    /// machine's own.
+    /// Checks a replica's state. `new_disk` is the ID of its machine's first log directory, if the disk was replaced by
+    /// an empty one.
     pub(crate) fn look_at_replica(
         &mut self,
         at: usize,
@@ -100,13 +100,15 @@ impl Candidates {
         Ok(())
     }
 
-    /// The records of a partition are confirmed up to `end`. All nodes have been looked at since.
+    /// Checks the durability of a partition's records, which are acknowledged up to `end`. All nodes must have been
+    /// checked since the acknowledgement.
     pub(crate) fn look_at_confirmed(&mut self, key: Key, end: i64) -> Result<(), String> {
         let promised = self.partitions.entry(key).or_default();
         if end > promised.waiting.back().map_or(promised.end, |(_, last)| *last) {
             promised.waiting.push_back((self.committed, end));
             let disks = promised.durable.values().filter(|durable| durable.0 >= end).count();
-            // A sync that ends after its topic was deleted still confirms records, but no node shows that replica.
+            // A sync that completes after its topic was deleted still acknowledges records, but no node reports that
+            // replica.
             let exists = self.images.last_key_value().is_some_and(|(_, image)| image.topics().by_id(key.0).is_some());
             if exists && disks < if promised.was_alone { 1 } else { IN_SYNC_MIN } {
                 return Err(format!("I10: {key:?} is confirmed up to {end}, and that is on {disks} disks"));
@@ -120,13 +122,13 @@ impl Candidates {
     }
 }
 
-/// No replica is in both ISR and ELR, and the ELR is empty while enough are in sync.
+/// Returns whether ISR and ELR are disjoint, and the ELR is empty while the ISR is large enough.
 fn has_sound_elr(partition: &PartitionRegistration) -> bool {
     let has_enough = partition.isr.len() >= IN_SYNC_MIN.min(partition.replicas.len());
     partition.elr.iter().all(|node| !has_enough && !partition.isr.contains(node))
 }
 
-/// A node deletes a partition of which it is no replica, so it must be no candidate either.
+/// Returns whether the leader and all candidates are replicas. A node deletes partitions for which it is not a replica.
 fn names_only_replicas(partition: &PartitionRegistration) -> bool {
     let leader = [partition.leader].into_iter().filter(|leader| *leader != NodeId::NONE);
     let candidates = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);

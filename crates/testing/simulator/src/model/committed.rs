@@ -5,14 +5,14 @@ use raft_runtime::Status;
 use std::collections::BTreeMap;
 use types::{LeaderEpoch, NodeId, Offset};
 
-/// The records that nodes have taken for committed.
+/// The records that nodes have considered committed.
 #[derive(Debug, Default)]
 pub(crate) struct Committed {
     /// For each high watermark that a replica had, the leader epoch of the record before it.
     epochs: BTreeMap<Key, BTreeMap<Offset, LeaderEpoch>>,
-    /// The quorum as each running node saw it last.
+    /// The last quorum status of each running node.
     statuses: BTreeMap<NodeId, Status>,
-    /// The furthest end that each node's metadata log has had.
+    /// The highest end offset that each node's metadata log has reached.
     furthest: BTreeMap<NodeId, Offset>,
     /// The highest high watermark of the metadata log, and the epoch in which it was first seen.
     metadata: (Offset, LeaderEpoch),
@@ -35,8 +35,8 @@ impl Committed {
         Ok(())
     }
 
-    /// Checks a node's view of the quorum; the newest snapshot on its disk ends at `snapshot_end`. Returns whether it
-    /// has cut its metadata log since the last look.
+    /// Checks a node's view of the quorum. `snapshot_end` is the end offset of its newest snapshot on disk. Returns
+    /// whether the node has truncated its metadata log since the last check.
     pub(crate) fn look_at_quorum(&mut self, node: NodeId, now: Status, snapshot_end: Offset) -> Result<bool, String> {
         let Status { epoch, high_watermark, log_start, log_end, .. } = now;
         if snapshot_end < log_start {
@@ -51,7 +51,7 @@ impl Committed {
             let was = format!("epoch {} and high watermark {}", before.epoch, before.high_watermark);
             return Err(format!("I9: node {node} goes back from {was} to {epoch} and {high_watermark}"));
         }
-        // Only a snapshot from another node makes a log start beyond its former end.
+        // Only a snapshot fetched from another node moves the log start offset past the previous log end offset.
         if now.leader == node && log_start > before.log_end {
             return Err(format!("I9: node {node} leads, and has loaded a snapshot that ends at {log_start}"));
         }
@@ -60,7 +60,7 @@ impl Committed {
             return Err(format!("I9: node {node} leads a log that ends at {log_end}, and {committed} was committed"));
         }
         if now.leader == node && high_watermark > committed {
-            // The voters may have changed in the same step. At a run's first look the others are not known yet.
+            // The voters may have changed in the same step. At a run's first check, the other nodes are not known yet.
             let is_backed = self.has_majority(&before, high_watermark) || self.has_majority(&now, high_watermark);
             if high_watermark > before.high_watermark && !is_backed {
                 return Err(format!("I9: node {node} commits {high_watermark}, and logs end at {:?}", self.furthest));
@@ -71,7 +71,7 @@ impl Committed {
         Ok(log_end < before.log_end)
     }
 
-    /// A node that starts again learns anew what is committed.
+    /// Forgets an exited node's status, because it must relearn the high watermark after a restart.
     pub(crate) fn ended(&mut self, node: NodeId) {
         self.statuses.remove(&node);
     }

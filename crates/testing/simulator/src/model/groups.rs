@@ -1,13 +1,12 @@
-//! Groups as the model knows them: committed offsets as a register of each partition, and who owns what in which
-//! generation.
+//! The model of groups: each partition's committed offset as a register, and partition ownership per generation.
 
 use std::collections::BTreeMap;
 
-/// A commit of one partition of a group.
+/// An offset commit for one partition of a group.
 #[derive(Clone, Debug)]
 pub(crate) struct Commit {
     offset: i64,
-    /// Unique to the commit.
+    /// The commit metadata, unique to this commit.
     tag: String,
     asked: u64,
     confirmed: Option<u64>,
@@ -20,13 +19,13 @@ type Register = (String, String, i32);
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     commits: BTreeMap<Register, Vec<Commit>>,
-    /// The highest offset that any group was told to be committed, by topic and partition.
+    /// The highest acknowledged offset commit of any group, by topic and partition.
     highest: BTreeMap<String, BTreeMap<i32, i64>>,
     owners: BTreeMap<(String, i32, i32), String>,
     next_tag: u64,
 }
 
-/// A commit that is under way.
+/// A handle to an in-flight commit.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     register: Register,
@@ -34,7 +33,7 @@ pub(crate) struct Handle {
 }
 
 impl Groups {
-    /// A member is about to commit; gives the metadata that the commit is known by.
+    /// Records a commit that is about to be sent. Returns its handle and the commit metadata that identifies it.
     pub(crate) fn ask(&mut self, group: &str, topic: &str, partition: i32, offset: i64, step: u64) -> (Handle, String) {
         self.next_tag += 1;
         let tag = format!("c{}", self.next_tag);
@@ -53,8 +52,8 @@ impl Groups {
         }
     }
 
-    /// Checks that no committed offset is beyond the log of a partition's newest leader (I14). Clients commit only what
-    /// they have been shown.
+    /// Checks that no committed offset exceeds the log end offset of the partition's latest leader (I14). Clients only
+    /// commit offsets that they have observed.
     pub(crate) fn look_at_leader(&self, topic: &str, partition: i32, log_end: i64) -> Result<(), String> {
         match self.highest.get(topic).and_then(|highest| highest.get(&partition)) {
             Some(highest) if *highest > log_end => {
@@ -64,15 +63,15 @@ impl Groups {
         }
     }
 
-    /// The commit surely did not happen.
+    /// Marks a commit as definitely not applied.
     pub(crate) fn refuse(&mut self, handle: &Handle) {
         if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.at)) {
             commit.refused = true;
         }
     }
 
-    /// A committed offset was read, by a request sent at step `asked`: it is that of the last commit, or of one that
-    /// may have come later.
+    /// Checks a committed offset returned for a request sent at step `asked`. It must come from the last acknowledged
+    /// commit, or from one that may have been applied later.
     pub(crate) fn read(
         &self,
         group: &str,
@@ -85,7 +84,7 @@ impl Groups {
         let commits = self.commits.get(&(group.to_owned(), topic.to_owned(), partition)).unwrap_or(&none);
         let name = format!("group {group}, {topic}-{partition}");
         let (offset, tag) = found;
-        // The newest commit that was surely over when this request was sent.
+        // The newest commit that had definitely completed when this request was sent.
         let settled = commits.iter().filter(|commit| commit.confirmed.is_some_and(|at| at < asked));
         let floor = settled.map(|commit| commit.asked).max();
         if offset == -1 {
@@ -107,7 +106,7 @@ impl Groups {
         Ok(())
     }
 
-    /// A member was assigned a partition in a generation.
+    /// Records a partition assignment. Fails if another member owns the partition in the same generation.
     pub(crate) fn own(&mut self, group: &str, generation: i32, partition: i32, member: &str) -> Result<(), String> {
         let owner = self.owners.entry((group.to_owned(), generation, partition)).or_insert_with(|| member.to_owned());
         if owner == member {

@@ -1,8 +1,8 @@
-//! The jumps of the nodes' wall clocks, which may end a transaction before its time.
+//! Tracks jumps of the nodes' wall clocks, which can make a transaction time out early.
 
 use std::ops::RangeInclusive;
 
-/// The lowest and the highest error of the clocks after each jump, in milliseconds. Both are 0 before the first.
+/// The range of clock skews after each jump, in milliseconds. Before the first jump, all skews are 0.
 #[derive(Debug, Default)]
 pub(crate) struct Jumps(Vec<RangeInclusive<i64>>);
 
@@ -15,8 +15,8 @@ impl Jumps {
         self.0.len()
     }
 
-    /// The most that any clock has gained on any clock of an earlier moment, after the first `count` jumps. Two clocks
-    /// count because a coordinator may move.
+    /// Returns the largest forward jump from any clock to any clock at a later time, ignoring the first `count` jumps.
+    /// Different clocks are compared because a coordinator may move.
     pub(crate) fn most_gained_ms(&self, count: usize) -> i64 {
         let (before, since) = self.0.split_at(count);
         let (mut lowest, mut most) = (i64::MAX, 0);

@@ -1,7 +1,7 @@
-//! A compacted topic that is written in transactions, as its clients know it.
+//! The model of the ledger topic, which is compacted and written in transactions.
 //!
-//! Each producer has keys of its own and one transaction after the other, and asks for the outcome of each until it is
-//! told. So what each key must hold in the end is known, however often the node has ended and whatever was cleaned.
+//! Each producer has its own keys, runs one transaction at a time, and retries until it learns each outcome. The final
+//! value of each key is therefore known, regardless of crashes and compaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
@@ -10,7 +10,7 @@ use types::Uuid;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Open,
-    /// Its commit is asked for, and not answered.
+    /// The commit was requested but not yet acknowledged.
     Asked,
     Committed,
     Aborted,
@@ -22,7 +22,7 @@ struct Written {
     transaction: u64,
     partition: i32,
     key: u8,
-    /// It deletes its key.
+    /// Whether the record is a tombstone.
     deletes: bool,
 }
 
@@ -30,7 +30,7 @@ struct Written {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) offset: i64,
-    /// The number that it was written with.
+    /// The unique number from the record's header.
     pub(crate) number: u64,
     pub(crate) key: u8,
     pub(crate) deletes: bool,
@@ -39,36 +39,36 @@ pub(crate) struct Entry {
 /// The topic and its transactions.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Its id and its partitions, once it is made.
+    /// The topic ID and partition count, once the topic is created.
     pub(crate) topic: Option<(Uuid, i32)>,
     /// The epoch of each transactional id in its last request.
     pub(crate) epochs: BTreeMap<String, i16>,
     fates: BTreeMap<u64, Fate>,
     written: BTreeMap<u64, Written>,
-    /// Transactions that readers of committed records have seen something of.
+    /// Transactions with at least one record seen by a `read_committed` consumer.
     shown: BTreeSet<u64>,
     offsets: BTreeMap<(i32, i64), u64>,
 }
 
 impl Ledger {
-    /// A transaction begins; returns its number.
+    /// Begins a transaction and returns its number.
     pub(crate) fn begin(&mut self) -> u64 {
         let number = self.fates.len() as u64;
         self.fates.insert(number, Fate::Open);
         number
     }
 
-    /// A record is about to be sent.
+    /// Registers a record that is about to be sent.
     pub(crate) fn write(&mut self, number: u64, transaction: u64, partition: i32, key: u8, deletes: bool) {
         self.written.insert(number, Written { transaction, partition, key, deletes });
     }
 
-    /// The commit of a transaction is asked for.
+    /// Records that a transaction's commit was requested.
     pub(crate) fn ask_commit(&mut self, transaction: u64) {
         self.fates.insert(transaction, Fate::Asked);
     }
 
-    /// The outcome of a transaction was told.
+    /// Records a transaction's outcome. Fails if it was aborted after being read as committed.
     pub(crate) fn decided(&mut self, transaction: u64, committed: bool) -> Result<(), String> {
         self.fates.insert(transaction, if committed { Fate::Committed } else { Fate::Aborted });
         if !committed && self.shown.contains(&transaction) {
@@ -77,7 +77,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// A reader of committed records was given these, in this order.
+    /// Checks the records that a `read_committed` consumer received, in order.
     pub(crate) fn read(&mut self, partition: i32, entries: &[Entry]) -> Result<(), String> {
         for entry in entries {
             let Entry { offset, number, key, deletes } = *entry;
@@ -101,7 +101,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// A partition was read from its start to its end, when all transactions have ended (I13, I15).
+    /// Checks a complete read of a partition after all transactions have ended (I13, I15).
     pub(crate) fn read_whole(&self, partition: i32, entries: &[Entry]) -> Result<(), String> {
         let is_committed = |written: &Written| self.fates.get(&written.transaction) == Some(&Fate::Committed);
         let mut expected: BTreeMap<u8, u64> = BTreeMap::new();
@@ -114,7 +114,7 @@ impl Ledger {
         for (key, number) in &expected {
             match found.get(key) {
                 Some(there) if there == number => {}
-                // A deletion goes, too, once everybody has had the time to see it.
+                // Tombstones are also removed, once their retention has expired.
                 None if self.written[number].deletes => {}
                 there => return Err(format!("key {key} holds {there:?}, and {number} was committed last")),
             }

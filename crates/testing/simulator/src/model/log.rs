@@ -1,4 +1,4 @@
-//! One partition's log as the model knows it.
+//! The model of one partition's log.
 
 use super::transcript::{Source, Transcript};
 use history_checker::Tick;
@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A record that was sent.
 #[derive(Clone, Debug)]
 struct Written {
-    /// The producer with the id that it had then, and where the record comes among its own.
+    /// The producer index and its producer ID at the time, and the record's position in that producer's send order.
     order: ((usize, i64), u64),
-    /// Its producer asked for idempotence.
+    /// Whether the producer was idempotent.
     idempotent: bool,
 }
 
-/// How far a log was known when a request was sent: an answer that says less contradicts it.
+/// The log offsets known when a request was sent. A response with lower offsets is a violation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Floor {
     high_watermark: i64,
@@ -25,36 +25,37 @@ pub(crate) struct Floor {
 #[derive(Debug, Default)]
 pub(crate) struct LogModel {
     written: BTreeMap<u64, Written>,
-    /// Records that were seen or confirmed for good, by offset. They stay.
+    /// Records that were read or durably acknowledged, by offset. They must never change.
     known: BTreeMap<i64, u64>,
     offsets: BTreeMap<u64, i64>,
-    /// Records confirmed with acks=all: they must be found.
+    /// Records acknowledged with acks=all. They must not be lost.
     confirmed: BTreeMap<i64, u64>,
-    /// Records confirmed with acks=1 since the last power cut.
+    /// Records acknowledged with acks=1 since the last power loss.
     soft: BTreeMap<i64, u64>,
-    /// Records that the log must hold since the last power cut, as far as it has dropped none: nobody was told of their
-    /// offsets.
+    /// Records written since the last power loss whose offsets no client has learned. The log must contain them unless
+    /// it has deleted records.
     assumed: BTreeSet<u64>,
     high_watermark: i64,
     log_start: i64,
-    /// The high watermark and log start that the node itself held.
+    /// The high watermark and log start offset last seen in the node's internal state.
     inner_high_watermark: i64,
     inner_log_start: i64,
-    /// The furthest that somebody asked to delete.
+    /// The highest offset requested by DeleteRecords.
     pub(crate) deleted_to: i64,
-    /// The furthest that a replica has begun anew. It has copied no batch below, and knows no producer by one.
+    /// The highest offset at which a fully truncated replica has restarted. That replica has no batches or producer
+    /// state from below it.
     pub(crate) begun_anew_at: i64,
-    /// A deleted record was sent again, and such a replica has taken it for a new one.
+    /// Whether a deleted record was retried and a fully truncated replica appended it as new.
     pub(crate) has_revived: bool,
-    /// A config lets segments go.
+    /// Whether a retention config can delete segments.
     pub(crate) has_retention: bool,
-    /// Its topic's removal was asked for.
+    /// Whether the topic's deletion was requested.
     pub(crate) is_doomed: bool,
-    /// A bit has flipped somewhere on the disk.
+    /// Whether a bit has flipped anywhere on the disk.
     pub(crate) is_damaged: bool,
-    /// Several nodes have it, and its leader changes.
+    /// Whether the partition is replicated, so that its leader can change.
     is_replicated: bool,
-    /// Only with several nodes, whose producers all ask for acks=all.
+    /// The history for the history checker. Only kept in a cluster, where all producers use acks=all.
     transcript: Option<Transcript>,
 }
 
@@ -68,7 +69,7 @@ impl LogModel {
         }
     }
 
-    /// A producer is about to send a record.
+    /// Registers a record that is about to be sent.
     pub(crate) fn write(&mut self, value: u64, producer: (usize, i64), order: u64, idempotent: bool) {
         self.written.insert(value, Written { order: (producer, order), idempotent });
         if let Some(transcript) = &mut self.transcript {
@@ -82,7 +83,7 @@ impl LogModel {
         Floor { high_watermark: self.high_watermark, log_start: self.log_start, sent_at }
     }
 
-    /// The end of what consumers have seen.
+    /// Returns the highest high watermark that clients have observed.
     pub(crate) fn seen_end(&self) -> i64 {
         self.high_watermark
     }
@@ -91,12 +92,12 @@ impl LogModel {
         self.log_start
     }
 
-    /// The end of what was confirmed with acks=all.
+    /// Returns the end offset of the records acknowledged with acks=all.
     pub(crate) fn confirmed_end(&self) -> i64 {
         self.confirmed.last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 
-    /// A record has this offset for good.
+    /// Records the final offset of a value. Fails if it contradicts earlier observations.
     fn learn(&mut self, offset: i64, value: u64) -> Result<(), String> {
         if !self.written.contains_key(&value) {
             return Err(format!("offset {offset} holds {value}, which nobody has produced here"));
@@ -108,7 +109,8 @@ impl LogModel {
             return Err(format!("offset {offset} held {known} and holds {value} now"));
         }
         match self.offsets.insert(value, offset).filter(|known| *known != offset) {
-            // Kafka's protocol gives such a replica no state of producers. The checker has no excuse for that.
+            // Kafka's protocol gives a fully truncated replica no producer state. The history checker does not allow
+            // for that, so drop the history.
             Some(known) if known.min(offset) < self.begun_anew_at => {
                 (self.has_revived, self.transcript) = (true, None);
                 Ok(())
@@ -118,7 +120,7 @@ impl LogModel {
         }
     }
 
-    /// A batch was confirmed with acks=all: it is on disk.
+    /// Records a batch acknowledged with acks=all, which is on disk.
     pub(crate) fn confirm(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
         for (offset, value) in (base_offset..).zip(values) {
             self.learn(offset, *value)?;
@@ -131,7 +133,7 @@ impl LogModel {
         Ok(())
     }
 
-    /// A batch was confirmed with acks=1: it is in the page cache.
+    /// Records a batch acknowledged with acks=1, which is in the page cache.
     pub(crate) fn confirm_softly(&mut self, base_offset: i64, values: &[u64]) -> Result<(), String> {
         if self.is_damaged {
             return Ok(());
@@ -145,7 +147,7 @@ impl LogModel {
         Ok(())
     }
 
-    /// A consumer at `position` was given `records`, with these bounds.
+    /// Checks the `records` fetched at `position`. `bounds` is the response's high watermark and log start offset.
     pub(crate) fn read(
         &mut self,
         floor: Floor,
@@ -157,7 +159,7 @@ impl LogModel {
         if let Some(transcript) = &mut self.transcript {
             transcript.read(floor.sent_at, high_watermark, records);
         }
-        // A new leader learns only by and by what was committed, and shows less until then.
+        // A new leader's high watermark lags until it catches up.
         self.bounds(floor, Some(high_watermark).filter(|_| !self.is_replicated), Some(log_start))?;
         for (expected, (offset, value)) in (position..).zip(records) {
             if *offset != expected && !self.is_damaged {
@@ -171,7 +173,7 @@ impl LogModel {
         Ok(())
     }
 
-    /// The node has told bounds, in an answer to a request that was sent when `floor` was known.
+    /// Checks the offsets in a response against `floor`, the offsets known when the request was sent.
     pub(crate) fn bounds(
         &mut self,
         floor: Floor,
@@ -188,12 +190,13 @@ impl LogModel {
             self.high_watermark = self.high_watermark.max(told);
         }
         if let Some(told) = log_start {
-            // Where retention dropped segments a crash may bring them back for a while.
+            // A crash may temporarily bring back segments that retention deleted.
             if told < floor.log_start && !self.has_retention {
                 return Err(format!("the log start was {} and is {told}", floor.log_start));
             }
             self.may_start_at(told)?;
-            // A leader shows its own start before all replicas in sync have it. Only then is DeleteRecords confirmed.
+            // A leader reports its own log start offset before the whole ISR has reached it. DeleteRecords is only
+            // acknowledged after that.
             if !self.is_replicated {
                 self.log_start = self.log_start.max(told);
             }
@@ -201,12 +204,12 @@ impl LogModel {
         Ok(())
     }
 
-    /// DeleteRecords was confirmed.
+    /// Records an acknowledged DeleteRecords.
     pub(crate) fn deleted(&mut self, low_watermark: i64) {
         self.log_start = self.log_start.max(low_watermark);
     }
 
-    /// Nothing goes that nobody asked to go.
+    /// Checks that no records were deleted without DeleteRecords or retention.
     fn may_start_at(&self, start: i64) -> Result<(), String> {
         if start > self.deleted_to && !self.has_retention {
             return Err(format!("the log starts at {start}, and records up to {} were to go", self.deleted_to));
@@ -214,7 +217,8 @@ impl LogModel {
         Ok(())
     }
 
-    /// A batch was refused as out of order, which after a restart is right only if it is in the log.
+    /// Registers a batch that was rejected as out of order. After a restart, that is only correct if the batch is in
+    /// the log.
     pub(crate) fn assume_written(&mut self, values: &[u64]) {
         self.assumed.extend(values);
     }
@@ -233,19 +237,20 @@ impl LogModel {
         Ok(())
     }
 
-    /// Records that were not committed may be gone.
+    /// Records a power loss, in which uncommitted records may be lost.
     pub(crate) fn power_cut(&mut self) {
         let committed = self.inner_high_watermark;
         self.soft.retain(|offset, _| *offset < committed);
         self.assumed.clear();
     }
 
-    /// The whole log was read: the checker judges its history. Returns how many confirmed records that has.
+    /// Runs the history checker against a complete read of the log. Returns the number of acknowledged records in the
+    /// history.
     pub(crate) fn judge(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
         self.transcript.take().map_or(Ok(0), |transcript| transcript.judge(log_start, records))
     }
 
-    /// The whole log was read: everything that must be there is, once and in order.
+    /// Checks that a complete read of the log contains every required record, once and in order.
     pub(crate) fn read_whole(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<(), String> {
         let found: BTreeMap<i64, u64> = records.iter().copied().collect();
         let must = self.confirmed.iter().map(|entry| (entry, "all")).chain(self.soft.iter().map(|entry| (entry, "1")));

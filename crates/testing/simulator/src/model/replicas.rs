@@ -1,5 +1,5 @@
-//! The invariants between nodes: one leader an epoch, of the quorum (I9) and of each partition, and a leader that has
-//! all that was confirmed (I2).
+//! Cross-node invariants: there is at most one leader per epoch, for the quorum (I9) and for each partition, and a
+//! leader has all acknowledged records (I2).
 
 use super::Key;
 use metadata::PartitionRegistration;
@@ -7,30 +7,30 @@ use server::PartitionView;
 use std::collections::BTreeMap;
 use types::NodeId;
 
-/// The leaders that were seen.
+/// The leaders observed so far.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
-    /// The active controller of each of the quorum's epochs.
+    /// The active controller of each quorum epoch.
     controllers: BTreeMap<i32, NodeId>,
-    /// The machine of each partition's newest leader, with its epoch.
+    /// The epoch and machine of each partition's latest leader.
     leaders: BTreeMap<Key, (i32, usize)>,
     elections: u64,
-    /// The replicas that partitions were last given by a confirmed move.
+    /// The target replicas of each partition's last acknowledged reassignment.
     pub(crate) moves: BTreeMap<Key, Vec<i32>>,
 }
 
 impl Replicas {
-    /// Elections so far, of controllers and of partitions' leaders.
+    /// Returns the number of controller elections and partition leader elections so far.
     pub(crate) fn elections(&self) -> (u64, u64) {
         (self.controllers.len() as u64, self.elections)
     }
 
-    /// The epoch of a partition's newest leader, or -1.
+    /// Returns a partition's latest leader epoch, or -1.
     pub(crate) fn leader_epoch(&self, key: Key) -> i32 {
         self.leaders.get(&key).map_or(-1, |(epoch, _)| *epoch)
     }
 
-    /// Whether a partition has the replicas that it was last given, in their order.
+    /// Returns whether a partition's replicas match its last reassignment, including their order.
     pub(crate) fn is_as_moved(&self, key: Key, partition: &PartitionRegistration) -> bool {
         let is = |wanted: &Vec<i32>| partition.replicas.iter().map(|node| node.0).eq(wanted.iter().copied());
         self.moves.get(&key).is_none_or(is)
@@ -61,7 +61,7 @@ impl Replicas {
         let epoch = view.leader_epoch.0;
         let (newest, leader) = self.leaders.get(&key).copied().unwrap_or((-1, 0));
         if epoch < newest {
-            // It has not heard of its successor yet.
+            // A stale leader that has not learned of its successor yet.
             return Ok(());
         }
         if epoch == newest && leader != at {

@@ -1,24 +1,24 @@
-//! The records of a share group (KIP-932). Each is held by one member at a time, so many times at most, and by none
-//! once it is done with; none is left out.
+//! The model of a share group's records (KIP-932). A record is acquired by one member at a time, is delivered a limited
+//! number of times, and is never redelivered after it is accepted or rejected. No record is skipped.
 
 use super::Key;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use types::Monotonic;
 
-/// A member may hold records for so long (`group.share.record.lock.duration.ms`).
+/// The acquisition lock duration in milliseconds (`group.share.record.lock.duration.ms`).
 pub(crate) const LOCK_MS: i64 = 1_000;
-/// The group gives a record up after so many deliveries (`group.share.delivery.count.limit`).
+/// The number of deliveries after which a record is archived (`group.share.delivery.count.limit`).
 const DELIVERIES_MAX: i16 = 5;
 
-/// The moment at which a request for records was sent.
+/// The state at the time a ShareFetch was sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asked {
     pub(crate) step: u64,
     pub(crate) at: Monotonic,
-    /// The epoch of the partition's newest leader.
+    /// The partition's latest leader epoch.
     pub(crate) epoch: i32,
-    /// The end of the records that were known to be committed.
+    /// The end offset of the records known to be committed.
     pub(crate) end: i64,
 }
 
@@ -33,9 +33,9 @@ struct Hold {
 struct Record {
     hold: Option<Hold>,
     deliveries: i16,
-    /// The step in which the group has confirmed that it is done with.
+    /// The step in which the broker confirmed that the record was accepted or rejected.
     done: Option<u64>,
-    /// A member has said so, and may not have been answered.
+    /// Whether a member has sent an accept or reject, possibly without getting a response.
     may_be_done: bool,
 }
 
@@ -43,14 +43,14 @@ struct Record {
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
     records: BTreeMap<(Key, i64), Record>,
-    /// Answers that were lost: their records may have been given to nobody.
+    /// The number of lost ShareFetch responses. Each may have used up a delivery attempt.
     lost: i16,
-    /// From this time on no record is held by a member that has forgotten it, or held up by a slow store.
+    /// The time after which no record is locked by a member that has forgotten it, or delayed by a slow object store.
     quiet_from: Monotonic,
 }
 
 impl Shares {
-    /// A member was given records from one offset to another, which were delivered so often.
+    /// Checks and records that a member acquired offsets `first..=last` with delivery count `deliveries`.
     pub(crate) fn give(
         &mut self,
         key: Key,
@@ -80,7 +80,7 @@ impl Shares {
         Ok(())
     }
 
-    /// A member says what became of records; `is_done` unless others are to have them.
+    /// Records that a member sent an acknowledgement. `is_done` is `false` for a release.
     pub(crate) fn say(&mut self, key: Key, first: i64, last: i64, is_done: bool) {
         for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
             record.hold = None;
@@ -88,14 +88,14 @@ impl Shares {
         }
     }
 
-    /// The group has confirmed that records are done with.
+    /// Records that the broker confirmed an accept or reject.
     pub(crate) fn confirm(&mut self, key: Key, (first, last): (i64, i64), step: u64) {
         for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
             record.done.get_or_insert(step);
         }
     }
 
-    /// A member has lost its connection, or begun anew: others may have what it held.
+    /// Records that a member disconnected or reset its session, so others may acquire its records.
     pub(crate) fn leave(&mut self, member: usize, loses_answer: bool) {
         self.lost = self.lost.saturating_add(i16::from(loses_answer));
         for record in self.records.values_mut() {
@@ -103,12 +103,12 @@ impl Shares {
         }
     }
 
-    /// A member has forgotten what it holds: it comes back when its lock has run out.
+    /// Records that a member has forgotten its acquired records. They become available when their locks expire.
     pub(crate) fn lose(&mut self, now: Monotonic) {
         self.expect_delays(now.plus_millis(LOCK_MS + 100));
     }
 
-    /// Until then an empty answer does not mean that no records are left.
+    /// Records that, until `until`, an empty response does not mean that no records are left.
     pub(crate) fn expect_delays(&mut self, until: Monotonic) {
         self.quiet_from = self.quiet_from.max(until);
     }
@@ -117,7 +117,7 @@ impl Shares {
         self.quiet_from
     }
 
-    /// Each record at these offsets is done with, or was given up.
+    /// Checks that each record in `offsets` was accepted or rejected, or reached the delivery limit.
     pub(super) fn check_done(&self, key: Key, offsets: Range<i64>) -> Result<(), String> {
         for offset in offsets {
             let record = self.records.get(&(key, offset));

@@ -1,5 +1,4 @@
-//! The metadata as the model knows them: topics and their configs. One client changes them, so the order of changes is
-//! its own.
+//! The model of topics and their configs. Only one client changes them, so changes apply in that client's order.
 
 use std::collections::BTreeMap;
 use types::Uuid;
@@ -9,11 +8,11 @@ use types::Uuid;
 pub(crate) struct Topic {
     pub(crate) id: Uuid,
     pub(crate) partitions: i32,
-    /// Configs of its own.
+    /// Topic-level config overrides.
     pub(crate) configs: BTreeMap<String, String>,
 }
 
-/// A change that was asked for.
+/// A requested topic change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Create { name: String, partitions: i32, configs: BTreeMap<String, String> },
@@ -22,11 +21,11 @@ pub(crate) enum Change {
     Set { name: String, config: String, value: String },
 }
 
-/// All topics that clients made.
+/// All topics created by clients.
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
     existing: BTreeMap<String, Topic>,
-    /// Asked for, and neither confirmed nor seen.
+    /// A requested change whose outcome is not yet known.
     doubtful: Option<Change>,
 }
 
@@ -39,12 +38,13 @@ impl Topics {
         self.existing.iter().map(|(name, topic)| (name.as_str(), topic))
     }
 
-    /// A change is asked for. Nothing is sure of its topic until it is confirmed or looked up.
+    /// Records a requested change. Its topic's state is uncertain until the change is acknowledged or the topics are
+    /// listed.
     pub(crate) fn ask(&mut self, change: Change) {
         self.doubtful = Some(change);
     }
 
-    /// The change was confirmed.
+    /// Applies the pending change after it was acknowledged.
     pub(crate) fn confirmed(&mut self, created: Option<Uuid>) {
         match self.doubtful.take() {
             Some(Change::Create { name, partitions, configs }) => {
@@ -66,7 +66,7 @@ impl Topics {
         }
     }
 
-    /// All topics were looked up. Settles the doubtful change one way or the other.
+    /// Checks a listing of all topics, and resolves the pending change as either applied or not applied.
     pub(crate) fn looked_up(&mut self, found: &BTreeMap<String, Topic>) -> Result<(), String> {
         let doubtful = self.doubtful.take();
         let is_same = |ours: &BTreeMap<String, Topic>| {

@@ -1,32 +1,32 @@
-//! The history of one partition of a cluster, in the form that the checker of the crash rig judges. It is a second
-//! opinion: the model has looked at each of these answers as it came.
+//! The history of one replicated partition, in the history checker's format. This is an independent second check: the
+//! model has already checked each response as it arrived.
 
 use history_checker::{Acks, Event, FOREIGN, Kind, Outcome, Run, Span, Tick, Value};
 use std::collections::BTreeMap;
 
-/// Each partition has a history of its own, and is the only one in it.
+/// The partition number used in events. Each partition has a separate history.
 const PARTITION: i32 = 0;
 
-/// The records of one source have to keep their order.
+/// A source of records. Records from the same source must stay in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
-    /// An idempotent producer, with the id that it had then.
+    /// An idempotent producer and its producer ID at the time.
     Producer(usize, i64),
-    /// A record of a producer without idempotence. Such a producer has no order to keep.
+    /// A single record from a non-idempotent producer, which has no ordering guarantee.
     Record(u64),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Transcript {
     events: Vec<Event>,
-    /// The name of each source's next record.
+    /// The identifier of each source's next record.
     next: BTreeMap<Source, Value>,
-    /// The name of each record, and when it was sent first.
+    /// The identifier of each record, and when it was first sent.
     sent: BTreeMap<u64, (Value, Tick)>,
 }
 
 impl Transcript {
-    /// A moment after all events so far, and before the next one.
+    /// Returns a tick after all events so far and before the next one.
     pub(super) fn now(&self) -> Tick {
         2 * self.events.len() as Tick
     }
@@ -63,14 +63,14 @@ impl Transcript {
         records.iter().map(|(offset, value)| Run { offset: *offset, first: name(value), count: 1 }).collect()
     }
 
-    /// Ends the history with a read of the whole log. Returns the number of confirmed records, or the first anomaly.
+    /// Ends the history with a read of the whole log. Returns the number of acknowledged records, or the first anomaly.
     pub(super) fn judge(mut self, start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
         let (span, runs) = (self.since(self.now()), self.runs(records));
         let end = records.last().map_or(start, |(offset, _)| offset + 1);
         self.events.push(Event::Log { span, partition: PARTITION, start, end, runs });
         let verdict = history_checker::check_cluster(&self.events);
-        // As in Kafka, a producer that a partition does not know may begin with any sequence. So its second batch can
-        // be taken after its first was refused. The producer gives the first one up then.
+        // As in Kafka, an unknown producer may start at any sequence, so its second batch can be accepted after its
+        // first was rejected. The producer then abandons the first batch.
         match verdict.anomalies.iter().find(|anomaly| anomaly.kind != Kind::FirstSkipped) {
             Some(anomaly) => Err(format!("the history has an anomaly: {anomaly}")),
             None => Ok(verdict.acked_all),

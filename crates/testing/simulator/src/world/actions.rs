@@ -1,4 +1,4 @@
-//! The steps that the scheduler chooses from, and how each is taken.
+//! The actions that the scheduler chooses from, and their execution.
 
 use super::{ORPHANS_MAX, World};
 use crate::clients::{Client, Cx};
@@ -9,7 +9,7 @@ use crate::options::MOVER;
 use crate::routes::Routes;
 use types::Clock;
 
-/// An event that a step may be. Numbers are those of machines, clients and log dirs.
+/// An action that a step can take. The numbers are indexes of machines, clients and log directories.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
     Act(usize),
@@ -36,11 +36,11 @@ pub(super) enum Action {
     Disconnect(usize),
     Start(usize),
     Stop(usize),
-    /// The programs of the streams application go on.
+    /// Polls the processes of the streams application.
     Application,
 }
 
-/// The threads of a node that take turns; a committer's are cut in three.
+/// A node thread that can be scheduled. Committer threads are scheduled separately, in three stages.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Turn {
     Publisher,
@@ -77,7 +77,7 @@ impl World {
         })
     }
 
-    /// The nodes' own work, and their messages to each other.
+    /// Adds the actions for the nodes' background work and inter-node messages.
     fn own_work(&self, actions: &mut Vec<(u64, Action)>) {
         for at in self.running() {
             let turn = |(weight, of)| (weight, Action::Turn { at, of });
@@ -99,7 +99,7 @@ impl World {
         actions.extend(self.between.hops().map(|hop| (6, Action::Hop(hop))));
     }
 
-    /// The clients' turns, and the messages between them and the nodes.
+    /// Adds the actions for the clients and their messages to and from the nodes.
     fn exchanges(&self, actions: &mut Vec<(u64, Action)>) {
         for client in 0..self.clients.len() {
             if self.takes_part(client) {
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// A turn of one of a node's threads.
+    /// Runs one iteration of one of a node's threads.
     fn turn_of(&mut self, at: usize, turn: Turn) {
         let Some(node) = &mut self.machines[at].node else { return };
         let here = at as i64;
@@ -219,14 +219,14 @@ impl World {
         }
     }
 
-    /// A third of a round of a log dir's committer.
+    /// Runs one of the three stages of a log directory's group commit.
     pub(super) fn commit(&mut self, at: usize, dir: usize) {
         if let Some(stage) = self.machines[at].commit(dir) {
             self.trace.note("commit", [dir as i64, stage as i64, at as i64, 0]);
         }
     }
 
-    /// Lets a client do something, with what it may use.
+    /// Calls `does` with a client and its context, then sends the frames that it queued.
     pub(super) fn with_client(&mut self, client: usize, does: impl FnOnce(&mut dyn Client, &mut Cx<'_>)) {
         let mut outbox = Vec::new();
         let mut cx = Cx {
@@ -260,7 +260,7 @@ impl World {
         }
     }
 
-    /// Sends a client's frame to the node that it is for; false when there is none.
+    /// Routes a client's frame to its destination node. Returns `false` if there is none.
     fn send(&mut self, client: usize, frame: Vec<u8>, is_answered: bool) -> bool {
         let Some(at) = self.node_for(client, &frame) else { return false };
         let Some(node) = &mut self.machines[at].node else { return false };
@@ -284,10 +284,10 @@ impl World {
         }
     }
 
-    /// A client's connections break. Frames that it has sent may still arrive.
+    /// Breaks a client's connections. Frames that it has already sent may still arrive.
     pub(super) fn disconnect(&mut self, client: usize) {
         let routes = &self.routes[client];
-        // Frames of some clients may not come late, so those keep their connections while anything is on its way.
+        // Clients whose requests must not arrive late stay connected while anything is in flight.
         if routes.is_open() && (self.clients[client].may_be_late() || routes.is_idle()) {
             self.give_up(client);
         }
@@ -300,7 +300,7 @@ impl World {
         self.with_client(client, |client, cx| client.disconnected(cx));
     }
 
-    /// Keeps connections that frames may still arrive on, though nobody waits for a reply any more.
+    /// Keeps abandoned connections whose frames may still arrive.
     pub(super) fn leave_behind(&mut self, routes: Routes) {
         for (at, link) in routes.into_links() {
             if self.orphans.len() < ORPHANS_MAX && link.has_frame() {

@@ -1,5 +1,5 @@
-//! The ledger: a compacted topic that is written in transactions. It is made at the beginning, and at the end each of
-//! its keys must hold what was committed last.
+//! Sets up and verifies the ledger, a compacted topic that is written in transactions. At the end of a run, each key
+//! must hold its last committed value.
 
 use super::World;
 use crate::clients::{BOOKKEEPERS, committed, committed_fetch};
@@ -9,16 +9,16 @@ use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use std::borrow::Cow;
 
-/// Fetches in which a partition must be read to its end.
+/// The maximum number of fetches for reading a partition to its end.
 const FETCHES_MAX: u64 = 5_000;
 
 impl World {
-    /// Whether the clients of the ledger take part.
+    /// Returns whether the ledger's clients are enabled.
     pub(super) fn keeps_books(&self) -> bool {
         BOOKKEEPERS.into_iter().any(|client| self.takes_part(client))
     }
 
-    /// Makes the topic, and the log of the transactions' coordinator.
+    /// Creates the ledger topic and the transaction state topic.
     pub(super) async fn open_books(&mut self) {
         let config = |name: &'static str, value: String| CreatableTopicConfig {
             name: Cow::Borrowed(name),
@@ -56,7 +56,7 @@ impl World {
         self.model.breach("no coordinator of transactions is found".to_owned());
     }
 
-    /// All transactions have ended: each key holds what was committed last.
+    /// Checks that each key holds its last committed value. All transactions must have ended.
     pub(super) async fn close_books(&mut self) {
         let Some((topic_id, partitions)) = self.model.ledger.topic else { return };
         for partition in 0..partitions {
@@ -75,7 +75,7 @@ impl World {
                             break;
                         }
                         if next == at {
-                            // Not committed yet, or markers are on their way.
+                            // The records are not committed yet, or transaction markers are in flight.
                             self.turn().await;
                         }
                         at = next;

@@ -1,5 +1,5 @@
-//! The concerns of several nodes: which of them a frame is for, cuts between them, stops that hand over first, and what
-//! must hold in the end for all of them together.
+//! Cluster support: request routing, network partitions, controlled shutdown, and the convergence checks at the end of
+//! a run.
 
 use super::World;
 use crate::clients::ADMIN;
@@ -31,14 +31,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use types::{Clock, NodeId, Offset, Uuid};
 
-/// How long a node that stops waits for others to take over. The product waits longer, but time is short here.
+/// The timeout for a controlled shutdown, in milliseconds. Shorter than in production, because runs are short.
 const HAND_OVER_MAX_MS: i64 = 2_000;
 
-/// The node that a request is for.
+/// The destination of a request.
 enum Target {
-    /// The leader of a partition.
+    /// The leader of a partition, by topic ID.
     Leader(Uuid, i32),
-    /// The same, by the topic's name.
+    /// The leader of a partition, by topic name.
     LeaderOf(String, i32),
     Group(String),
     Transactions(String),
@@ -46,7 +46,7 @@ enum Target {
 }
 
 impl Target {
-    /// Reads it from a whole frame.
+    /// Determines the destination from a complete request frame.
     fn of(frame: &[u8]) -> Result<Target, DecodeError> {
         let mut reader = Reader::new(&frame[4..]);
         let header = frame::decode_request_header(&mut reader).expect("a client's header can be read");
@@ -106,7 +106,7 @@ impl Target {
         })
     }
 
-    /// The partition whose leader it is, as `asked` knows it.
+    /// Returns the partition whose leader is the destination, according to the metadata of `asked`.
     fn partition(&self, asked: &SteppedNode) -> Option<Key> {
         match self {
             Target::Leader(id, index) => Some((*id, *index)),
@@ -119,8 +119,8 @@ impl Target {
 }
 
 impl World {
-    /// The machine that a client's frame is for, as one of the nodes that serve says; it may be wrong by now. A client
-    /// does not believe a node that knows less than it has heard already (KIP-320).
+    /// Returns the destination machine of a client's frame, based on the possibly stale metadata of a random ready
+    /// broker. A client ignores metadata that is older than what it has already seen (KIP-320).
     pub(super) fn node_for(&mut self, client: usize, frame: &[u8]) -> Option<usize> {
         if !self.is_cluster() {
             return Some(0);
@@ -142,12 +142,12 @@ impl World {
         usize::try_from(known.1.0 - 1).ok()
     }
 
-    /// The machine for the next request of a client that changes the metadata, which would ask `any`.
+    /// Returns the machine for the next request of a client that changes metadata. `any` is the default choice.
     fn node_for_change(&mut self, client: usize, any: usize) -> Option<usize> {
         let last = self.last_asked.get(&client).copied();
-        // The administrator goes on with the node that it has asked: another one may know less.
+        // The admin client stays with the same node, because another may have older metadata.
         let at = last.filter(|last| client == ADMIN && self.routes[client].to(*last).is_some()).unwrap_or(any);
-        // The request would overtake a change that the last node has sent on, and either might count.
+        // The request could overtake a change that the previous node has forwarded, making the final state ambiguous.
         if last.is_some_and(|last| last != at && self.between.is_forwarding(last)) {
             return None;
         }
@@ -155,7 +155,7 @@ impl World {
         Some(at)
     }
 
-    /// The nodes' requests to each other go on their way, and those who wait too long are told.
+    /// Sends the nodes' pending requests to each other, and fails those that have timed out.
     pub(super) fn carry_messages(&mut self) {
         if self.has_messages() {
             self.between.go_on(self.clock.monotonic(), &mut self.machines);
@@ -164,7 +164,8 @@ impl World {
         }
     }
 
-    /// A cut between two nodes in one direction or both, a node without any other, or everything heals.
+    /// Heals the network if it is partitioned. Otherwise partitions node `at` from one or all other nodes, in one or
+    /// both directions.
     pub(super) fn network_fault(&mut self, at: usize) {
         if self.between.is_cut() {
             self.trace.note("heal", [0; 4]);
@@ -190,7 +191,8 @@ impl World {
         }
     }
 
-    /// An operator adds a controller that is no voter, or else takes a voter out of the quorum. The answer is lost.
+    /// Simulates an operator who adds a non-voting controller to the quorum or removes a voter. The response is
+    /// discarded.
     pub(super) fn change_voters(&mut self, at: usize) {
         let Some(quorum) = self.machines[at].node.as_ref().map(SteppedNode::quorum) else { return };
         let votes = |at: &usize| quorum.voters.iter().any(|voter| voter.node == NodeId(*at as i32 + 1));
@@ -228,7 +230,7 @@ impl World {
         self.between.lanes(from).forwarded.ask(leader, outbound, Box::new(drop));
     }
 
-    /// Whether every controller is a voter with the disk that it has now, and the record that says so is committed.
+    /// Returns whether every controller is a voter with its current directory ID, and that voter set is committed.
     pub(super) fn are_all_voters(&self) -> bool {
         let disks = || self.machines[self.options.controllers()].iter().map(|machine| machine.directory);
         let mut quorums = self.machines.iter().filter_map(|machine| machine.node.as_ref()).map(SteppedNode::quorum);
@@ -238,8 +240,8 @@ impl World {
         })
     }
 
-    /// The partitions that have no leader because only replicas on wiped disks could lead them. An operator has to
-    /// decide on them, by an unclean election.
+    /// Returns the partitions that are leaderless because all candidates are on wiped disks. They need an unclean
+    /// election by an operator.
     pub(super) fn stranded(&self) -> BTreeSet<Key> {
         let Some(image) = self.running().find_map(|at| Some(self.machines[at].node.as_ref()?.metadata())) else {
             return BTreeSet::new();
@@ -258,7 +260,7 @@ impl World {
         stranded
     }
 
-    /// A clean stop begins. A node that is alone has nobody to hand over to.
+    /// Starts a controlled shutdown. A standalone node stops immediately.
     pub(super) fn begin_stopping(&mut self, at: usize) {
         if !self.is_cluster() {
             return self.stop(at);
@@ -276,7 +278,7 @@ impl World {
         self.machines[at].leaves_until.is_some()
     }
 
-    /// Stops the node once it leads nothing any more, or has waited long enough.
+    /// Stops the node once it has no leaderships left or the shutdown has timed out.
     pub(super) fn go_on_stopping(&mut self, at: usize) {
         let now = self.clock.monotonic();
         let machine = &mut self.machines[at];
@@ -291,12 +293,12 @@ impl World {
         self.stop(at);
     }
 
-    /// Why the cluster is not at rest, if so: some node does not serve, or some replica lacks something.
+    /// Describes why the cluster has not converged, if it has not: a node is not ready, or a replica is behind.
     pub(super) fn lacks(&self) -> Option<String> {
         self.lacks_but_for(&BTreeSet::new())
     }
 
-    /// As [`World::lacks`], of all partitions but these.
+    /// Like [`World::lacks`], but ignores the `spared` partitions.
     pub(super) fn lacks_but_for(&self, spared: &BTreeSet<Key>) -> Option<String> {
         if !self.is_cluster() {
             return self.machines[0].node.is_none().then(|| "the node does not run".to_owned());
@@ -325,7 +327,7 @@ impl World {
         self.replicas_differ(spared)
     }
 
-    /// The first partition whose replicas are not all the same, or not where the metadata has them.
+    /// Describes the first partition whose replicas differ from each other or from the assignment in the metadata.
     fn replicas_differ(&self, spared: &BTreeSet<Key>) -> Option<String> {
         let image = self.machines[0].node.as_ref()?.metadata();
         let mut views: BTreeMap<Key, Vec<(usize, PartitionView)>> = BTreeMap::new();

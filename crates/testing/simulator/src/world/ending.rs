@@ -1,5 +1,5 @@
-//! The beginning and the end of a run. At the beginning, topics are made that are there throughout. At the end
-//! everything is healed; then every waiting client must be answered, and all that was promised must be found.
+//! The setup and final phases of a run. Setup creates the permanent topics. The final phase heals all faults; every
+//! client must then get its responses, and all acknowledged data must be present.
 
 use super::{World, tiers};
 use crate::application::Application;
@@ -17,19 +17,19 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::ErrorCode;
 
-/// The number of the client that looks at everything at the end.
+/// The index of the client that performs the final verification.
 const ONLOOKER: usize = 99;
-/// Steps in which everybody must be content once nothing goes wrong any more.
+/// The number of steps within which all clients must finish once faults have stopped.
 const SETTLE_STEPS: u64 = 40_000;
-/// The same with several nodes, which have more steps to take in the same time.
+/// The corresponding step limit for a cluster, which needs more steps for the same amount of time.
 const CLUSTER_SETTLE_STEPS: u64 = 400_000;
-/// Turns in which the nodes of a cluster must have elected a controller, and serve.
+/// The number of iterations within which a cluster must elect a controller and become ready.
 const GATHER_TURNS: u64 = 20_000;
-/// Turns of the node in which a request must be answered when nothing else happens.
+/// The number of iterations within which an otherwise idle node must respond to a request.
 const ASK_TURNS: u64 = 5_000;
 
 impl World {
-    /// Makes the topics that are there throughout.
+    /// Creates the topics that exist for the whole run.
     pub(super) async fn prepare(&mut self) {
         if !self.gather().await {
             return;
@@ -79,7 +79,7 @@ impl World {
         self.model.breach("no coordinator is found".to_owned());
     }
 
-    /// Lets the nodes find each other; false when they do not.
+    /// Runs the nodes until the cluster has converged. Returns `false` if it does not.
     async fn gather(&mut self) -> bool {
         for _ in 0..GATHER_TURNS {
             if self.lacks().is_none() {
@@ -92,7 +92,7 @@ impl World {
         false
     }
 
-    /// Sends a request with nothing else going on but the node's own work, and takes what is wanted of the reply.
+    /// Sends a request while only the nodes' background work runs, and applies `take` to the response.
     pub(super) async fn ask<R: Request + Encode, T>(
         &mut self,
         version: i16,
@@ -102,7 +102,7 @@ impl World {
         let frame = frame::encode_request(R::KEY, version, 1, Some("onlooker"), request);
         let frame = frame.map_err(|error| error.to_string())?;
         let mut at = self.node_for(ONLOOKER, &frame);
-        // A long step of time just before the cluster came to rest may end sessions only now.
+        // A large time jump just before the cluster converged may only now expire broker sessions.
         if at.is_none() && self.gather().await {
             at = self.node_for(ONLOOKER, &frame);
         }
@@ -126,7 +126,7 @@ impl World {
         Err(format!("{} was not answered", R::KEY.name()))
     }
 
-    /// A turn of everything that the nodes do by themselves, and of what they say to each other.
+    /// Runs one iteration of all nodes' background work and inter-node messages.
     pub(super) async fn turn(&mut self) {
         let has_tasks = self.has_tasks();
         for at in 0..self.machines.len() {
@@ -153,7 +153,7 @@ impl World {
         self.pass(1).await;
     }
 
-    /// Nothing goes wrong any more: who waits is answered, and then everything is looked at.
+    /// Runs the final phase: stops injecting faults, waits for the clients to finish, and verifies the final state.
     pub(super) async fn end(&mut self) {
         self.is_ending = true;
         self.trace.note("ending", [0; 4]);
@@ -189,7 +189,7 @@ impl World {
         let until = self.trace.steps() + steps;
         while self.trace.steps() < until && !self.is_finished() {
             self.step().await;
-            // Looking at everybody in each step would take most of the time.
+            // Checking all clients and nodes in every step would dominate the run time.
             if self.trace.steps().is_multiple_of(64) && self.waits_for().or_else(|| self.lacks()).is_none() {
                 return;
             }
@@ -204,8 +204,8 @@ impl World {
         }
     }
 
-    /// Ends a run in which some partitions wait for an operator, and so may any client. All other partitions have to be
-    /// at rest, with all that was promised.
+    /// Ends a run in which some partitions need an operator, which may block any client. All other partitions must
+    /// converge and contain all acknowledged records.
     async fn end_stranded(&mut self, stranded: &BTreeSet<Key>) {
         self.model.seen.stranded += 1;
         for _ in 0..GATHER_TURNS {
@@ -226,7 +226,7 @@ impl World {
         clients.find_map(|at| self.clients[at].waits_for()).or_else(|| self.application.as_ref()?.waits_for())
     }
 
-    /// Promised records must be there after one more end of all nodes, of whichever kind the run may have.
+    /// Restarts all nodes once more, using a kind of exit that the run allows. Acknowledged records must survive this.
     async fn last_restart(&mut self) {
         let faults = self.options.faults;
         let kind = self.scheduler.below(3);
@@ -258,7 +258,7 @@ impl World {
         self.close_books().await;
     }
 
-    /// Reads and judges all partitions but those that are `spared`.
+    /// Reads and validates all partitions except the `spared` ones.
     async fn inspect_partitions(&mut self, spared: &BTreeSet<Key>) {
         let topics: Vec<(String, types::Uuid, i32)> =
             self.model.topics.iter().map(|(name, topic)| (name.to_owned(), topic.id, topic.partitions)).collect();
@@ -274,7 +274,7 @@ impl World {
         }
     }
 
-    /// The highest offset at which a replica of a partition starts.
+    /// Returns the highest log start offset among a partition's replicas.
     fn latest_start(&self, key: Key) -> i64 {
         let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
         let replicas = views.filter(|view| (view.topic_id, view.partition.partition.0) == key);
@@ -313,7 +313,7 @@ impl World {
                         self.turn().await;
                     }
                 }
-                // Retention has gone on meanwhile. Whether a log may start there is checked after each step.
+                // Retention has advanced in the meantime. The log start offset is validated after each step.
                 Ok(Some((code, ..))) if code == ErrorCode::OffsetOutOfRange.code() && self.latest_start(key) > at => {
                     log_start = self.latest_start(key);
                     at = log_start;
@@ -354,7 +354,7 @@ impl World {
                     }
                     return;
                 }
-                // The coordinator loads.
+                // The coordinator is still loading.
                 Ok(Some((14..=16, _))) => self.turn().await,
                 other => return self.model.breach(format!("the offsets of {group} cannot be read: {other:?}")),
             }

@@ -1,4 +1,4 @@
-//! The faults of a run: power, processes, disks, the network between nodes. And starting again.
+//! Fault injection (power, processes, disks and the inter-node network) and node restarts.
 
 use super::World;
 use crate::machine::Stage;
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use types::Clock;
 
 impl World {
-    /// Something goes wrong, or is put right.
+    /// Injects or repairs a random fault.
     pub(super) async fn fault(&mut self) {
         let faults = self.options.faults;
         if self.application.is_some() && self.is_cluster() && self.scheduler.below(2) == 0 {
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    /// Puts the date off, or right again: everywhere, or in a cluster also on this machine alone.
+    /// Skews or resets the wall clock, either on all machines or, in a cluster, only on this one.
     fn set_clocks(&mut self, at: usize) {
         self.model.seen.clock_jumps += 1;
         let skew = self.scheduler.below(2_400_000).cast_signed() - 1_200_000;
@@ -73,7 +73,7 @@ impl World {
         self.model.jumps.note(lowest..=highest);
     }
 
-    /// The nodes that watch this one are told that its process has ended, though it runs.
+    /// Falsely notifies the watchers of a running node that its process has exited.
     fn false_alarm(&mut self, at: usize) {
         self.trace.note("false alarm", [at as i64, 0, 0, 0]);
         self.model.seen.false_alarms += self.between.false_alarm(at);
@@ -88,7 +88,7 @@ impl World {
         self.between.hold_fetches(at, deposed_at, deposed_at.plus_millis(after));
     }
 
-    /// All machines lose their power at once.
+    /// Cuts the power to all machines simultaneously.
     fn outage(&mut self) {
         self.trace.note("outage", [0; 4]);
         for at in 0..self.machines.len() {
@@ -97,7 +97,7 @@ impl World {
         }
     }
 
-    /// A machine's disk is replaced by an empty one (R47), if the quorum can spare it.
+    /// Replaces a machine's disk with an empty one, if the quorum can tolerate it.
     fn wipe(&mut self, at: usize) {
         let controllers = self.options.controllers();
         if controllers.contains(&at) && (controllers.len() < 3 || !self.are_all_voters()) {
@@ -128,7 +128,7 @@ impl World {
         }
     }
 
-    /// The process is ended and the disk put right, so that it can be started again.
+    /// Kills the process and clears the disk's faults, so that the node can restart.
     fn repair(&mut self, at: usize) {
         self.trace.note("repair", [at as i64, 0, 0, 0]);
         self.kill(at);
@@ -137,7 +137,7 @@ impl World {
         self.model.shortages.end();
     }
 
-    /// One bit of a file flips. One replica cannot heal that; it may only say so.
+    /// Flips one bit in a random file. A single replica cannot repair this; it can only report it.
     fn flip_bit(&mut self, at: usize) {
         let mut files = Vec::new();
         collect(&self.machines[at].disk, Path::new("/d1"), &mut files);
@@ -151,7 +151,7 @@ impl World {
         self.model.damage();
     }
 
-    /// The process ends; what it wrote stays in the page cache.
+    /// Kills the process. Its writes remain in the page cache.
     pub(super) fn kill(&mut self, at: usize) {
         self.trace.note("kill", [at as i64, 0, 0, 0]);
         self.model.seen.kills += 1;
@@ -160,8 +160,8 @@ impl World {
         self.forget_page_cache(at);
     }
 
-    /// The process has ended, or did not start. Where the disk has failed, the page cache may hold what it will not
-    /// give back, also after a clean stop.
+    /// Called after the process has exited or failed to start. After a disk fault, data in the page cache may be lost,
+    /// even on a clean shutdown.
     fn forget_page_cache(&mut self, at: usize) {
         if self.machines[at].disk.faults_struck() > 0 {
             self.model.power_cut();
@@ -176,13 +176,13 @@ impl World {
         self.model.power_cut();
     }
 
-    /// A clean stop, after others have taken over what the node led.
+    /// Stops a node cleanly, after its leaderships have moved.
     pub(super) fn stop(&mut self, at: usize) {
         self.trace.note("stop", [at as i64, 0, 0, 0]);
         if let Some(node) = &mut self.machines[at].node {
             node.prepare_stop();
         }
-        // Replies that are ready are sent.
+        // Send the responses that are ready.
         for client in 0..self.routes.len() {
             for _ in 0..8 {
                 if let Some(link) = self.routes[client].to(at).filter(|link| link.can_settle()) {
@@ -208,7 +208,7 @@ impl World {
         }
     }
 
-    /// Starts a machine's node; the power may be cut while it recovers.
+    /// Starts a machine's node. The power may be cut during recovery.
     pub(super) fn start(&mut self, at: usize) {
         self.trace.note("start", [at as i64, 0, 0, 0]);
         let is_first = self.trace.steps() == 0;
@@ -239,7 +239,7 @@ impl World {
         }
     }
 
-    /// Every connection with a node breaks. Of the replies that it has sent, some still arrive.
+    /// Breaks all connections to a node. Some of the responses that it has already sent still arrive.
     fn break_connections(&mut self, at: usize, is_dark: bool) {
         self.orphans.retain(|(to, _)| *to != at);
         for client in 0..self.routes.len() {
@@ -264,7 +264,7 @@ impl World {
                 return;
             }
             let Some(frame) = routes.receive() else { return };
-            // Frames that it sends upon the reply get nowhere.
+            // Discard any frames that the client sends in reaction to the response.
             self.is_mute = true;
             self.with_client(client, |client, cx| client.answered(cx, &frame));
             self.is_mute = false;
@@ -272,7 +272,7 @@ impl World {
     }
 }
 
-/// All files below a folder that hold bytes, with their lengths.
+/// Collects all non-empty files under a directory, with their lengths.
 fn collect(disk: &FaultyMemDisk, folder: &Path, files: &mut Vec<(PathBuf, u64)>) {
     for entry in disk.list(folder).unwrap_or_default() {
         let path = folder.join(&entry.name);

@@ -1,4 +1,4 @@
-//! Frames that arrive after their client has given their connection up (KAFKA-17754, KAFKA-14402).
+//! Requests that arrive after their client has abandoned the connection (KAFKA-17754, KAFKA-14402).
 
 use super::World;
 use crate::controls::Control;
@@ -7,7 +7,7 @@ use protocol::wire::{Decode, Reader};
 use protocol::{ApiKey, frame};
 
 impl World {
-    /// The next frame of such a connection arrives, or the connection ends.
+    /// Delivers the next frame of an abandoned connection, or drops the connection.
     pub(super) fn late(&mut self, at: usize) {
         self.trace.note("late", [at as i64, 0, 0, 0]);
         let (_, link) = &mut self.orphans[at];
@@ -15,13 +15,14 @@ impl World {
             && let Some((version, mut end)) = end_txn(bytes)
         {
             let epoch = self.model.ledger.epochs[end.transactional_id.as_ref()];
-            // In every other run it waits for its producer's next transaction (R34). That hardly happens by chance.
+            // In every other run, delay the EndTxn until its producer's next transaction. This rarely happens by
+            // chance.
             if epoch == end.producer_epoch && self.options.seed.is_multiple_of(2) && !self.is_ending {
                 return;
             }
             if self.options.control == Some(Control::EndTxnEpochIgnored) {
                 end.producer_epoch = epoch;
-                // The answer is not read, so its correlation id does not matter.
+                // The response is never read, so the correlation ID does not matter.
                 *bytes = frame::encode_request(ApiKey::EndTxn, version, 0, None, &end).expect("it fits its version");
             }
         }
@@ -33,7 +34,7 @@ impl World {
     }
 }
 
-/// The version and the request of a frame, if it is an EndTxn.
+/// Decodes a frame's version and request, if it is an EndTxn.
 fn end_txn(bytes: &[u8]) -> Option<(i16, EndTxnRequest<'_>)> {
     let mut reader = Reader::new(&bytes[4..]);
     let header = frame::decode_request_header(&mut reader).expect("a client's header can be read");

@@ -1,4 +1,4 @@
-//! The batches of a partition as each machine's disk has them: they must match, and they tell why a run fails.
+//! Reads a partition's batches from each machine's disk, to check that the replicas match and to debug failed runs.
 
 use super::World;
 use partition_log::Disk;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
-/// Each change of the replicas that the options name, a line each.
+/// A log of state changes of the replicas selected in the options, one per line.
 #[derive(Default)]
 pub(super) struct Changes {
     last: BTreeMap<(usize, String), String>,
@@ -16,7 +16,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Notes how a machine's replicas have changed in a step. `named` is the beginning of their names.
+    /// Records how a machine's replicas changed in a step. `named` is a prefix of the partition names to include.
     pub(super) fn look(&mut self, named: &str, step: u64, at: usize, views: &[PartitionView]) {
         for view in views {
             let name = view.partition.to_string();
@@ -44,7 +44,7 @@ impl World {
         let mut known = BTreeMap::new();
         for (at, machine) in self.machines.iter().enumerate() {
             for folder in ["/d1", "/d2"].map(|dir| Path::new(dir).join(partition)) {
-                // A folder that is not there has no segments.
+                // A missing directory has no segments.
                 for entry in machine.disk.list(&folder).into_iter().flatten().filter(|one| one.name.ends_with(".log")) {
                     let bytes = machine.disk.read(&folder.join(&entry.name)).map_err(|error| error.to_string())?;
                     for batch in Batches::new(&bytes.unwrap_or_default()).map_while(Result::ok) {
@@ -59,7 +59,7 @@ impl World {
         Ok(())
     }
 
-    /// The batches as text, a line each, by machine and segment.
+    /// Formats a partition's batches, one per line, grouped by machine and segment.
     pub(super) fn logs_of(&self, partition: &str) -> String {
         let mut text = String::new();
         for (at, machine) in self.machines.iter().enumerate() {

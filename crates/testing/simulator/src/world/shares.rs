@@ -1,4 +1,4 @@
-//! The share group: it begins with the first record of its topic.
+//! Share group setup. The group starts at the earliest offset of its topic.
 
 use super::World;
 use crate::clients::SHARE_GROUP;
@@ -8,16 +8,16 @@ use protocol::messages::incremental_alter_configs_request::{
 };
 use std::borrow::Cow;
 
-/// The resource type of groups.
+/// The config resource type for groups.
 const GROUP: i8 = 32;
 
 impl World {
-    /// Whether the members of the group take part.
+    /// Returns whether the share group members are enabled.
     pub(super) fn shares_records(&self) -> bool {
         SHARERS.into_iter().any(|client| self.takes_part(client))
     }
 
-    /// Has the group begin with the first record.
+    /// Configures the share group to start at the earliest offset.
     pub(super) async fn open_shares(&mut self) {
         let config = AlterableConfig {
             name: Cow::Borrowed("share.auto.offset.reset"),

@@ -1,5 +1,5 @@
-//! Keeps the state that each node showed after the last step. Most steps change none of it, and then the checks between
-//! nodes are not repeated: they took four fifths of a run's time.
+//! Caches each node's observed state after the last step. Most steps change nothing, so the cross-node checks, which
+//! used to take 80% of the run time, can be skipped.
 
 use crate::machine::Machine;
 use metadata::MetadataImage;
@@ -8,10 +8,11 @@ use server::PartitionView;
 use std::sync::Arc;
 use types::Offset;
 
-/// A change is judged twice: a node that is checked later in a round may raise what an earlier one must have.
+/// The number of check passes after a change. Checking a later node may raise the requirements on an earlier one, so
+/// one pass is not enough.
 const ROUNDS: u8 = 2;
 
-/// All that the model reads of one node.
+/// The state of one node that the model reads.
 pub(super) struct Sight {
     pub(super) views: Vec<PartitionView>,
     pub(super) quorum: Status,
@@ -20,7 +21,7 @@ pub(super) struct Sight {
     disk_operations: u64,
 }
 
-/// The sights of all machines; `None` where no node runs.
+/// The observed state of all machines, with `None` where no node is running.
 pub(super) struct Sights {
     all: Vec<Option<Sight>>,
     rounds_due: u8,
@@ -35,12 +36,12 @@ impl Sights {
         self.all[at].as_ref()
     }
 
-    /// The model has learnt something that all nodes must be checked against, such as a confirmed record.
+    /// Schedules the cross-node checks after the model has learned something new, such as an acknowledged record.
     pub(super) fn note_change(&mut self) {
         self.rounds_due = ROUNDS;
     }
 
-    /// Looks at all machines after a step, and returns whether the checks are due.
+    /// Refreshes the state of all machines after a step, and returns whether the cross-node checks are due.
     pub(super) fn renew(&mut self, machines: &[Machine]) -> bool {
         for (at, machine) in machines.iter().enumerate() {
             let before = self.all[at].take();
@@ -59,7 +60,7 @@ impl Sight {
     fn of(machine: &Machine, before: Option<&Sight>) -> Option<Sight> {
         let node = machine.node.as_ref()?;
         let (image, disk_operations) = (node.metadata(), machine.disk.operations());
-        // The same image means the same start of the node, and so the same disk.
+        // The same image implies that the node has not restarted, and therefore the same disk.
         let same =
             before.filter(|before| Arc::ptr_eq(&before.image, &image) && before.disk_operations == disk_operations);
         let snapshot_end = same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);
@@ -67,7 +68,7 @@ impl Sight {
     }
 }
 
-/// Times, addresses and observers are left out, since no check reads them.
+/// Ignores timestamps, addresses and observers, because no check reads them.
 impl PartialEq for Sight {
     fn eq(&self, other: &Sight) -> bool {
         let own = |of: &Status| (of.leader, of.epoch, of.high_watermark, of.log_start, of.log_end);

@@ -1,5 +1,5 @@
-//! Tiered storage in a run: what its topics are made with, and a day after its end, in which everything goes that
-//! nobody needs.
+//! Tiered storage in a run: topic configs, and a simulated day after the run in which all unneeded data must be
+//! deleted.
 
 use super::World;
 use crate::clients::STATIC_TOPICS;
@@ -13,14 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use types::Clock;
 
-/// A day passes in leaps of so many milliseconds. Requests under way fail upon one, as after a
-/// machine's sleep.
+/// The size of each time jump in the simulated day, in milliseconds. In-flight requests fail on a jump, as after a
+/// machine resumes from sleep.
 const LEAP_MS: u64 = 300_000;
 const LEAPS: u64 = 24 * 3_600_000 / LEAP_MS;
-/// Turns that the nodes have after each: a copy takes some tens.
+/// The number of iterations after each jump. A segment upload takes tens of them.
 const TURNS: u64 = 60;
-/// Turns after the first two of every 32 leaps. A leap breaks off copies, and deleting their remains takes turns too.
-/// With short windows only, some partitions never finish a copy.
+/// The number of iterations after the first two of every 32 jumps. A jump aborts uploads, and cleaning up after them
+/// also takes iterations. With only short windows, some partitions never finish an upload.
 const LONG_TURNS: u64 = 400;
 const TURN_MS: u64 = 10;
 
@@ -29,8 +29,8 @@ pub(super) fn configs_of(is_tiered: bool) -> BTreeMap<String, String> {
 }
 
 impl World {
-    /// The store goes on failing, but is not slow any more. Once its slow requests are over, a share group's member
-    /// that gets no records may conclude that none are left.
+    /// Stops injecting object store delays, but not failures. Once the delayed requests have finished, a share group
+    /// member that gets no records may conclude that none are left.
     pub(super) fn hurry_store(&mut self) {
         let Some(store) = &self.store else { return };
         let faults = Control::store_faults(self.options.control);
@@ -38,14 +38,15 @@ impl World {
         self.model.shares.expect_delays(self.clock.monotonic().plus_millis(faults.slow_ms_max.cast_signed()));
     }
 
-    /// Nothing goes wrong, and nobody writes. Then the store holds what is needed and nothing else, and disks are
-    /// nearly empty.
+    /// Simulates a day without writes or node faults. Afterward, the object store must contain exactly the needed
+    /// objects, and local disks must be nearly empty.
     pub(super) async fn rest_a_day(&mut self) {
         if let Some(store) = &self.store {
             store.set_faults(Control::store_faults(self.options.control));
         }
         for leap in 0..LEAPS {
-            // Most copies are made now, and half of the day the store goes on failing. One that forgets never mends.
+            // Most uploads happen now, and the store keeps failing for half of the day. A store that loses objects is
+            // never repaired.
             if let Some(store) = self.store.as_ref().filter(|_| leap == LEAPS / 2 && self.options.control.is_none()) {
                 store.set_faults(StoreFaults::default());
             }
@@ -69,7 +70,7 @@ impl World {
         }
     }
 
-    /// The first object that nobody needs, or that is missing.
+    /// Describes the first object that is orphaned or missing.
     fn orphan(&self) -> Option<String> {
         let there = self.store.as_ref()?.names();
         let mut needed = BTreeSet::new();
@@ -86,7 +87,7 @@ impl World {
         left.or_else(|| needed.difference(&there).next().map(|name| format!("{name} is not in the store")))
     }
 
-    /// The first partition with more segments on a disk than the one that is written to and one on its way.
+    /// Describes the first partition with more local segments than the active one and one being uploaded.
     fn crowded_disk(&self) -> Option<String> {
         for machine in &self.machines {
             for dir in ["/d1", "/d2"].map(Path::new) {

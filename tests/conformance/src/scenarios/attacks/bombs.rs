@@ -1,4 +1,4 @@
-//! S16: batches that are small until they are decompressed, made by hand for each codec.
+//! S16: hand-built decompression bombs for each codec.
 
 use super::requests::{ALL, ask, count, create_topic, list_offset, list_offsets_body, produce, string, wall_ms};
 use super::siege::{GROWTH_KIB_MAX, Siege, resident_kib};
@@ -15,25 +15,25 @@ const SNAPPY: i16 = 2;
 const LZ4: i16 = 3;
 const ZSTD: i16 = 4;
 
-/// The largest window that a zstd frame may ask for: 128 MiB, which Kafka's own producers ask for at their highest
-/// level, whatever their batch. Each of the node's loops holds one while it decompresses.
+/// The largest allowed zstd window: 128 MiB, which Kafka's producers request at their highest level regardless of batch
+/// size. Each event loop holds one while it decompresses.
 const WINDOW_KIB_MAX: u64 = 128 << 10;
-/// Event loops that may decompress at the same time here.
+/// The number of event loops that may decompress concurrently in these tests.
 const LOOPS_MAX: u64 = 2;
 
-/// The value's bytes, all zero.
+/// One MiB, the unit for the sizes of the all-zero record values.
 const MIB: usize = 1 << 20;
 
-/// Batches of one request that together would decompress to more than one alone may.
+/// The number of batches in a request whose total decompressed size exceeds the limit for a single batch.
 const TOGETHER: usize = 6;
-/// Look-ups by time that a connection pipelines, and such connections.
+/// The number of timestamp lookups that a connection pipelines. The next constant is the number of such connections.
 const PIPELINED: i32 = 300;
 const IMPATIENT: usize = 4;
-/// Topics that one look-up names, and connections with two of those.
+/// The number of topics in one lookup. The next constant is the number of connections that send two such lookups.
 const LOOKED_UP: usize = 8;
 const THOROUGH: usize = 2;
 
-/// Name, codec, and the payload of a record whose value is so many zeros.
+/// Returns each bomb's description, codec and payload: one record with a large all-zero value.
 fn bombs() -> Vec<(&'static str, i16, Vec<u8>)> {
     vec![
         ("a gzip bomb of 100 MiB with a wrong checksum", GZIP, gzip(100 * MIB)),
@@ -45,7 +45,7 @@ fn bombs() -> Vec<(&'static str, i16, Vec<u8>)> {
     ]
 }
 
-/// The batch that carries such a payload.
+/// Wraps a compressed payload in a batch.
 fn batch(codec: i16, payload: Vec<u8>) -> Vec<u8> {
     let time = wall_ms();
     let attributes = codec;
@@ -61,8 +61,8 @@ pub(in super::super) fn s16_bombs(scene: &Scene<'_>) -> Result<(), Fault> {
         ensure(bytes.len() < MIB, || format!("{what} takes {} bytes itself", bytes.len()))?;
         let (error, _) = produce(&mut stream, "bounded", ALL, &bytes).during(what)?;
         ensure(error != 0, || format!("{what} got past max.decompressed.message.bytes"))?;
-        // By default a record may be as large as a Java array: what is taken must do no harm when it is looked at
-        // again.
+        // By default a record may be as large as a Java array. An accepted bomb must also be harmless when it is read
+        // later.
         let topic = format!("any{number}");
         create_topic(&mut stream, &topic, &[])?;
         let (error, _) = produce(&mut stream, &topic, ALL, &bytes).during(what)?;
@@ -95,7 +95,7 @@ pub(in super::super) fn s16_windows(scene: &Scene<'_>) -> Result<(), Fault> {
     siege.lift(scene, "zstd windows of 128 MiB", LOOPS_MAX * WINDOW_KIB_MAX + GROWTH_KIB_MAX)
 }
 
-/// Many batches in one request, which is answered at once: together they may decompress to what one alone may.
+/// Sends many bombs in one Produce request. Their total decompressed size is subject to the limit for a single batch.
 pub(in super::super) fn s16_bombs_of_one_request(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
@@ -109,7 +109,8 @@ pub(in super::super) fn s16_bombs_of_one_request(scene: &Scene<'_>) -> Result<()
         body.extend(&bytes);
     }
     let answer = ask(&mut stream, 0, 7, &body)?;
-    // Correlation id and count; of each topic its name, a count, an index, the error, and three longs.
+    // The layout is correlation ID and topic count, then per topic: name, partition count, index, error code and three
+    // int64s.
     let error = |number: usize| answer.get(8 + number * 40 + 6 + 4 + 4..).and_then(|rest| rest.first_chunk::<2>());
     let errors: Vec<_> =
         (0..TOGETHER).map(|number| error(number).map_or(-1, |code| i16::from_be_bytes(*code))).collect();
@@ -119,8 +120,8 @@ pub(in super::super) fn s16_bombs_of_one_request(scene: &Scene<'_>) -> Result<()
     siege.lift(scene, "bombs in one request", GROWTH_KIB_MAX)
 }
 
-/// Look-ups by time in such a batch, pipelined by few connections and many in one request. Each takes a tenth of a
-/// second, and the loop's other connections have their turn between any two.
+/// Sends timestamp lookups into a bomb, both pipelined on a few connections and many per request. Each takes about 100
+/// ms, and the event loop must serve other connections between any two.
 pub(in super::super) fn s16_look_ups(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
@@ -148,7 +149,7 @@ pub(in super::super) fn s16_look_ups(scene: &Scene<'_>) -> Result<(), Fault> {
     siege.lift(scene, "look-ups by time in bombs", GROWTH_KIB_MAX)
 }
 
-/// A record up to its value, which is `zeros` zeros; the count of headers after the value is another one.
+/// Encodes a record up to its value of `zeros` zero bytes. The header count after the value is one more zero.
 fn head(zeros: usize) -> Vec<u8> {
     let mut body = vec![0, 0, 0, 1];
     varint(&mut body, zeros as i64);
@@ -157,7 +158,7 @@ fn head(zeros: usize) -> Vec<u8> {
     [head, body].concat()
 }
 
-/// RLE blocks: four bytes for 128 KiB.
+/// Builds a zstd frame of RLE blocks, each encoding 128 KiB in four bytes.
 fn zstd(zeros: usize, window_log: u8) -> Vec<u8> {
     const BLOCK: usize = 128 << 10;
     let block = |last: bool, kind: u32, size: usize| {
@@ -177,14 +178,14 @@ fn zstd(zeros: usize, window_log: u8) -> Vec<u8> {
     out
 }
 
-/// Blocks of 4 MiB less what their ends need, each one match of zeros; 255 for each byte.
+/// Builds an LZ4 frame of blocks just under 4 MiB. Each is one long match of zeros, at a ratio of 255 to 1.
 fn lz4(blocks: usize) -> Vec<u8> {
     const EXTENSIONS: usize = 16_000;
     const TAIL: usize = 5;
-    // The first literal, the match (4 and 15 of its token, 255 for each extension and a last one of 0), the last
+    // The first literal, the match (4 + 15 from its token, 255 per extension byte, and a final 0), and the last
     // literals.
     let plain = 1 + 4 + 15 + 255 * EXTENSIONS + TAIL;
-    // The count of headers is the last zero.
+    // The last zero is the header count.
     let zeros = blocks * plain - 1;
     let mut out = vec![0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, LZ4_HEADER_SUM_4_MIB];
     let stored = head(zeros);
@@ -205,7 +206,7 @@ fn lz4(blocks: usize) -> Vec<u8> {
 /// The second byte of XXH32 over the descriptor of a frame with independent blocks of 4 MiB.
 const LZ4_HEADER_SUM_4_MIB: u8 = 0x73;
 
-/// One block in xerial framing, copies of 64 bytes; `claim` in place of its real size.
+/// Builds one Snappy block of 64-byte copies in xerial framing. `claim` overrides its declared size.
 fn snappy(zeros: usize, claim: Option<u32>) -> Vec<u8> {
     let head = head(zeros);
     let copies = zeros.div_ceil(64);
@@ -217,7 +218,7 @@ fn snappy(zeros: usize, claim: Option<u32>) -> Vec<u8> {
         left >>= 7;
     }
     block.push(left as u8);
-    // Literals: the record's head and one zero; then zeros from one byte back.
+    // Literals for the record prefix and one zero, then copies from one byte back.
     block.push(((head.len() as u8 + 1) - 1) << 2);
     block.extend(head);
     block.push(0);
@@ -230,7 +231,7 @@ fn snappy(zeros: usize, claim: Option<u32>) -> Vec<u8> {
     out
 }
 
-/// Bits of a deflate stream, lowest first.
+/// A deflate bit writer, least significant bit first.
 #[derive(Default)]
 struct Bits {
     out: Vec<u8>,
@@ -250,12 +251,12 @@ impl Bits {
         }
     }
 
-    /// A Huffman code, highest bit first.
+    /// Writes a Huffman code, most significant bit first.
     fn code(&mut self, code: u32, count: u32) {
         (0..count).rev().for_each(|bit| self.put(code >> bit & 1, 1));
     }
 
-    /// A literal in the fixed code.
+    /// Writes a literal in the fixed Huffman code.
     fn literal(&mut self, byte: u8) {
         match byte {
             0..=143 => self.code(0x30 + u32::from(byte), 8),
@@ -264,7 +265,8 @@ impl Bits {
     }
 }
 
-/// One block in the fixed code: 13 bits for 258 zeros. Its checksum is wrong, which shows only at its end.
+/// Builds a gzip stream of one fixed-Huffman block, with 13 bits per 258 zeros. Its checksum is wrong, which is only
+/// detectable at the end.
 fn gzip(zeros: usize) -> Vec<u8> {
     let mut bits = Bits::default();
     bits.put(0b011, 3);

@@ -1,4 +1,4 @@
-//! Many connections, and slow ones: S03, S13.
+//! Attacks with slow connections (S03) and many connections (S13).
 
 use super::requests::{ALL, produce, wall_ms};
 use super::siege::{GROWTH_KIB_MAX, Siege, resident_kib};
@@ -12,35 +12,36 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Connections of S13.
+/// The number of connections in S13.
 const CONNECTIONS: u64 = 10_000;
-/// Memory that each of them may cost, bytes.
+/// The memory allowance per connection, in bytes.
 const CONNECTION_BYTES_MAX: u64 = 20 << 10;
-/// Files that both sides have open besides.
+/// The allowance for other open files on each side.
 const OTHER_FILES: u64 = 500;
 
-/// Slow connections of each kind.
+/// The number of slow connections of each kind.
 const SLOW: usize = 100;
-/// Bytes that a connection sends of a frame of 100 MiB before it falls silent.
+/// The bytes that a connection sends of a 100 MiB frame before it stalls.
 const SENT: usize = 256 << 10;
-/// `connections.max.idle.ms` of S03.
+/// `connections.max.idle.ms` for S03.
 const IDLE_MS: &str = "2000";
-/// Between two bytes of a connection that sends them one by one.
+/// The pause between bytes on a connection that sends one byte at a time.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// `queued.max.request.bytes` of the half-sent giants: one request of `socket.request.max.bytes`.
+/// `queued.max.request.bytes` for the partial large frames: one request of `socket.request.max.bytes`.
 const MEMORY_BYTES: usize = 100 << 20;
-/// Connections that send half a frame of nearly that size.
+/// The number of connections that send part of a nearly maximum-size frame.
 const GIANTS: usize = 100;
-/// Bytes that each of them tries to send.
+/// The bytes that each partial-frame connection tries to send.
 const GIANT_SENT: usize = 12 << 20;
-/// A giant that has not got on for this long is held back.
+/// A sender that makes no progress for this long counts as backpressured.
 const HELD_BACK: Duration = Duration::from_millis(50);
-/// A record of an honest client that needs such memory too.
+/// The size of a well-behaved client's record, large enough to need the same request memory.
 const LARGE_RECORD: usize = 900_000;
 
-/// More half-sent frames than memory: the node keeps no more than it says (`queued.max.request.bytes`, one frame, and
-/// 16 KiB a connection), and gets rid of those who sit on it when somebody else wants it.
+/// Sends more partial frames than fit in memory. The node must stay within its stated bound
+/// (`queued.max.request.bytes`, plus one frame, plus 16 KiB per connection), and close stalled connections when another
+/// client needs the memory.
 pub(in super::super) fn s03_half_sent_giants(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?.with("queued.max.request.bytes", &MEMORY_BYTES.to_string());
     let siege = Siege::lay(scene, plan)?;
@@ -52,7 +53,7 @@ pub(in super::super) fn s03_half_sent_giants(scene: &Scene<'_>) -> Result<(), Fa
         stream.set_write_timeout(Some(HELD_BACK)).during("write timeout")?;
         stream.write_all(&announced).during(format!("giant {number}"))?;
         let mut of_this = 0;
-        // Held back, or closed for being slow while others waited: either is a defence.
+        // Backpressure and closing the slow connection while others wait are both valid defenses.
         while of_this < GIANT_SENT && stream.write_all(&part).is_ok() {
             of_this += part.len();
         }
@@ -60,7 +61,7 @@ pub(in super::super) fn s03_half_sent_giants(scene: &Scene<'_>) -> Result<(), Fa
         giants.push(stream);
     }
     siege.honest_is_served()?;
-    // Its frame is too large for the connection's own buffer.
+    // This client's frame is too large for the connection's own buffer.
     let mut honest = connect(&siege.node.address)?;
     let batch = MadeBatch::of(wall_ms(), &[record(0, None, Some(&vec![7; LARGE_RECORD]))]).bytes();
     let started = now();
@@ -75,9 +76,8 @@ pub(in super::super) fn s03_half_sent_giants(scene: &Scene<'_>) -> Result<(), Fa
     siege.lift(scene, "half-sent giants", bound + GROWTH_KIB_MAX)
 }
 
-/// Half-open clients, clients that send half a frame and fall silent, clients that send a byte at a time. The node's
-/// memory for them follows the bytes that they sent, not the length that they announced. Each is closed once it has had
-/// its time.
+/// Tests half-open clients, clients that stall mid-frame, and clients that send one byte at a time. Memory use must
+/// follow the bytes sent, not the declared frame size. Each connection must be closed after its timeout.
 pub(in super::super) fn s03_slow_clients(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?.with("connections.max.idle.ms", IDLE_MS))?;
     let announced = (99_i32 << 20).to_be_bytes();
@@ -108,17 +108,17 @@ pub(in super::super) fn s03_slow_clients(scene: &Scene<'_>) -> Result<(), Fault>
         silent.retain_mut(|stream| !is_closed(stream, wait));
         siege.honest_is_served()?;
     }
-    // The bytes that were sent, twice while a buffer grows.
+    // Allow for the bytes sent, doubled for buffer growth.
     let held = (SLOW * SENT * 2) as u64 >> 10;
     siege.lift(scene, "slow and half-open clients", held + GROWTH_KIB_MAX)
 }
 
-/// Whether the other side has closed, looked at for this long.
+/// Returns whether the peer closes the connection within `wait`.
 fn is_closed(stream: &mut TcpStream, wait: Duration) -> bool {
     stream.set_read_timeout(Some(wait)).is_ok() && expect_close(stream).is_ok()
 }
 
-/// Ten thousand connections that have each asked once and then keep quiet.
+/// Opens 10,000 connections that each send one request and then stay idle.
 pub(in super::super) fn s13_ten_thousand_connections(scene: &Scene<'_>) -> Result<(), Fault> {
     let connections = raise_files(scene, CONNECTIONS)?;
     let siege = Siege::lay(scene, scene.plan()?)?;
@@ -146,7 +146,8 @@ pub(in super::super) fn s13_ten_thousand_connections(scene: &Scene<'_>) -> Resul
     siege.lift(scene, "ten thousand connections", bound + (16 << 10))
 }
 
-/// Raises how many files this process, and the node that it starts, may open; how many of the wanted connections fit.
+/// Raises the open file limit for this process and the nodes that it starts. Returns how many of the requested
+/// connections fit.
 pub(in super::super) fn raise_files(scene: &Scene<'_>, connections: u64) -> Result<u64, Fault> {
     let limit = getrlimit(Resource::Nofile);
     let most = limit.maximum.unwrap_or(u64::MAX);

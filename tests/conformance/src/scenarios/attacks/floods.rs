@@ -1,4 +1,4 @@
-//! More than anyone should ask: S08, S12, S14, S48.
+//! Oversized requests and floods: S08, S12, S14, S48.
 
 use super::requests::{ask, count, create_topic, create_wide_topic, fetch_body, string};
 use super::siege::{GROWTH_KIB_MAX, Siege};
@@ -9,43 +9,44 @@ use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Topics or partitions that one request of S08 names.
+/// The number of topics or partitions in one S08 request.
 const NAMED: usize = 1_000_000;
-/// Memory that such a request may cost beside its own bytes while it is answered, KiB: its 6 to 40 MB are received,
-/// decoded and answered.
+/// The memory allowance in KiB for handling such a request, beyond its own size. Its 6 to 40 MB are received, decoded
+/// and responded to.
 const GIANT_KIB_MAX: u64 = 320 << 10;
-/// Topics that one Metadata request asks to be made.
+/// The number of topics that one Metadata request asks to auto-create.
 const MADE: usize = 20_000;
 
-/// Connections of S12.
+/// The number of flooding connections in S12.
 const FLOODS: usize = 8;
-/// Bytes that each tries to send.
+/// The bytes that each flooding connection tries to send.
 const FLOOD_BYTES: usize = 16 << 20;
-/// A flood that has not moved for this long is held back.
+/// A flood that makes no progress for this long counts as backpressured.
 const STUCK: Duration = Duration::from_millis(300);
 
-/// Partitions of a topic whose metadata are a large answer to a small request.
+/// The partition count of a topic that makes a small Metadata request return a large response.
 const WIDE: i32 = 2_000;
-/// How often a connection asks for them, and such connections: after a Fetch that waits so long, and without one.
+/// The number of Metadata requests per connection. The next constants are the numbers of such connections with and
+/// without a preceding long-poll Fetch, and that Fetch's wait time.
 const ASKED: i32 = 250;
 const HELD_UP: usize = 12;
 const DEAF: usize = 250;
 const WAIT_MS: i32 = 3_000;
-/// `queued.max.request.bytes` of the node whose answers nobody reads: what they may take, beside one of 60 KiB a
-/// connection.
+/// `queued.max.request.bytes` in MiB for the unread responses test. It bounds their total size, apart from one 60 KiB
+/// response per connection.
 const ANSWERS_MIB: u64 = 100;
 const ANSWER_KIB_MAX: u64 = 60;
 
-/// Connections of S14.
+/// The number of connections in S14.
 const STRANGERS: usize = 2_000;
 
-/// Sessions of S48, and partitions of each.
+/// The number of fetch sessions in S48. The next constant is the number of partitions per session.
 const SESSIONS: usize = 3_000;
 const SESSION_PARTITIONS: usize = 1_000;
-/// Memory that all sessions may take, KiB: the node keeps 200,000 partitions at most.
+/// The memory allowance for all sessions, in KiB. The node caches at most 200,000 partitions.
 const SESSIONS_KIB_MAX: u64 = 96 << 10;
 
-/// Sends a request whose answer may be a closed connection, but not silence.
+/// Sends a request, and fails unless the node either responds or closes the connection.
 fn answered_or_closed(stream: &mut TcpStream, bytes: &[u8]) -> Result<(), Fault> {
     if let Err(error) = stream.write_all(bytes) {
         let closed = matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset);
@@ -59,7 +60,7 @@ fn answered_or_closed(stream: &mut TcpStream, bytes: &[u8]) -> Result<(), Fault>
     }
 }
 
-/// A request that names a million topics or partitions, and one that asks for many topics to be made.
+/// Sends requests that name a million topics or partitions, and one that asks to auto-create many topics.
 pub(in super::super) fn s08_giant_requests(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?.with("num.partitions", "1"))?;
     let names = (0..NAMED).flat_map(|number| string(format!("{number:x}").as_bytes()));
@@ -67,7 +68,7 @@ pub(in super::super) fn s08_giant_requests(scene: &Scene<'_>) -> Result<(), Faul
     answered_or_closed(&mut connect(&siege.node.address)?, &frame(3, 4, 1, &metadata)).during("Metadata")?;
     siege.honest_is_served().during("beside a giant Metadata")?;
 
-    // One topic that is not there, a million partitions; then a million topics of no partition.
+    // First one unknown topic with a million partitions, then a million topics without partitions.
     let head = [(-1_i32).to_be_bytes(), 0_i32.to_be_bytes(), 0_i32.to_be_bytes(), 1_000_i32.to_be_bytes()].concat();
     let mut fetch = [&head[..], &[0], &count(1), &string(b"none"), &count(NAMED)].concat();
     for partition in 0..NAMED {
@@ -80,14 +81,14 @@ pub(in super::super) fn s08_giant_requests(scene: &Scene<'_>) -> Result<(), Faul
     answered_or_closed(&mut connect(&siege.node.address)?, &frame(1, 4, 1, &fetch)).during("Fetch of topics")?;
     siege.honest_is_served().during("beside a Fetch of many topics")?;
 
-    // Names that cannot be topics, with the wish to make them.
+    // Invalid topic names, with auto-creation enabled.
     let names = (0..MADE).flat_map(|number| string(format!("{number:x}/no").as_bytes()));
     let metadata = [&count(MADE)[..], &names.collect::<Vec<u8>>(), &[1]].concat();
     answered_or_closed(&mut connect(&siege.node.address)?, &frame(3, 4, 1, &metadata)).during("making topics")?;
     siege.lift(scene, "requests that name a million", GIANT_KIB_MAX)
 }
 
-/// Requests without end, and nobody who reads the answers: the node stops reading.
+/// Floods the node with requests without reading the responses. The node must stop reading.
 pub(in super::super) fn s12_floods_without_reading(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?)?;
     let all_topics = (-1_i32).to_be_bytes();
@@ -114,7 +115,7 @@ pub(in super::super) fn s12_floods_without_reading(scene: &Scene<'_>) -> Result<
     siege.honest_is_served()?;
     scene.figure(&format!("{held_back} of {FLOODS} floods were held back"));
     ensure(held_back == FLOODS, || format!("only {held_back} of {FLOODS} floods are held back"))?;
-    // A client that reads gets every answer, in order.
+    // Once the client reads, it gets every response in order.
     for stream in &mut floods {
         for number in 0..1_000_i32 {
             let reply = read_frame(stream).during("an answer to a flood")?;
@@ -125,8 +126,8 @@ pub(in super::super) fn s12_floods_without_reading(scene: &Scene<'_>) -> Result<
     siege.lift(scene, "floods that nobody reads the answers of", GROWTH_KIB_MAX)
 }
 
-/// Large answers that are ready while an earlier one is not: they count for what a connection may hold, and all come in
-/// their order.
+/// Queues large responses behind one that is not ready. They must count toward the connection's memory limit, and
+/// arrive in order.
 pub(in super::super) fn s12_answers_behind_one_that_waits(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
@@ -150,7 +151,7 @@ pub(in super::super) fn s12_answers_behind_one_that_waits(scene: &Scene<'_>) -> 
     siege.lift(scene, "answers behind one that waits", GROWTH_KIB_MAX)
 }
 
-/// Large answers that nobody reads, on many connections: there is a limit for all of them together.
+/// Leaves large responses unread on many connections. Their total size must be bounded.
 pub(in super::super) fn s12_answers_of_many_connections(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?.with("queued.max.request.bytes", &(ANSWERS_MIB << 20).to_string());
     let siege = Siege::lay(scene, plan)?;
@@ -170,7 +171,7 @@ pub(in super::super) fn s12_answers_of_many_connections(scene: &Scene<'_>) -> Re
     siege.lift(scene, "answers that nobody reads", bound + GROWTH_KIB_MAX)
 }
 
-/// HTTP, TLS and noise, many times: few lines in the log.
+/// Sends HTTP, TLS and random bytes many times. The node must log only a few lines.
 pub(in super::super) fn s14_strangers(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?)?;
     let strangers = super::frames::strangers();
@@ -185,12 +186,12 @@ pub(in super::super) fn s14_strangers(scene: &Scene<'_>) -> Result<(), Fault> {
     siege.lift(scene, "strangers", GROWTH_KIB_MAX)
 }
 
-/// Sessions of fetchers that never come back.
+/// Creates fetch sessions that are never used again.
 pub(in super::super) fn s48_fetch_sessions(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
     create_topic(&mut stream, "there", &[])?;
-    // Fetch 7: session 0, epoch 0 asks for a new session.
+    // Fetch v7: session ID 0 with epoch 0 requests a new session.
     let head = [(-1_i32).to_be_bytes(), 0_i32.to_be_bytes(), 0_i32.to_be_bytes(), 1_000_i32.to_be_bytes()].concat();
     let mut body = [&head[..], &[0], &[0; 8], &count(1), &string(b"there"), &count(SESSION_PARTITIONS)].concat();
     for partition in 0..SESSION_PARTITIONS {

@@ -1,5 +1,5 @@
-//! Bytes that no client should send: they may cost their sender the connection, and nobody else anything (S01, S02, S04
-//! to S07, S09, S10, S14); and what many requests at once are answered.
+//! Malformed frames, which may close the sender's connection but must not affect other clients (S01, S02, S04 to S07,
+//! S09, S10, S14). Also tests request pipelining.
 
 use super::requests::{count, string};
 use super::siege::{GROWTH_KIB_MAX, Siege};
@@ -8,13 +8,13 @@ use conformance::rig::Scene;
 use conformance::wire::{api_versions, connect, expect_close, frame, parse_api_versions, read_frame};
 use std::io::Write;
 
-/// How often each is sent.
+/// The number of times that each frame is sent.
 const TIMES: usize = 20;
 
-/// Bytes that clients of other protocols send to the port by mistake.
+/// Returns bytes that clients of other protocols might send to the port by mistake.
 pub(super) fn strangers() -> Vec<(&'static str, Vec<u8>)> {
-    // A ClientHello: record type, version, length; handshake type, length, version, and as many random bytes as say
-    // they follow.
+    // A ClientHello: record type, version and length, then handshake type, length and version, padded to the declared
+    // length.
     let hello = [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..], &[0x5a; 507]].concat();
     let noise = (0..256_u32).map(|number| (number.wrapping_mul(2_654_435_761) >> 13) as u8 | 0x80).collect();
     vec![
@@ -25,11 +25,11 @@ pub(super) fn strangers() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// Name and bytes of frames after which the connection must close.
+/// Returns the name and bytes of each frame that must close the connection.
 fn malformed() -> Vec<(&'static str, Vec<u8>)> {
     let sized = |size: i32, rest: &[u8]| [&size.to_be_bytes()[..], rest].concat();
     let array = |count: i32| count.to_be_bytes();
-    // DescribeCluster 0 with this section of tagged fields.
+    // Builds a DescribeCluster v0 request with the given tagged fields section.
     let tags = |section: &[u8]| frame(60, 0, 1, &[&[0, 0][..], section].concat());
     let many_tags: Vec<u8> = (0..20_000_u32).flat_map(|_| [5, 0]).collect();
     let mut frames = strangers();
@@ -68,8 +68,8 @@ fn malformed() -> Vec<(&'static str, Vec<u8>)> {
 pub(in super::super) fn malformed_frames(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?)?;
     for (what, bytes) in malformed() {
-        // Kafka replaces bytes that are no UTF-8 and answers, and takes an empty topic name for one that is not there;
-        // refusing them is as good.
+        // Kafka replaces invalid UTF-8 and responds, and treats an empty topic name as an unknown topic. Rejecting
+        // these is equally valid.
         let may_answer = what.ends_with("UTF-8") || what.starts_with("S07");
         for _ in 0..if bytes.len() > 1_000_000 { 2 } else { TIMES } {
             let mut stream = connect(&siege.node.address)?;
@@ -82,7 +82,7 @@ pub(in super::super) fn malformed_frames(scene: &Scene<'_>) -> Result<(), Fault>
         }
         siege.honest_is_served().during(what)?;
     }
-    // Half a frame and silence: nothing to close yet, nothing to hold up either.
+    // Stall mid-frame. The node need not close these connections yet, but they must not block others.
     let mut halves = Vec::new();
     for _ in 0..TIMES {
         let mut stream = connect(&siege.node.address)?;
@@ -92,7 +92,8 @@ pub(in super::super) fn malformed_frames(scene: &Scene<'_>) -> Result<(), Fault>
     siege.lift(scene, "malformed frames", GROWTH_KIB_MAX)
 }
 
-/// KIP-511: a client from the future learns what it may speak, in the one version that everyone can read.
+/// KIP-511: a client with an unsupported ApiVersions version gets the supported versions in a v0 response, which every
+/// client can read.
 pub(in super::super) fn api_versions_downgrade(scene: &Scene<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     let mut stream = connect(&node.address)?;
@@ -113,7 +114,7 @@ pub(in super::super) fn api_versions_downgrade(scene: &Scene<'_>) -> Result<(), 
     ] {
         ensure(versions.iter().any(|row| row.0 == key), || format!("{what} is not served: {versions:?}"))?;
     }
-    // librdkafka takes a broker whose Produce starts above 0 for one too new to speak to.
+    // librdkafka treats a broker whose minimum Produce version is above 0 as too new to use.
     ensure(versions.iter().any(|&(key, lowest, _)| key == 0 && lowest == 0), || {
         "Produce must be announced from 0".to_owned()
     })?;
@@ -123,7 +124,7 @@ pub(in super::super) fn api_versions_downgrade(scene: &Scene<'_>) -> Result<(), 
 pub(in super::super) fn pipelining(scene: &Scene<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     let mut stream = connect(&node.address)?;
-    // Metadata (slower) and ApiVersions (fast) in turn, in one write, cut at a place that is no frame's end.
+    // Alternate Metadata (slower) and ApiVersions (fast) requests, and split the stream in the middle of a frame.
     let all_topics = (-1_i32).to_be_bytes();
     let frames: Vec<u8> = (0..100)
         .flat_map(|id| if id % 2 == 0 { frame(3, 1, id, &all_topics) } else { frame(18, 0, id, &[]) })

@@ -1,6 +1,6 @@
-//! Clients that say they are somebody else, or very many: S24, S47. Some defences want an authorizer or quotas (who may
-//! be a replica, how many groups a principal may have), which are not there yet. These tests are of a listener that is
-//! open to all.
+//! Clients that impersonate replicas (S24) or create very many producers and groups (S47). Some defenses, such as who
+//! may fetch as a replica and how many groups a principal may have, need an authorizer or quotas that do not exist yet.
+//! These tests use an unauthenticated listener.
 
 use super::requests::{ALL, ask, count, create_topic, fetch, list_offset, produce, produce_body, string, wall_ms};
 use super::siege::{GROWTH_KIB_MAX, Siege, resident_kib};
@@ -13,25 +13,26 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// Ids of S24: the node's own, others, the largest.
+/// The replica IDs for S24: the node's own, others, and the maximum.
 const REPLICAS: [i32; 4] = [1, 2, 7, i32::MAX];
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
-/// Producer ids and groups of S47.
+/// The number of producer IDs, and of groups, in S47.
 const MANY: usize = 100_000;
-/// Requests in flight.
+/// The number of requests in flight.
 const AT_ONCE: usize = 200;
-/// Memory that a producer that has written once may cost, and a group that has committed one offset, bytes.
+/// The memory allowance in bytes for a producer that has written once. The next constant is that for a group with one
+/// committed offset.
 const PRODUCER_BYTES_MAX: usize = 512;
 const GROUP_BYTES_MAX: usize = 3 << 10;
-/// Memory that the records and commits themselves bring along: buffers, indexes, the log of groups on its way to the
-/// disk. KiB.
+/// The memory allowance in KiB for the records and commits themselves: buffers, indexes, and group records not yet on
+/// disk.
 const AROUND_KIB_MAX: u64 = 32 << 10;
-/// By when all of it must be done.
+/// The timeout for the whole scenario.
 const DONE: Duration = Duration::from_secs(300);
 
-/// Fetches of replicas that are none: no record is given to them, nothing that they say counts for what is confirmed,
-/// and the partition has no more replicas than before.
+/// Sends fetches with fake replica IDs. They must return no records, must not affect the high watermark, and must not
+/// add replicas to the partition.
 pub(in super::super) fn s24_fake_replicas(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
@@ -40,7 +41,7 @@ pub(in super::super) fn s24_fake_replicas(scene: &Scene<'_>) -> Result<(), Fault
     let (error, first) = produce(&mut stream, "followed", ALL, &batch)?;
     ensure(error == 0, || format!("producing answers error {error}"))?;
     for replica in REPLICAS {
-        // Offsets: one that is there, the log's end, and far beyond it as if all of that were replicated.
+        // Try an existing offset, the log end offset, and one far beyond it, as if all of that were replicated.
         for offset in [first, first + 1, first + 1_000_000] {
             let said = fetch_as(&mut stream, replica, offset)?;
             let what = || format!("replica {replica} at offset {offset} is answered {said:?}");
@@ -52,21 +53,22 @@ pub(in super::super) fn s24_fake_replicas(scene: &Scene<'_>) -> Result<(), Fault
     ensure(end == first + 1, || format!("consumers see up to {end}, {} is what is there", first + 1))?;
     let came = fetch(&mut stream, "followed", first)?;
     ensure(came.windows(16).any(|window| window == b"not for replicas"), || "a consumer gets nothing".to_owned())?;
-    // Metadata 1: the only topic's only partition, with its replicas and those in sync at the end.
+    // The Metadata v1 response ends with the replicas and ISR of its only partition.
     let metadata = ask(&mut stream, 3, 1, &[&count(1)[..], &string(b"followed")].concat())?;
     let replicas = [&count(1)[..], &1_i32.to_be_bytes(), &count(1), &1_i32.to_be_bytes()].concat();
     ensure(metadata.ends_with(&replicas), || format!("the replicas are now {metadata:?}"))?;
     siege.lift(scene, "fake replicas", GROWTH_KIB_MAX)
 }
 
-/// Fetch 4 of `followed` by a replica: the partition's error code, and how many bytes of records.
+/// Sends a Fetch v4 for topic `followed` with a replica ID. Returns the partition's error code and the size of its
+/// records.
 fn fetch_as(stream: &mut TcpStream, replica: i32, offset: i64) -> Result<(i16, usize), Fault> {
     let head = [replica.to_be_bytes(), 0_i32.to_be_bytes(), 0_i32.to_be_bytes(), 65_536_i32.to_be_bytes()].concat();
     let topic = [&count(1)[..], &string(b"followed"), &count(1), &0_i32.to_be_bytes()].concat();
     let body = [&head[..], &[0], &topic, &offset.to_be_bytes(), &65_536_i32.to_be_bytes()].concat();
     let answer = ask(stream, 1, 4, &body)?;
-    // Correlation id, throttle time, counts and name; the partition: index, error, two offsets, aborted transactions,
-    // records.
+    // The layout is correlation ID, throttle time, counts and topic name, then the partition's index, error code, two
+    // offsets, aborted transactions and records.
     let at = 4 + 4 + 4 + 2 + "followed".len() + 4 + 4;
     let error = answer.get(at..at + 2).map_or(-1, |code| i16::from_be_bytes([code[0], code[1]]));
     let records = answer.last_chunk::<4>().map_or(0, |len| i32::from_be_bytes(*len));
@@ -74,8 +76,8 @@ fn fetch_as(stream: &mut TcpStream, replica: i32, offset: i64) -> Result<(i16, u
     Ok((error, if records <= 0 { 0 } else { behind }))
 }
 
-/// A hundred thousand producer ids that each write, and as many groups that each commit: each costs little, for as long
-/// as it is remembered.
+/// Produces with 100,000 producer IDs and commits with 100,000 groups. Each must use little memory while its state is
+/// retained.
 pub(in super::super) fn s47_many_producers_and_groups(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?.with("offsets.topic.num.partitions", "1"))?;
     let before = resident_kib(&siege.node)?;
@@ -84,11 +86,11 @@ pub(in super::super) fn s47_many_producers_and_groups(scene: &Scene<'_>) -> Resu
     create_topic(&mut stream, "written", &[])?;
     in_flight(&mut stream, until, "producers", |number| {
         let mut batch = MadeBatch::of(wall_ms(), &[record(0, None, Some(b"v"))]);
-        // Ids as a node gives them out are small numbers; these are nobody's.
+        // The node assigns small producer IDs, so these are unassigned.
         batch.producer = (1_000_000 + number as i64, 0, 0);
         frame(0, 7, number as i32, &produce_body(b"written", 1, &batch.bytes()))
     })?;
-    // Records that acks=1 confirmed are seen once they are on disk.
+    // Records acknowledged with acks=1 become visible once they are on disk.
     let mut end = 0;
     while end < MANY as i64 {
         end = list_offset(&mut stream, "written", -1)?.1;
@@ -96,12 +98,12 @@ pub(in super::super) fn s47_many_producers_and_groups(scene: &Scene<'_>) -> Resu
     }
     siege.honest_is_served()?;
     let after_producers = resident_kib(&siege.node)?;
-    // A group's coordinator comes with its topic, which a look-up makes.
+    // FindCoordinator creates the offsets topic, which the group coordinator needs.
     while ask(&mut stream, 10, 0, &string(b"group-0"))?.get(4..6) != Some(&[0, 0]) {
         ensure(now() < until, || "no coordinator in time".to_owned())?;
     }
     in_flight(&mut stream, until, "groups", |number| {
-        // OffsetCommit 2 of no generation and no member: one topic, one partition, offset 5, no metadata.
+        // OffsetCommit v2 without a generation or member ID: one topic, one partition, offset 5, no metadata.
         let group =
             [string(format!("group-{number}").as_bytes()), (-1_i32).to_be_bytes().to_vec(), string(b"")].concat();
         let topic =
@@ -120,7 +122,7 @@ pub(in super::super) fn s47_many_producers_and_groups(scene: &Scene<'_>) -> Resu
     )
 }
 
-/// As many requests as there are producers or groups, some in flight at a time, each answered in its turn.
+/// Sends one request per producer or group in pipelined chunks, and checks that each succeeds in order.
 fn in_flight(
     stream: &mut TcpStream,
     until: Instant,
@@ -134,8 +136,8 @@ fn in_flight(
         for number in from..from + AT_ONCE {
             let answer = read_frame(stream).during(format!("{what}, answer {number}"))?;
             ensure(answer[..4] == (number as i32).to_be_bytes(), || format!("{what}: answer {number} is another's"))?;
-            // The error code of the one partition: of Produce it is before 24 and 4 bytes, of OffsetCommit it ends the
-            // answer.
+            // The partition's error code is followed by 24 + 4 bytes in a Produce response, and ends an OffsetCommit
+            // response.
             let from_end = if what == "groups" { 2 } else { 2 + 24 + 4 };
             let error = answer.len().checked_sub(from_end).and_then(|at| answer.get(at..at + 2));
             ensure(error == Some(&[0, 0]), || format!("{what}: {number} is answered {answer:?}"))?;

@@ -1,5 +1,5 @@
-//! S17 to S23: batches whose headers and records say what is not so. Each is refused with its error code, and nothing
-//! of it is appended.
+//! S17 to S23: batches with inconsistent or invalid headers and records. Each must be rejected with the right error
+//! code, and nothing may be appended.
 
 use super::requests::{ALL, create_topic, list_offset, produce, wall_ms};
 use super::siege::{GROWTH_KIB_MAX, Siege};
@@ -17,17 +17,17 @@ const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 
 const CONTROL: i16 = 0x20;
 const TRANSACTIONAL: i16 = 0x10;
-/// A thousand years, ms.
+/// A thousand years, in milliseconds.
 const AGES: i64 = 365 * 86_400_000 * 1_000;
 
-/// A lie: what it is called, its bytes, the topic it is sent to, and the error codes that it may get.
+/// An invalid batch: its description, bytes, destination topic and acceptable error codes.
 type Lie = (&'static str, Vec<u8>, &'static str, Vec<i16>);
 
 fn good() -> MadeBatch {
     MadeBatch::of(wall_ms(), &[record(0, Some(b"k"), Some(b"v")), record(1, Some(b"k"), Some(b"v"))])
 }
 
-/// A record of these bytes, its length before it.
+/// Builds a batch with one record whose body is `body`.
 fn raw(body: &[u8]) -> MadeBatch {
     MadeBatch::of(wall_ms(), &[sized(body)])
 }
@@ -128,7 +128,7 @@ pub(in super::super) fn s17_to_s23(scene: &Scene<'_>) -> Result<(), Fault> {
         let after = list_offset(&mut stream, topic, -1)?;
         ensure(before == after, || format!("{what}: the log's end went from {before:?} to {after:?}"))?;
     }
-    // Lies that harm nobody, and truth: taken.
+    // A valid batch and a harmlessly wrong one are both accepted.
     for (what, batch) in
         [("a right batch", good()), ("a max timestamp that is wrong", MadeBatch { max_timestamp: 5, ..good() })]
     {

@@ -1,4 +1,4 @@
-//! Names: S15 in logs and metrics, S46 on disk.
+//! Attacks with hostile names: in logs and metrics (S15), and on disk (S46).
 
 use super::requests::{ALL, ask, count, create_topic, produce_to, string, try_create_topic, wall_ms};
 use super::siege::{GROWTH_KIB_MAX, Siege};
@@ -11,13 +11,13 @@ use std::io::Write;
 use std::path::Path;
 
 const INVALID_TOPIC: i16 = 17;
-/// Topics that are made on demand are not there yet, or never will be.
+/// The acceptable error codes for an auto-created topic that does not exist yet or has an invalid name.
 const NO_SUCH_TOPIC: [i16; 2] = [3, INVALID_TOPIC];
 
-/// A line of a log, or the end of one, that nobody here wrote.
+/// A fake log line that the attack tries to inject.
 const FORGED: &str = "2031-01-01T00:00:00Z ERROR forged";
 
-/// Names that must not reach a terminal or begin a line.
+/// Returns names that must not reach a terminal unescaped or start a new log line.
 fn nasty() -> Vec<Vec<u8>> {
     let mut names = vec![
         format!("a\n{FORGED}\n").into_bytes(),
@@ -31,20 +31,20 @@ fn nasty() -> Vec<Vec<u8>> {
     names
 }
 
-/// A frame with this client id.
+/// Builds a request frame with the given client ID.
 fn frame_of(client: &[u8], key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let head = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1], &string(client)].concat();
     let size = i32::try_from(head.len() + body.len()).unwrap_or(i32::MAX);
     [&size.to_be_bytes()[..], &head, body].concat()
 }
 
-/// Control characters in every name that a client can give: client, topic, group, member, config, software.
+/// Sends control characters in every client-supplied name: client ID, topic, group, member, config and client software.
 pub(in super::super) fn s15_names_in_logs(scene: &Scene<'_>) -> Result<(), Fault> {
     let siege = Siege::lay(scene, scene.plan()?)?;
     let address = siege.node.address.clone();
     let mut stream = connect(&address)?;
     for name in nasty() {
-        // A body that ends too early, under that client id: its connection closes, and the log tells why.
+        // Send a truncated body with this client ID. The node closes the connection and logs the reason.
         let mut other = connect(&address)?;
         other.write_all(&frame_of(&name, 3, 1, &[0, 0, 0, 9])).during("a short Metadata")?;
         other = connect(&address)?;
@@ -54,7 +54,7 @@ pub(in super::super) fn s15_names_in_logs(scene: &Scene<'_>) -> Result<(), Fault
         let (error, _) = produce_to(&mut stream, &name, ALL, &good())?;
         ensure(NO_SUCH_TOPIC.contains(&error), || format!("producing to {name:?}: error {error}"))?;
         ask(&mut stream, 3, 4, &[&count(1)[..], &string(&name), &[1]].concat()).during("Metadata")?;
-        // FindCoordinator 1 and JoinGroup 1 of a group with that id, by a member with that protocol.
+        // FindCoordinator v1 and JoinGroup v1, with the name as the group ID.
         ask(&mut stream, 10, 1, &[&string(&name)[..], &[0]].concat()).during("FindCoordinator")?;
         let member =
             [&string(&name)[..], &count(0), &string(b"consumer"), &count(1), &string(&name), &count(0)].concat();
@@ -63,13 +63,13 @@ pub(in super::super) fn s15_names_in_logs(scene: &Scene<'_>) -> Result<(), Fault
         joining
             .write_all(&frame_of(&name, 11, 1, &[group, string(b""), member[member.len() - 4..].to_vec()].concat()))
             .during("JoinGroup")?;
-        // IncrementalAlterConfigs 0 of a topic's config and a broker's, by that name to that value.
+        // IncrementalAlterConfigs v0 for a topic and a broker, with the name as both config key and value.
         for (kind, resource) in [(2_u8, &b"honest"[..]), (4, b"")] {
             let config = [&string(&name)[..], &[0], &string(&name)].concat();
             let body = [&count(1)[..], &[kind], &string(resource), &count(1), &config, &[0]].concat();
             ask(&mut stream, 44, 0, &body).during("IncrementalAlterConfigs")?;
         }
-        // ApiVersions 3 with that software, of at most what a short varint can say.
+        // ApiVersions v3 with the name as the client software, truncated to fit a one-byte varint length.
         let software = &name[..name.len().min(120)];
         let compact = [&[software.len() as u8 + 1][..], software].concat();
         let mut other = connect(&address)?;
@@ -92,13 +92,13 @@ fn good() -> Vec<u8> {
     MadeBatch::of(wall_ms(), &[record(0, Some(b"k"), Some(b"v"))]).bytes()
 }
 
-/// Everything below a folder, by name.
+/// Returns the names of a directory's entries.
 fn listing(folder: &Path) -> Result<BTreeSet<String>, Fault> {
     let entries = std::fs::read_dir(folder).during(folder.display())?;
     entries.map(|entry| Ok(entry.during(folder.display())?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// Names that would be another path, another topic's folder, or the node's own.
+/// Sends topic names that would resolve to another path, another topic's directory, or the node's own files.
 pub(in super::super) fn s46_names_on_disk(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     let data = plan.data.clone();
@@ -131,7 +131,7 @@ pub(in super::super) fn s46_names_on_disk(scene: &Scene<'_>) -> Result<(), Fault
             ask(&mut stream, 3, 4, &[&count(1)[..], &string(name.as_bytes()), &[1]].concat()).during("Metadata")?;
         }
     }
-    // The coordinator's own log is not for clients to write to.
+    // Clients must not be able to produce to the group coordinator's topic.
     ask(&mut stream, 10, 1, &[&string(b"g")[..], &[0]].concat()).during("FindCoordinator")?;
     let (error, _) = produce_to(&mut stream, b"__consumer_offsets", ALL, &good())?;
     ensure(NO_SUCH_TOPIC.contains(&error), || format!("producing to __consumer_offsets: error {error}"))?;

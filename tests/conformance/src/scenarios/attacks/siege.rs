@@ -1,4 +1,5 @@
-//! Watches a node while an attack goes on: an honest client that produces and fetches, memory, log lines, life.
+//! Monitors a node during an attack: service for a well-behaved client that produces and fetches, memory use, log
+//! volume and liveness.
 
 use super::requests::{self, ALL};
 use conformance::fault::{During, Fault, ensure};
@@ -13,21 +14,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Growth of resident memory that an attack may cause when it says nothing else, KiB: the bound of the list of attacks.
+/// The default limit on resident memory growth during an attack, in KiB, as stated in docs/internals/attacks.md.
 pub(super) const GROWTH_KIB_MAX: u64 = 64 << 10;
-/// Lines that the node may log in each second of an attack, and as many again for its beginning.
+/// The log lines allowed per second of an attack, plus an initial allowance for its start.
 const LOG_LINES_PER_SECOND_MAX: u64 = 12;
-/// Processor time in seconds that the node may use before it has served a round of the honest client. Unlike wall time,
-/// it does not depend on the machine's other work.
+/// The CPU seconds that the node may use before it completes one round trip of the well-behaved client. Unlike wall
+/// time, this does not depend on machine load.
 const ROUND_CPU_SECONDS_MAX: f64 = 20.0;
-/// Ticks of a second in /proc, on every Linux.
+/// The clock ticks per second in `/proc`, on every Linux system.
 const TICKS: f64 = 100.0;
-/// The topic of the honest client.
+/// The topic of the well-behaved client.
 const TOPIC: &str = "honest";
 
 /// A node under attack.
 pub(super) struct Siege {
-    /// The node.
+    /// The attacked node.
     pub(super) node: Node,
     before_kib: u64,
     lines_before: usize,
@@ -38,12 +39,12 @@ pub(super) struct Siege {
 }
 
 impl Siege {
-    /// Starts the node and its honest client; memory is measured from here on.
+    /// Starts the node and the well-behaved client, and takes the memory baseline.
     pub(super) fn lay(scene: &Scene<'_>, plan: Plan) -> Result<Siege, Fault> {
         let node = plan.start(scene)?;
         let mut stream = connect(&node.address)?;
         requests::create_topic(&mut stream, TOPIC, &[])?;
-        // The first round makes what every client has once: buffers, a segment's file.
+        // Warm up first, so that one-time allocations (buffers, a segment file) are in the baseline.
         round(&mut stream, 0)?;
         let (stop, rounds) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (asked, done) = (Arc::clone(&stop), Arc::clone(&rounds));
@@ -55,7 +56,7 @@ impl Siege {
         Ok(Siege { node, before_kib, lines_before, started: now(), stop, rounds, honest })
     }
 
-    /// Waits until the honest client has had another round or two.
+    /// Waits until the well-behaved client has completed at least one more full round trip.
     pub(super) fn honest_is_served(&self) -> Result<(), Fault> {
         let until = now() + 2 * CLIENT_DEADLINE;
         let wanted = self.rounds.load(Ordering::Relaxed) + 2;
@@ -66,7 +67,7 @@ impl Siege {
         Ok(())
     }
 
-    /// Ends the siege: everything must have held. `growth_kib_max` is the attack's own bound on memory.
+    /// Ends the attack and checks all limits. `growth_kib_max` is this attack's limit on memory growth.
     pub(super) fn lift(self, scene: &Scene<'_>, what: &str, growth_kib_max: u64) -> Result<(), Fault> {
         self.honest_is_served()?;
         self.stop.store(true, Ordering::Relaxed);
@@ -83,7 +84,7 @@ impl Siege {
             self.rounds.load(Ordering::Relaxed),
             slowest.as_millis()
         ));
-        // A JVM's heap grows and its log says what it likes.
+        // The memory and log limits do not apply to Kafka's JVM.
         if node.kind == Kind::Thalweg {
             ensure(grown <= growth_kib_max, || {
                 format!("{what}: resident memory grew by {grown} KiB, {growth_kib_max} are its bound")
@@ -98,7 +99,7 @@ impl Siege {
     }
 }
 
-/// Produces a record with acks=all and fetches it back, until it is told to stop; the slowest round.
+/// Repeatedly produces a record with acks=all and fetches it back, until `stop` is set. Returns the slowest round trip.
 fn serve_me(stream: &mut TcpStream, pid: u32, stop: &AtomicBool, rounds: &AtomicU64) -> Result<Duration, Fault> {
     let mut slowest = Duration::ZERO;
     while !stop.load(Ordering::Relaxed) {
@@ -112,12 +113,11 @@ fn serve_me(stream: &mut TcpStream, pid: u32, stop: &AtomicBool, rounds: &Atomic
     Ok(slowest)
 }
 
-/// Processor time that a process has used.
+/// Returns the CPU time that a process has used, in seconds.
 fn cpu_seconds(pid: u32) -> Result<f64, Fault> {
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).during(&path)?;
-    // The process's name ends with the last bracket; of the fields after it, the twelfth and the next are the times in
-    // user and in system mode.
+    // The process name ends at the last parenthesis. The 12th and 13th fields after it are user and system time.
     let fields = text.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11).take(2);
     let ticks: Vec<f64> = fields.filter_map(|field| field.parse().ok()).collect();
     ensure(ticks.len() == 2, || format!("{path} says {text}"))?;
@@ -130,12 +130,12 @@ fn round(stream: &mut TcpStream, number: u64) -> Result<(), Fault> {
     let (error, offset) = requests::produce(stream, TOPIC, ALL, &batch)?;
     ensure(error == 0, || format!("an honest record is refused with error {error}"))?;
     let fetched = requests::fetch(stream, TOPIC, offset)?;
-    // The value ends the batch, but for the count of headers.
+    // The value is at the end of the batch, followed only by the header count.
     let came_back = fetched.windows(value.len()).any(|window| window == value.as_bytes());
     ensure(came_back, || format!("record {number} at offset {offset} did not come back"))
 }
 
-/// Lets the kernel's record of a process's peak begin anew; its resident memory now.
+/// Resets the kernel's peak RSS counter for a process. Returns its current RSS in KiB.
 fn reset_peak(pid: u32) -> Result<u64, Fault> {
     let path = format!("/proc/{pid}/clear_refs");
     std::fs::write(&path, "5").during(path)?;
@@ -154,7 +154,7 @@ fn status_kib(pid: u32, field: &str) -> Result<u64, Fault> {
     figure.ok_or_else(|| Fault::Failed(format!("{path} has no {field}")))
 }
 
-/// Resident memory of the node now, KiB.
+/// Returns the node's current resident memory in KiB.
 pub(super) fn resident_kib(node: &Node) -> Result<u64, Fault> {
     status_kib(node.running.pid(), "VmRSS:")
 }

@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat by hand, and 500 members of KIP-848 in one group: how many round trips and how much time they
-//! need until all have what the coordinator wants them to have.
+//! Measures the round trips and time that 500 KIP-848 members of one group need to reach their target assignment, using
+//! hand-encoded ConsumerGroupHeartbeat requests.
 
 use super::{CONSUMER_GROUP_HEARTBEAT, Fields, MEMBERS, await_coordinator, string};
 use conformance::fault::{During, Fault, ensure};
@@ -14,17 +14,17 @@ use std::time::Duration;
 
 const GROUP: &str = "modern-500";
 const TOPIC: &str = "shared";
-/// Partitions at first, and after the topic has grown.
+/// The initial partition count. The next constant is the count after the topic is expanded.
 const PARTITIONS: i32 = 1_000;
 const GROWN: i32 = 1_500;
 /// API key and version.
 const CREATE_TOPICS: (i16, i16) = (19, 2);
 const CREATE_PARTITIONS: (i16, i16) = (37, 0);
-/// Rounds of heartbeats after which every partition has moved, whichever member is heard first. A new member joins, a
-/// member with too many partitions is told and gives some up, and a waiting member takes them.
+/// The heartbeat rounds within which every partition must have moved, in any arrival order: a new member joins, an
+/// overloaded member is notified and revokes partitions, and a waiting member acquires them.
 const ROUNDS_MAX: usize = 5;
 
-/// An unsigned varint.
+/// Encodes an unsigned varint.
 fn varint(mut value: usize) -> Vec<u8> {
     let mut out = Vec::new();
     while value >= 0x80 {
@@ -48,30 +48,30 @@ impl Fields<'_> {
         Ok(value)
     }
 
-    /// A string of a flexible version, passed over.
+    /// Skips a compact string.
     fn pass_string(&mut self) -> Result<(), Fault> {
         let len = self.varint()?;
         self.take(len.saturating_sub(1)).map(|_| ())
     }
 }
 
-/// A string of a flexible version.
+/// Encodes a compact string.
 fn compact(text: &str) -> Vec<u8> {
     [&varint(text.len() + 1), text.as_bytes()].concat()
 }
 
-/// Partitions of one topic, by its id.
+/// A topic ID and some of its partitions.
 pub(super) type Owned = ([u8; 16], Vec<i32>);
 
-/// The answer to a heartbeat.
+/// A heartbeat response.
 pub(super) struct Told {
     pub(super) epoch: i32,
-    /// The partitions that the member shall have; none when the answer does not name any.
+    /// The member's new assignment, or `None` if the response has none.
     assignment: Option<Owned>,
 }
 
-/// A ConsumerGroupHeartbeat: all that a member says when it joins, or that it lives, and what it has when that has
-/// changed.
+/// Encodes a ConsumerGroupHeartbeat: a full one when joining, and otherwise a minimal one that includes the owned
+/// partitions if they changed.
 pub(super) fn heartbeat(group: &str, member: &str, epoch: i32, topic: &str, owned: Option<&Owned>) -> Vec<u8> {
     let head = [&[0][..], &compact(group), &compact(member), &epoch.to_be_bytes()].concat();
     let (no_instance_and_rack, no_regex_and_assignor) = ([0, 0], [0, 0]);
@@ -91,7 +91,7 @@ pub(super) fn heartbeat(group: &str, member: &str, epoch: i32, topic: &str, owne
     frame(CONSUMER_GROUP_HEARTBEAT, 1, 5, &[&head[..], &no_instance_and_rack, &said, &has, &[0]].concat())
 }
 
-/// Reads an answer to [`heartbeat`].
+/// Parses the response to [`heartbeat`].
 pub(super) fn answer(mut reply: Fields<'_>) -> Result<Told, Fault> {
     reply.take(1)?;
     let (_throttle, code) = (reply.i32()?, reply.i16()?);
@@ -114,13 +114,13 @@ pub(super) fn answer(mut reply: Fields<'_>) -> Result<Told, Fault> {
     Ok(Told { epoch, assignment })
 }
 
-/// A member that does what it is told at once: what it has is what it was told last.
+/// A member that applies each new assignment immediately.
 struct Member {
     stream: TcpStream,
     id: String,
     epoch: i32,
     owned: Owned,
-    /// Its partitions are not those that it last reported.
+    /// Whether the owned partitions differ from those last reported.
     has_news: bool,
 }
 
@@ -145,13 +145,13 @@ impl Member {
     }
 }
 
-/// One heartbeat of everybody, all sent before the first answer is read.
+/// Sends one heartbeat for each member, then reads all responses.
 fn round(members: &mut [Member]) -> Result<(), Fault> {
     members.iter_mut().try_for_each(|member| member.send(member.epoch))?;
     members.iter_mut().try_for_each(Member::hear)
 }
 
-/// Whether all are in one epoch and have all partitions among them, each an equal share and none twice.
+/// Returns whether all members are in the same epoch and own all partitions in equal, disjoint shares.
 fn have_arrived(members: &[Member], partitions: i32) -> bool {
     let all: BTreeSet<i32> = members.iter().flat_map(|member| member.owned.1.iter().copied()).collect();
     let share = usize::try_from(partitions).unwrap_or(0) / members.len();
@@ -159,7 +159,7 @@ fn have_arrived(members: &[Member], partitions: i32) -> bool {
         && all.into_iter().eq(0..partitions)
 }
 
-/// Rounds until everybody has arrived, and how long they took.
+/// Heartbeats until the group has converged. Returns the number of rounds and the elapsed time.
 fn settle(members: &mut [Member], partitions: i32) -> Result<(usize, Duration), Fault> {
     let began = now();
     for rounds in 1..=ROUNDS_MAX {
@@ -172,7 +172,7 @@ fn settle(members: &mut [Member], partitions: i32) -> Result<(usize, Duration), 
     Err(Fault::Failed(format!("after {ROUNDS_MAX} rounds of heartbeats members have {sizes:?} partitions")))
 }
 
-/// Sends a request about one topic, whose answer begins with throttle time, the topic's name and a code.
+/// Sends an admin request for one topic. Its response must start with the throttle time, topic name and error code.
 fn admin(address: &str, (api, version): (i16, i16), body: &[u8]) -> Result<(), Fault> {
     let mut stream = connect(address)?;
     stream.write_all(&frame(api, version, 1, body)).during("an admin request")?;
@@ -194,7 +194,7 @@ fn grow(address: &str) -> Result<(), Fault> {
     admin(address, CREATE_PARTITIONS, &[&one[..], &topic, &timeout, &[0]].concat())
 }
 
-/// Heartbeats of the first member until the coordinator has begun another epoch; how long the one that began it took.
+/// Heartbeats the first member until its epoch changes. Returns the latency of the heartbeat that changed it.
 fn until_epoch_ends(members: &mut [Member]) -> Result<Duration, Fault> {
     let (old, until) = (members[0].epoch, now() + conformance::process::CLIENT_DEADLINE);
     loop {
@@ -208,11 +208,11 @@ fn until_epoch_ends(members: &mut [Member]) -> Result<Duration, Fault> {
     }
 }
 
-/// All members of a group of KIP-848 have what they shall have after one round trip each where nobody has to give
-/// anything up, and after a few where partitions change hands.
+/// A KIP-848 group converges in one round trip per member if no partition is revoked, and in a few if partitions move
+/// between members.
 pub(in super::super) fn many_modern_members(scene: &Scene<'_>) -> Result<(), Fault> {
     let plan = super::super::groups::plan(scene)?.with("socket.listen.backlog.size", "1024");
-    // Sessions that a slow machine does not end, and targets that do not wait for a clock.
+    // Use a session timeout that survives a slow machine, and compute target assignments without delay.
     let plan = plan.with("group.consumer.session.timeout.ms", "60000");
     let node = plan.with("group.consumer.assignment.interval.ms", "0").start(scene)?;
     await_coordinator(&node)?;

@@ -1,4 +1,4 @@
-//! A thousand groups of each protocol whose members heartbeat: what a heartbeat costs beside the smallest request.
+//! Measures the cost of a heartbeat relative to the smallest request, with a thousand groups of each protocol.
 
 use super::super::attacks::crowds;
 use super::modern;
@@ -14,41 +14,41 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Groups, and members of each.
+/// The number of groups. The next constant is the number of members in each.
 const GROUPS: usize = 1_000;
 const MEMBERS_OF_EACH: usize = 10;
-/// As many heartbeats as such groups send in a minute.
+/// The number of heartbeats that each member would send in a minute.
 const GROUP_ROUNDS: usize = 20;
-/// Time between two heartbeats of a member: the default of Java's consumer for the classic protocol.
+/// The heartbeat interval: the Java consumer's default for the classic protocol.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// Connections that they share where they do not heartbeat in real time: a heartbeat costs the node's groups the same
-/// on one of its own.
+/// The number of connections that members share when not heartbeating in real time. The coordinator's cost per
+/// heartbeat is the same as on separate connections.
 const CONNECTIONS: usize = 100;
-/// Sessions of the classic protocol, which no phase of the scenario outlasts, ms.
+/// The classic session timeout in milliseconds, longer than any phase of the scenario.
 const SESSION_MS: i32 = 1_000_000;
 
-/// Turns that the kinds of requests take: the machine is not as fast in one minute as in the next, which then is so for
-/// all of them.
+/// The number of times that the request kinds alternate, so that changes in machine speed affect them all equally.
 const TURNS: u32 = 5;
 
 /// How requests are sent.
 #[derive(Clone, Copy)]
 enum Pace {
-    /// A number of rounds, each as fast as it goes.
+    /// A fixed number of rounds, as fast as possible.
     Rounds(usize),
-    /// For this long each member sends at its own moment of every [`INTERVAL`], on a connection of its own.
+    /// For this duration, each member sends once per [`INTERVAL`] at its own offset, on its own connection.
     Real(Duration),
 }
 
 impl Pace {
-    /// Of each kind of request: for `THALWEG_CONFORMANCE_HEARTBEAT_SECONDS`, or some rounds.
+    /// Returns the pace for each request kind: real time for `THALWEG_CONFORMANCE_HEARTBEAT_SECONDS` if set, or else a
+    /// fixed number of rounds.
     fn wanted() -> Pace {
         let seconds = std::env::var("THALWEG_CONFORMANCE_HEARTBEAT_SECONDS").ok();
         let seconds = seconds.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
         seconds.map_or(Pace::Rounds(GROUP_ROUNDS), Pace::Real)
     }
 
-    /// One turn's share of it.
+    /// Returns the share of this pace for one alternation.
     fn turn(self) -> Pace {
         match self {
             Pace::Rounds(rounds) => Pace::Rounds(rounds / TURNS as usize),
@@ -72,7 +72,7 @@ struct OfMany {
     epoch: i32,
 }
 
-/// The members of many groups.
+/// Creates the members of all groups.
 fn members(prefix: &str, connections: usize) -> Vec<OfMany> {
     let all = GROUPS * MEMBERS_OF_EACH;
     let member = |number| OfMany {
@@ -91,7 +91,7 @@ struct Kind {
 }
 
 impl Kind {
-    /// One request of every member, all sent before the first answer is read.
+    /// Sends one request for each member, then reads all responses.
     fn round(&self, members: &mut [OfMany], connections: &mut [TcpStream]) -> Result<(), Fault> {
         let mut requests = vec![Vec::new(); connections.len()];
         for (number, member) in members.iter().enumerate() {
@@ -107,7 +107,7 @@ impl Kind {
         Ok(())
     }
 
-    /// Each member at its own moment of every interval; how many requests that were.
+    /// Sends each member's request at its own offset in every interval. Returns the number of requests.
     fn in_real_time(
         &self,
         members: &mut [OfMany],
@@ -122,7 +122,7 @@ impl Kind {
                 return Ok(usize::try_from(turn).unwrap_or(0));
             }
             while let Some(left) = (began + at).checked_duration_since(now()).filter(|left| !left.is_zero()) {
-                // A pace and no wait for something: nobody unparks this thread.
+                // This is a plain sleep for pacing: nothing unparks this thread.
                 std::thread::park_timeout(left);
             }
             let number = usize::try_from(turn).unwrap_or(0) % members.len();
@@ -144,7 +144,7 @@ struct Cost {
 }
 
 impl Cost {
-    /// A turn of requests of a kind.
+    /// Sends one share of requests of a kind and adds their cost.
     fn add(
         &mut self,
         pid: u32,
@@ -165,7 +165,7 @@ impl Cost {
         Ok(())
     }
 
-    /// CPU time of one request, us.
+    /// Returns the CPU time per request, in microseconds.
     fn us(&self) -> f64 {
         self.ticks as f64 * TICK_US / self.requests as f64
     }
@@ -177,9 +177,9 @@ const CLASSIC_SYNC: Kind = Kind { ask: classic_sync, answer: fine };
 const CLASSIC: Kind = Kind { ask: classic_heartbeat, answer: fine };
 const MODERN: Kind = Kind { ask: modern_heartbeat, answer: modern_answer };
 
-/// Makes a request of the member with a number.
+/// Encodes a request for the member with the given index.
 type Ask = fn(usize, &OfMany) -> Vec<u8>;
-/// Reads its answer.
+/// Handles a member's response.
 type Answer = fn(&mut OfMany, Fields<'_>) -> Result<(), Fault>;
 
 fn modern_heartbeat(number: usize, member: &OfMany) -> Vec<u8> {
@@ -195,7 +195,7 @@ fn api_versions(_: usize, _: &OfMany) -> Vec<u8> {
     frame(API_VERSIONS, 0, 4, &[])
 }
 
-/// A request of the classic protocol in its oldest flexible-free version, with the members of `many-N`.
+/// Encodes a classic JoinGroup in an old, non-flexible version.
 fn classic_join(_: usize, member: &OfMany) -> Vec<u8> {
     let timeouts = [SESSION_MS.to_be_bytes(), 60_000_i32.to_be_bytes()].concat();
     let subscription = [&[0, 0, 0, 0, 0, 1][..], &string("t"), &bytes(&[])].concat();
@@ -230,14 +230,14 @@ fn fine(_: &mut OfMany, mut reply: Fields<'_>) -> Result<(), Fault> {
     ensure(code == 0, || format!("answered {code}"))
 }
 
-/// 1,000 groups of ten members of each protocol: a heartbeat costs at most twice what the smallest request costs.
+/// With 1,000 groups of ten members for each protocol, a heartbeat costs at most twice as much as the smallest request.
 pub(in super::super) fn many_groups(scene: &Scene<'_>) -> Result<(), Fault> {
     let pace = Pace::wanted();
     let plan = super::super::groups::plan(scene)?.with("socket.listen.backlog.size", "1024");
-    // On connections of their own members of a group are not heard one right after the other, and all of them are to
-    // join the first generation.
+    // On separate connections, a group's joins do not arrive back to back, but all members must join the first
+    // generation.
     let plan = plan.with("group.initial.rebalance.delay.ms", "3000");
-    // Sessions that a slow machine does not end, and targets that do not wait for a clock.
+    // Use a session timeout that survives a slow machine, and compute target assignments without delay.
     let plan = plan.with("group.consumer.session.timeout.ms", "60000");
     let node = plan.with("group.consumer.assignment.interval.ms", "0").start(scene)?;
     await_coordinator(&node)?;
@@ -248,7 +248,7 @@ pub(in super::super) fn many_groups(scene: &Scene<'_>) -> Result<(), Fault> {
     CLASSIC_JOIN.round(&mut classic, &mut connections).during("joins")?;
     CLASSIC_SYNC.round(&mut classic, &mut connections).during("syncs")?;
     let mut modern = members("modern", connections.len());
-    // Each that joins begins an epoch, so the first ones arrive with their second heartbeat.
+    // Each join bumps the group epoch, so the first members only converge on their second heartbeat.
     (0..3).try_for_each(|_| MODERN.round(&mut modern, &mut connections)).during("joins of KIP-848")?;
     let [mut smallest, mut classics, mut moderns] = [Cost::default(), Cost::default(), Cost::default()];
     for _ in 0..TURNS {
@@ -268,7 +268,7 @@ pub(in super::super) fn many_groups(scene: &Scene<'_>) -> Result<(), Fault> {
         "CPU of {GROUPS} groups of {MEMBERS_OF_EACH}, {how}: {classics:.2} us a Heartbeat, {moderns:.2} us a \
          ConsumerGroupHeartbeat, {smallest:.2} us an ApiVersions"
     ));
-    // A tick of the clock that CPU time is told in for each turn.
+    // Allow one CPU clock tick of measurement error per alternation.
     let grain = f64::from(TURNS) * TICK_US / (GROUP_ROUNDS * GROUPS * MEMBERS_OF_EACH) as f64;
     ensure(classics.max(moderns) <= 2.0 * smallest + grain || node.kind == node::Kind::Kafka, || {
         format!("{classics:.2} and {moderns:.2} us for heartbeats, {smallest:.2} us for an ApiVersions")

@@ -1,4 +1,4 @@
-//! The page about a cluster: three nodes with the files that stand there, and every command for them.
+//! Runs the guide's cluster page: three nodes with the page's config files, and all its commands.
 
 use super::{CLUSTER, Reader, SHOWN, strict_shell};
 use conformance::fault::{During, Fault, ensure, fail};
@@ -7,14 +7,14 @@ use conformance::process::{CLIENT_DEADLINE, Running, run};
 use conformance::rig::Scene;
 use std::path::PathBuf;
 
-/// The hosts of the page, in the order of their nodes' ids.
+/// The hosts in the page, in node ID order.
 const HOSTS: [&str; 3] = ["one.example", "two.example", "three.example"];
-/// The ports of each.
+/// The ports of each host.
 const PORTS: [&str; 2] = ["9092", "9093"];
 
-/// The machines of the page, as folders and ports of this one.
+/// The page's machines, mapped to local directories and ports.
 struct Machines {
-    /// Each address of the page, and the one that stands for it here.
+    /// Each address in the page, with its local replacement.
     addresses: Vec<(String, String)>,
     folders: Vec<PathBuf>,
     running: Vec<Running>,
@@ -47,7 +47,7 @@ pub(super) fn works_when_copied(reader: &Reader<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The file of a node, with this line in place of the one that names the voters.
+/// Returns a node's config file with `line` in place of `controller.quorum.voters`.
 fn with_other_quorum(file: &str, line: &str) -> String {
     let others = file.lines().filter(|line| !line.starts_with("controller.quorum.voters"));
     others.chain([line]).flat_map(|line| [line, "\n"]).collect()
@@ -68,7 +68,7 @@ impl Machines {
         self.addresses.iter().fold(text.to_owned(), |text, (there, here)| text.replace(there, here))
     }
 
-    /// Node 1 has the file of the page. The others differ as the page says.
+    /// Writes the config files. Node 1 gets the page's file, and the others differ as the page describes.
     fn configure(&self, file: &str) -> Result<(), Fault> {
         for ((id, host), folder) in (1..).zip(HOSTS).zip(&self.folders) {
             let line = |line: &str| match line.split_once('=') {
@@ -83,13 +83,13 @@ impl Machines {
         Ok(())
     }
 
-    /// Runs the first line on each machine, and leaves the second one running.
+    /// Runs the block's first line on each machine, and leaves its second line running.
     fn start(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), Fault> {
         let [format, serve] = two_lines(block)?;
         self.run(reader, [format; 3], serve)
     }
 
-    /// The first line is for the first machine, the second one for the others.
+    /// Formats the first machine with the block's first line and the others with its second, then starts the nodes.
     fn start_joining(&mut self, reader: &Reader<'_>, block: &Block) -> Result<(), Fault> {
         let [first, others] = two_lines(block)?;
         self.run(reader, [first, others, others], "thalweg server --config server.properties")

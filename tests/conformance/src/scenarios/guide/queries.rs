@@ -1,4 +1,4 @@
-//! A query that writes a topic, as the page about SQL describes it: it is killed and begun again.
+//! Kills and restarts a SQL query that writes to a topic, as described in the guide's SQL page.
 
 use super::{Reader, strict_shell};
 use conformance::fault::{Fault, ensure};
@@ -6,7 +6,7 @@ use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, run, run_any, until};
 use std::process::Command;
 
-/// It says when it is ready, since it also serves clients of Postgres.
+/// The query command. It prints a ready line because it also serves Postgres clients.
 const QUERY: &str = "env TMPDIR=. thalweg sql --postgres 0 -e 'CREATE TABLE sold AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop'";
 const SALES: &str = r#"seq 20 | sed 's/.*/{"shop":"Ulm"}/' | thalweg produce sales"#;
 
@@ -20,14 +20,14 @@ pub(super) fn count_once_when_killed(reader: &Reader<'_>) -> Result<(), Fault> {
     await_count(reader, 40)?;
     let port = query.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready 127.0.0.1:").map(str::to_owned))?;
     are_read_by_others(reader, &port)?;
-    // Its last results are committed then.
+    // A graceful shutdown commits the final results.
     let status = query.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("the end of the query: {status}"))?;
     let count = count(reader)?;
     ensure(count == Some(40), || format!("40 sales were counted as {count:?}"))
 }
 
-/// Clients of Postgres read what the query has counted.
+/// Checks that Postgres clients can read the query's counts.
 fn are_read_by_others(reader: &Reader<'_>, port: &str) -> Result<(), Fault> {
     if let Some(psql) = reader.scene.peer("psql", peers::psql())? {
         let mut psql = Command::new(psql);
@@ -50,7 +50,7 @@ fn await_count(reader: &Reader<'_>, wanted: u64) -> Result<u64, Fault> {
     until(CLIENT_DEADLINE, few, || Ok(count(reader)?.filter(|count| *count >= wanted)))
 }
 
-/// The greatest count in the query's topic; none as long as that is empty.
+/// Returns the highest count in the query's topic, or `None` while it is empty.
 fn count(reader: &Reader<'_>) -> Result<Option<u64>, Fault> {
     let ask = "thalweg sql -o json -e 'SELECT MAX(n) AS n FROM sold'";
     let said = run_any(&mut reader.command(strict_shell(ask)), CLIENT_DEADLINE)?.text();

@@ -1,5 +1,5 @@
-//! DescribeAcls, CreateAcls and DeleteAcls. A node without an authorizer says so in the words of a Kafka without one:
-//! MirrorMaker goes on after this answer, and takes a closed connection for a fault.
+//! DescribeAcls, CreateAcls and DeleteAcls. A node without an authorizer returns the same error as Kafka without one:
+//! MirrorMaker continues after that response, but treats a closed connection as a failure.
 
 use crate::api::ask_controller;
 use crate::request::caller::Caller;
@@ -20,9 +20,9 @@ use types::ErrorCode;
 const CODE: i16 = ErrorCode::SecurityDisabled.code();
 const NOTHING_TO_CHANGE: &str = "No Authorizer is configured.";
 const NOTHING_TO_SHOW: &str = "No Authorizer is configured on the broker";
-/// A client sends this for a word that it does not know, and Kafka closes its connection.
+/// The code that a client sends for an enum value it does not know. Kafka closes the connection on it.
 const UNKNOWN: i8 = 0;
-/// As Kafka, these requests have no timeout of their own.
+/// The controller timeout. As in Kafka, these requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &DescribeAclsRequest<'_>) -> Reply {
@@ -48,7 +48,7 @@ pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &Describ
     })
 }
 
-/// The ACLs that a filter selects, those of one resource together.
+/// Returns the ACLs that match a filter, grouped by resource.
 fn selected(context: &NodeContext, filter: &Filter) -> Vec<DescribeAclsResource<'static>> {
     let mut resources: BTreeMap<(ResourceType, Box<str>, Pattern), Vec<AclDescription<'static>>> = BTreeMap::new();
     for r in context.image().acls() {

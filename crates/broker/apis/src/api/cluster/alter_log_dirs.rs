@@ -1,5 +1,5 @@
-//! AlterReplicaLogDirs (KIP-113): moves replicas between the log dirs of this node. The answer says that a move was
-//! begun; DescribeLogDirs tells how far it is.
+//! AlterReplicaLogDirs (KIP-113): moves replicas between the log directories of this node. The response only confirms
+//! that a move has started; DescribeLogDirs reports its progress.
 
 use crate::request::caller::Caller;
 use network::Reply;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, Refusal, TopicPartition};
 
 pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterReplicaLogDirsRequest<'_>) -> Reply {
-    // A topic may be named with several dirs, and is answered once.
+    // A topic may be listed under several directories but appears once in the response.
     let mut results: BTreeMap<&str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
@@ -52,7 +52,7 @@ fn begin(manager: &ReplicaManager, path: &str, topic: &str, index: i32) -> Resul
         return Err(Refusal::new(ErrorCode::KafkaStorageError, format!("{path} is offline")));
     }
     let partition = manager.partition_by_name(topic, index).inspect_err(|refusal| {
-        // `kafka-reassign-partitions` names the log dir of a replica before this node has it.
+        // `kafka-reassign-partitions` specifies a replica's log directory before this node hosts the replica.
         if refusal.code == ErrorCode::NotLeaderOrFollower {
             manager.partitions.prefer(tp.clone(), to);
         }

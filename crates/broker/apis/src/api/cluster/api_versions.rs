@@ -1,5 +1,5 @@
-//! ApiVersions (KIP-35, KIP-511, KIP-584, KIP-1242): what this listener serves, and which features the cluster has
-//! finalized.
+//! ApiVersions (KIP-35, KIP-511, KIP-584, KIP-1242): the APIs that this listener supports and the cluster's finalized
+//! features.
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 use crate::request::answer::ReplyTo;
@@ -34,7 +34,7 @@ pub(crate) fn handle(
             version: request.client_software_version.to_string(),
         };
     }
-    // KIP-1242: a client that expects another cluster or node at this address looks up all addresses again.
+    // KIP-1242: a client that expects a different cluster or node at this address must rebootstrap.
     match (caller.version(), &request.cluster_id, request.node_id) {
         (..5, ..) | (_, None, -1) => {}
         (_, None, _) | (_, Some(_), -1) => {
@@ -76,7 +76,8 @@ fn identity(caller: &Caller, session: &mut Session, wanted: &[u8]) -> Result<Unk
     Ok(UnknownTags::with(IDENTITY, format!("{} {}", identity.address, identity.principal).into_bytes()))
 }
 
-/// The answer to a version of ApiVersions that we do not know: version 0, with the error and what we do know (KIP-511).
+/// Returns the response to an unsupported ApiVersions version: a version 0 response with the error and the supported
+/// range (KIP-511).
 pub(crate) fn unsupported(correlation_id: i32) -> Reply {
     let to = ReplyTo { key: ApiKey::ApiVersions, version: 0, correlation_id };
     let versions = crate::api::served_versions(ApiKey::ApiVersions).expect("ApiVersions is served on every listener");
@@ -90,7 +91,7 @@ pub(crate) fn unsupported(correlation_id: i32) -> Reply {
     to.now(&ApiVersionsResponse { api_keys: vec![known], ..ApiVersionsResponse::refusing(&refusal) })
 }
 
-/// The characters that KIP-511 allows in a client's software name and version.
+/// Returns whether `text` is a valid client software name or version under KIP-511.
 fn is_software_name(text: &str) -> bool {
     let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
     let edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
@@ -105,14 +106,13 @@ fn response(context: &NodeContext, caller: &Caller) -> ApiVersionsResponse<'stat
     let is_telemetry = |key: &ApiKey| matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
     let api_keys = served.filter(|key| has_subscription || !is_telemetry(key)).filter_map(|&key| {
         let versions = crate::api::served_versions(key)?;
-        // librdkafka before 2.12 takes the absence of Produce 0 for a broker older than 0.8 (KAFKA-18659).
+        // librdkafka before 2.12 treats a broker without Produce v0 as older than 0.8 (KAFKA-18659).
         let min_version = if key == ApiKey::Produce { 0 } else { *versions.start() };
         Some(ApiVersion { api_key: key.code(), min_version, max_version: *versions.end(), ..ApiVersion::default() })
     });
-    // A client before version 4 takes a minimum of 0 for an error, so such features are left out of its answer
-    // (KIP-584).
+    // Clients before version 4 treat a minimum of 0 as an error, so such features are omitted for them (KIP-584).
     let supported = metadata::SUPPORTED_FEATURES.iter().filter(|feature| caller.version() >= 4 || feature.min > 0);
-    // The level of kraft.version lives in control records, and level 0 is not shown (KIP-853).
+    // The `kraft.version` level is stored in control records, and level 0 is not listed (KIP-853).
     let kraft_version = Some((metadata::KRAFT_VERSION, context.quorum.kraft_version())).filter(|(_, level)| *level > 0);
     ApiVersionsResponse {
         api_keys: api_keys.collect(),

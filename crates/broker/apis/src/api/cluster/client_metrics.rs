@@ -1,6 +1,6 @@
-//! GetTelemetrySubscriptions and PushTelemetry (KIP-714): clients push the metrics that an operator has subscribed to
-//! with `client-metrics` configs, and they stand among the node's own. Nothing of them is kept beyond the newest
-//! values, of a bounded number of series.
+//! GetTelemetrySubscriptions and PushTelemetry (KIP-714). Clients push the metrics that an operator has subscribed to
+//! with `client-metrics` configs, and these are exported along with the node's own. Only the latest values of a bounded
+//! number of series are retained.
 
 use crate::Broker;
 use crate::request::caller::Caller;
@@ -18,11 +18,11 @@ use types::{ErrorCode, Refusal, Uuid};
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 
-/// The codecs that a client may choose from, the best first.
+/// The codecs that a client may choose from, in order of preference.
 const CODECS: [Codec; 4] = [Codec::Zstd, Codec::Lz4, Codec::Gzip, Codec::Snappy];
-/// So many times `telemetry.max.bytes` a push may be once it is decompressed: names repeat, and compress well.
+/// The maximum decompressed size of a push, as a multiple of `telemetry.max.bytes`. Names repeat and compress well.
 const DECOMPRESSED_MAX: usize = 8;
-/// The word for all metrics, which has to stand alone in the answer.
+/// The wildcard for all metrics. It must be the only entry in the response.
 const ALL: &str = "*";
 
 pub(crate) fn subscriptions(
@@ -43,7 +43,7 @@ pub(crate) fn subscriptions(
         accepted_compression_types: CODECS.iter().map(|codec| *codec as i8).collect(),
         push_interval_ms: subscription.interval_ms,
         telemetry_max_bytes: i32::try_from(broker.context.config.number("telemetry.max.bytes")).unwrap_or(i32::MAX),
-        // Prometheus wants sums, not what was added.
+        // Prometheus needs cumulative values, not deltas.
         delta_temporality: false,
         requested_metrics: subscription.metrics.into_iter().map(Cow::Owned).collect(),
         ..GetTelemetrySubscriptionsResponse::default()
@@ -106,7 +106,7 @@ fn take(
     })
 }
 
-/// All that is subscribed to of this client, as one subscription.
+/// Merges all subscriptions that match this client into one.
 fn subscription(image: &MetadataImage, caller: &Caller, software: &ClientSoftware, instance: Uuid) -> Subscription {
     let default = config::client_metrics_row("interval.ms").and_then(|row| row.default?.parse().ok());
     let default = default.unwrap_or(i32::MAX);
@@ -122,7 +122,7 @@ fn subscription(image: &MetadataImage, caller: &Caller, software: &ClientSoftwar
             "client_software_version" => &software.version,
             _ => caller.host(),
         };
-        // Values were checked before they were accepted.
+        // Values were validated before they were accepted.
         let patterns = config::client_patterns(value("match").unwrap_or_default()).unwrap_or_default();
         if patterns.iter().all(|(key, regex)| regex.is_match(of_client(key))) {
             metrics.extend(config::words(value("metrics").unwrap_or_default()).map(str::to_owned));

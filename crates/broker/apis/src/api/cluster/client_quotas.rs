@@ -16,17 +16,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// As Kafka, the request has no timeout of its own.
+/// The controller timeout. As in Kafka, the request has no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// How a component of the filter looks at an entity of its type.
+/// The match types of a filter component.
 mod matches {
     pub(super) const EXACTLY: i8 = 0;
     pub(super) const THE_DEFAULT: i8 = 1;
     pub(super) const ANY: i8 = 2;
 }
 
-/// The wanted name of an entity: `Some(None)` is the default's, `None` is any.
+/// The entity name to match: `Some(None)` matches the default entity, and `None` matches any.
 type Wanted<'a> = Option<Option<&'a str>>;
 
 pub(crate) fn alter(context: &Arc<NodeContext>, caller: &Caller, request: AlterClientQuotasRequest<'_>) -> Reply {

@@ -1,5 +1,5 @@
-//! DescribeCluster (KIP-700, KIP-919, KIP-1073): the cluster's id, its brokers as this listener sees them, or its
-//! controllers.
+//! DescribeCluster (KIP-700, KIP-919, KIP-1073): the cluster ID, and either the brokers' endpoints on this listener or
+//! the controllers.
 
 use crate::request::caller::Caller;
 use network::Reply;
@@ -17,7 +17,7 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeC
     if request.endpoint_type != wanted {
         let (code, why) = match request.endpoint_type {
             BROKERS | CONTROLLERS => (
-                // Version 0 could not have asked for the other kind.
+                // Version 0 has no way to request the other endpoint type.
                 if caller.version() == 0 { ErrorCode::InvalidRequest } else { ErrorCode::MismatchedEndpointType },
                 "this listener describes the other kind of endpoint: ask a broker for brokers, a controller for controllers".to_owned(),
             ),

@@ -1,4 +1,4 @@
-//! DescribeLogDirs (KIP-113, KIP-827): what each log dir holds and has room for.
+//! DescribeLogDirs (KIP-113, KIP-827): the contents and free space of each log directory.
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
@@ -16,7 +16,7 @@ use types::ErrorCode;
 
 pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &DescribeLogDirsRequest<'_>) -> Reply {
     if let Err(refusal) = caller.check(Operation::Describe, Resource::CLUSTER) {
-        // As in Kafka, older versions have no place for the error: their callers see no log dir.
+        // As in Kafka, older versions have no error field, so their callers just see no log directories.
         return caller.refuse(request, &refusal);
     }
     let wanted: Option<BTreeSet<(&str, i32)>> = request

@@ -1,4 +1,4 @@
-//! DescribeQuorum (KIP-595, KIP-836, KIP-853): the metadata quorum's leader, voters and how far each has got.
+//! DescribeQuorum (KIP-595, KIP-836, KIP-853): the metadata quorum's leader, its voters and their replication progress.
 
 use crate::request::caller::Caller;
 use network::Reply;
@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{ErrorCode, Uuid};
 
-/// The first version that names voters' directories and endpoints (KIP-853); older ones cannot carry them.
+/// The first version that includes voters' directory IDs and endpoints (KIP-853).
 const DIRECTORIES_SINCE: i16 = 2;
 
-/// How long the quorum's leader may take.
+/// The timeout for forwarding to the quorum leader.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Only the leader knows how far the others have got.
+/// Handles the request on the quorum leader and forwards it otherwise, because only the leader knows the other
+/// replicas' progress.
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: DescribeQuorumRequest<'_>) -> Reply {
     if !asks_for_the_quorum(&request) {
         return caller.now(&unknown(&request));
@@ -83,7 +84,7 @@ fn describe(
     DescribeQuorumResponse { topics: topics.collect(), nodes: nodes.collect(), ..DescribeQuorumResponse::default() }
 }
 
-/// The one partition that has a quorum, and nothing else beside it.
+/// Returns whether the request lists exactly the metadata partition, the only one that has a quorum.
 fn asks_for_the_quorum(request: &DescribeQuorumRequest<'_>) -> bool {
     match &request.topics[..] {
         [topic] => {

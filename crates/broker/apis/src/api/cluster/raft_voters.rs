@@ -1,4 +1,4 @@
-//! AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter (KIP-853): who votes in the metadata quorum.
+//! AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter (KIP-853): changes to the voters of the metadata quorum.
 
 use crate::request::caller::Caller;
 use network::Reply;
@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::Refusal;
 
-/// How long the quorum's leader may take beyond what the request allows: it has to answer that the time is over.
+/// The timeout for forwarding to the quorum leader. It exceeds the request's own timeout, so that the leader can report
+/// that one.
 const TIMEOUT: Duration = Duration::from_secs(35);
 
 pub(crate) fn add(context: &Arc<NodeContext>, caller: &Caller, request: AddRaftVoterRequest<'_>) -> Reply {
@@ -24,7 +25,8 @@ pub(crate) fn remove(context: &Arc<NodeContext>, caller: &Caller, request: Remov
     change(context, caller, request.into_owned(), async |context, request| context.quorum.remove_voter(request).await)
 }
 
-/// Voters say this of themselves, and find the leader without help. The answer names it.
+/// Handles UpdateRaftVoter. Voters send it about themselves and find the leader on their own, so it is not forwarded.
+/// The response names the leader.
 pub(crate) fn update(context: &Arc<NodeContext>, caller: &Caller, request: UpdateRaftVoterRequest<'_>) -> Reply {
     let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
     Reply::Later(Box::pin(async move {
@@ -45,7 +47,7 @@ pub(crate) fn update(context: &Arc<NodeContext>, caller: &Caller, request: Updat
     }))
 }
 
-/// Lets the quorum's leader decide, in this process or another one.
+/// Runs a voter change on the quorum leader, locally or by forwarding.
 fn change<R>(
     context: &Arc<NodeContext>,
     caller: &Caller,

@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554). Keys are shown to no one.
+//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554). Keys are never returned.
 
 use crate::request::caller::Caller;
 use metadata::MetadataImage;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::ErrorCode;
 
-/// The request has no time-out of its own; this is Kafka's default for admin requests.
+/// The request has no timeout field; this is Kafka's default for admin requests.
 const TIMEOUT_MS: i32 = 60_000;
 
 pub(crate) fn alter(
@@ -31,7 +31,7 @@ pub(crate) fn describe(
     request: &DescribeUserScramCredentialsRequest<'_>,
 ) -> Reply {
     let image = context.image();
-    // How often each user is asked for.
+    // How many times each user is listed in the request.
     let mut asked: BTreeMap<String, usize> = BTreeMap::new();
     match request.users.as_deref().unwrap_or_default() {
         [] => asked.extend(image.scram_credentials().map(|credential| (credential.name.to_string(), 1))),

@@ -1,6 +1,7 @@
 //! CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken and DescribeDelegationToken (KIP-48, KIP-373).
 //!
-//! Only who has shown by something of its own who it is may ask: a token makes no others (S36).
+//! Only clients that authenticated with their own credentials may call these APIs: a token cannot create other tokens
+//! (S36).
 
 use crate::Broker;
 use crate::request::caller::{Caller, Proof};
@@ -21,11 +22,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// As Kafka, these requests have no timeout of their own.
+/// The controller timeout. As in Kafka, these requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
-/// Stands for a time where there is none.
+/// The sentinel for no timestamp.
 const NO_TIME: i64 = -1;
-/// The version since which answers tell who has asked for a token.
+/// The first version whose responses include the token requester.
 const REQUESTER_SINCE: i16 = 3;
 
 fn check_proof(caller: &Caller) -> Result<(), Refusal> {
@@ -88,7 +89,8 @@ pub(crate) fn expire(broker: &Arc<Broker>, caller: &Caller, request: ExpireDeleg
     }
 }
 
-/// Everybody sees the tokens that he owns, made or may renew, and others by a right on the token or on its owner.
+/// Lists the tokens that the caller owns, requested or may renew, and those that an ACL on the token or its owner
+/// allows it to describe.
 pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeDelegationTokenRequest<'_>) -> Reply {
     let refused = |refusal: &Refusal| {
         let error_code = refusal.code.code();

@@ -1,4 +1,4 @@
-//! UnregisterBroker and UnregisterController: forget a node that does not come back.
+//! UnregisterBroker and UnregisterController: remove the registration of a node that will not return.
 
 use crate::request::caller::Caller;
 use network::Reply;
@@ -7,7 +7,7 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use std::sync::Arc;
 
-/// The requests have no timeout of their own.
+/// The controller timeout. These requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) fn broker(context: &Arc<NodeContext>, caller: &Caller, request: UnregisterBrokerRequest) -> Reply {

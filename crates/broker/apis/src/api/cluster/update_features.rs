@@ -9,7 +9,7 @@ use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::wire::Request;
 use std::sync::Arc;
 
-/// As Kafka, which does not look at the request's own timeout.
+/// The controller timeout. As in Kafka, the request's own timeout is ignored.
 const TIMEOUT_MS: i32 = 60_000;
 
 pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: UpdateFeaturesRequest<'_>) -> Reply {
@@ -19,7 +19,7 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Updat
     if !is_raised || request.validate_only || context.quorum.kraft_version() > 0 || !context.quorum.is_active() {
         return ask_controller(context, caller, TIMEOUT_MS, request);
     }
-    // The level of kraft.version is no record of the controller's: the quorum itself takes its voters into the log.
+    // `kraft.version` is not a controller record: the quorum itself writes its voter set to the log.
     let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
         let outcome = match context.quorum.make_dynamic().await {

@@ -1,5 +1,5 @@
-//! AlterConfigs and IncrementalAlterConfigs (KIP-339): configs of topics and brokers, which the controller decides on,
-//! and levels of the log.
+//! AlterConfigs and IncrementalAlterConfigs (KIP-339): topic and broker configs, which the controller applies, and
+//! logger levels.
 
 use super::describe_configs::resource;
 use super::{connections, loggers, with_rights};
@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::Refusal;
 
-/// These two requests carry no time-out of their own; this is Kafka's default for admin requests.
+/// These two requests have no timeout field; this is Kafka's default for admin requests.
 const TIMEOUT_MS: i32 = 60_000;
 
 pub(crate) fn handle_legacy(broker: &Arc<Broker>, caller: &Caller, request: AlterConfigsRequest<'_>) -> Reply {
@@ -66,7 +66,7 @@ pub(crate) fn handle_incremental(
 ) -> Reply {
     let mut request = request.into_owned();
     let is_logger = |asked: &mut AlterConfigsResource<'_>| asked.resource_type == resource::BROKER_LOGGER;
-    // Clients find an answer by its resource, not by its place.
+    // Clients match results by resource, not by position.
     let mut answers = Vec::new();
     request.resources.retain(|asked| {
         let set = asked.configs.iter().filter(|config| config.config_operation == connections::SET);
@@ -78,7 +78,7 @@ pub(crate) fn handle_incremental(
         answers.extend(refusal.map(|refusal| answer(asked, Some(refusal))));
         is_allowed
     });
-    // Levels of the log are this node's own.
+    // Logger levels are local to this node.
     let loggers: Vec<_> = request.resources.extract_if(.., is_logger).collect();
     let validate_only = request.validate_only;
     answers.extend(loggers.iter().map(|asked| alter_loggers(broker, caller, asked, validate_only)));

@@ -1,5 +1,5 @@
-//! Changed settings of TLS and the login are tried by the broker that they are for, before the controller takes them:
-//! the files that they name are this broker's. So are the log dirs that `cordoned.log.dirs` names.
+//! Validates changed TLS and SASL settings on the broker that they apply to, before the controller accepts them,
+//! because they refer to files on that broker. The same goes for the log directories in `cordoned.log.dirs`.
 
 use super::describe_configs::resource;
 use crate::Broker;
@@ -11,7 +11,7 @@ use std::path::Path;
 use types::{ErrorCode, Refusal};
 
 const CORDONED: &str = "cordoned.log.dirs";
-/// Stands for every log dir.
+/// The wildcard for all log directories.
 const ALL_DIRS: &str = "*";
 
 /// Operations of IncrementalAlterConfigs.
@@ -19,7 +19,7 @@ pub(super) const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 
-/// Checks the values that a resource is to have, if it is this broker.
+/// Validates a resource's new values, if the resource is this broker.
 pub(super) fn check(
     broker: &Broker,
     kind: i8,
@@ -39,7 +39,7 @@ pub(super) fn check(
     tried(broker, &of_connections)
 }
 
-/// Checks what changes make of the values that this broker has.
+/// Validates the values that result from applying incremental changes to this broker's configs.
 pub(super) fn check_changes(broker: &Broker, asked: &AlterConfigsResource<'_>) -> Result<(), Refusal> {
     if asked.resource_type != resource::BROKER || *asked.resource_name != broker.context.node_id.to_string() {
         return Ok(());
@@ -67,7 +67,7 @@ pub(super) fn check_changes(broker: &Broker, asked: &AlterConfigsResource<'_>) -
     tried(broker, &values)
 }
 
-/// A typing error in a dir's name would cordon nothing, and look as if it had.
+/// Rejects unknown directories in `cordoned.log.dirs`. Otherwise a typo would appear to succeed but cordon nothing.
 fn check_cordoned(broker: &Broker, name: &str, value: &str) -> Result<(), Refusal> {
     let is_there =
         |dir: &&str| *dir == ALL_DIRS || broker.context.config.log_dirs.iter().any(|known| known == Path::new(dir));

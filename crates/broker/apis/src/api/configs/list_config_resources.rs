@@ -1,4 +1,4 @@
-//! ListConfigResources (KIP-1142): which resources have, or may have, configs.
+//! ListConfigResources (KIP-1142): lists the resources that have or may have configs.
 
 use super::describe_configs::resource;
 use crate::request::caller::Caller;
@@ -11,7 +11,7 @@ use types::{ErrorCode, Refusal};
 
 pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &ListConfigResourcesRequest) -> Reply {
     use resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-    // Version 0 was ListClientMetricsResources and can name nothing else.
+    // Version 0 was ListClientMetricsResources and can list nothing else.
     let supported: &[i8] =
         if caller.version() == 0 { &[CLIENT_METRICS] } else { &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC] };
     let wanted = if request.resource_types.is_empty() { supported } else { &request.resource_types };

@@ -1,4 +1,4 @@
-//! The levels of this node's log as configs (KIP-412): they are in force at once, and gone with the process.
+//! This node's logger levels as configs (KIP-412). Changes take effect immediately and do not survive a restart.
 
 use protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 use telemetry::{LogLevels, ROOT_LOGGER, change_log_levels};
 use types::{ErrorCode, NodeId, Refusal};
 
-/// Where the value of a logger comes from, in Kafka's numbers.
+/// Kafka's config source code for a dynamic logger config.
 const DYNAMIC_LOGGER: i8 = 6;
-/// The levels that a client may set. The log knows further names, which Kafka's tools do not.
+/// The levels that a client may set. The logging library has further levels that Kafka's tools do not know.
 const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
-/// The operations on a config that a logger allows.
+/// The config operations allowed on a logger.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// Every logger that `is_wanted`, with its level.
+/// Returns every logger that matches `is_wanted`, with its level.
 pub(crate) fn describe(
     node: NodeId,
     name: &str,
@@ -34,7 +34,7 @@ pub(crate) fn describe(
     Ok(described.collect())
 }
 
-/// Changes all levels that a resource names, or none; returns what to say of it.
+/// Atomically changes all levels listed in a resource, and returns messages to log.
 pub(crate) fn alter(
     node: NodeId,
     resource: &AlterConfigsResource<'_>,

@@ -38,8 +38,8 @@ pub(crate) fn handle(
     )
 }
 
-/// A member may be in the group, and may know of each topic that it names. Topics that its expression stands for are
-/// looked at when that is resolved.
+/// Checks that the member may read the group and describe each subscribed topic. Topics matched by a regular expression
+/// are checked when it is resolved.
 fn rights(caller: &Caller, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
     let mut topics = request.subscribed_topic_names.iter().flatten();

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use types::ErrorCode;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGroupsRequest<'_>) -> Reply {
-    // The answer is keyed by the group's id, so each is answered once.
+    // The response is keyed by group ID, so each group appears once.
     let ids: BTreeSet<&str> = request.groups_names.iter().map(AsRef::as_ref).collect();
     let (allowed, denied) = split(caller, Operation::Delete, ids.into_iter());
     let mut results: Vec<DeletableGroupResult<'static>> =
@@ -38,7 +38,8 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGrou
     }))
 }
 
-/// Lets the share coordinator forget where share groups are. Those of which it does not stay, with its error.
+/// Deletes the share groups' state from the share coordinator. Returns the errors of the groups for which this failed,
+/// which are not deleted, and the remaining group IDs.
 async fn forget_shares(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -50,7 +51,7 @@ async fn forget_shares(
         ids.iter().map(String::as_str),
         |groups, cx, ids, effects| groups.doom_shares(cx, ids, effects),
         |reply| if let group_coordinator::Reply::ShareDoomed(doomed) = reply { Some(doomed) } else { None },
-        // The deletion itself will say so.
+        // The deletion itself reports this error.
         |id, _| (id.to_owned(), Places::new()),
     );
     let mut kept = Vec::new();

@@ -1,5 +1,5 @@
-//! The steps that the descriptions of consumer, streams and share groups have in common: who may see a group, which
-//! shard knows it, and what the caller may do with it.
+//! The logic shared by describing consumer, streams and share groups: authorization, shard lookup and authorized
+//! operations.
 
 use super::{ask_shards, split};
 use crate::request::caller::Caller;
@@ -15,19 +15,19 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::ErrorCode;
 
-/// Kafka's words for a group whose topics the caller may not know of.
+/// Kafka's error message for a group with topics that the caller may not describe.
 const HIDDEN: &str = "The group has described topic(s) that the client is not authorized to describe.";
 
-/// The generated type of a described group.
+/// A generated `DescribedGroup` message type.
 pub(crate) trait Described: Sized + 'static {
-    /// A group that is not described, and why.
+    /// Returns an error entry for a group.
     fn failed(id: &str, code: ErrorCode) -> Self;
-    /// The group without anything that tells of its topics.
+    /// Returns an error entry that reveals nothing about the group's topics.
     fn hidden(&self) -> Self;
-    /// The group's name, unless it could not be described.
+    /// Returns the group ID, unless the entry is an error.
     fn found(&self) -> Option<&str>;
     fn set_operations(&mut self, operations: i32);
-    /// The tagged fields of the description.
+    /// Returns the entry's tagged fields.
     fn tags(&mut self) -> &mut UnknownTags;
 }
 
@@ -60,16 +60,16 @@ macro_rules! described {
 
 described!(consumer_group_describe_response, share_group_describe_response, streams_group_describe_response);
 
-/// The groups that a request names, and whether it wants to know what the caller may do with them.
+/// The groups listed in a request, and whether it asks for authorized operations.
 pub(crate) struct Asked<'a> {
     pub(crate) ids: &'a [Cow<'a, str>],
     pub(crate) with_operations: bool,
-    /// The request's tagged fields: they may ask for how far the groups are behind.
+    /// The request's tagged fields, which may ask for consumer lag.
     pub(crate) tags: &'a UnknownTags,
 }
 
-/// Describes groups. `parts` takes them out of a shard's reply, `topics` are the names of topics that a description
-/// tells. A group with a topic that the caller may not know of is not shown at all, as in Kafka.
+/// Describes groups. `parts` extracts them from a shard's reply, and `topics` returns the topic names that a
+/// description contains. As in Kafka, a group with a topic that the caller may not describe is hidden entirely.
 pub(crate) fn describe<G: Described, R: Response + 'static>(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,

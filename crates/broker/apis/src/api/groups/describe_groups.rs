@@ -15,7 +15,7 @@ use types::ErrorCode;
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &DescribeGroupsRequest<'_>) -> Reply {
     let with_journal = request.unknown_tags.get(GROUP_JOURNAL).is_some();
     let with_operations = request.include_authorized_operations;
-    // The empty name is one, too: offsets can be committed for it.
+    // The empty string is a valid group ID here: offsets can be committed for it.
     let (allowed, denied) = split(caller, Operation::Describe, request.groups.iter().map(AsRef::as_ref));
     let mut groups: Vec<DescribedGroup<'static>> = denied.into_iter().map(|(id, code)| failed(id, code)).collect();
     let described = ask_shards(
@@ -34,7 +34,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             let found = groups.iter_mut().filter(|group| group.error_code == 0);
             found.for_each(|group| group.authorized_operations = caller.operations(Resource::group(&group.group_id)));
         }
-        // A group of another type, or none, is a dead one in older versions.
+        // Older versions report a missing group, or one of another type, as Dead.
         let found = groups.iter_mut().filter(|group| group.error_code == 0 && group.group_state != "Dead");
         for (group, options) in found.zip(std::iter::repeat(lag.as_deref())) {
             let Some(options) = options else { break };

@@ -1,5 +1,5 @@
-//! FindCoordinator (KIP-699): who coordinates a group, or a transactional id. The topic that their state is in is made
-//! when the first of them is looked for.
+//! FindCoordinator (KIP-699): finds the coordinator of a group or transactional ID. The internal topic that stores
+//! their state is created on the first lookup.
 
 use crate::Broker;
 use crate::request::caller::Caller;
@@ -23,16 +23,16 @@ use types::{ErrorCode, Refusal};
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
-/// From this version on share coordinators are told.
+/// The first version that supports share coordinators.
 const SHARE_FROM: i16 = 6;
-/// From this version on several keys are asked for at once.
+/// The first version that supports multiple keys per request.
 const SEVERAL_FROM: i16 = 4;
-/// How long making the topic may take.
+/// The timeout for creating the internal topic.
 const CREATE_TIMEOUT_MS: i32 = 5_000;
 
 type Found = Result<NodeEndpoint, Refusal>;
 
-/// A kind of coordinator that this cluster has.
+/// A coordinator type.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Groups,
@@ -41,7 +41,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The topic that their state is in.
+    /// Returns the internal topic that stores the coordinator's state.
     fn topic(self) -> &'static str {
         match self {
             Kind::Groups => Groups::TOPIC,
@@ -50,7 +50,7 @@ impl Kind {
         }
     }
 
-    /// Whether the caller may know who coordinates a key of this kind.
+    /// Checks that the caller may look up the coordinator for a key of this type.
     fn check(self, caller: &Caller, key: &str) -> Result<(), Refusal> {
         match self {
             Kind::Groups => caller.check(Operation::Describe, Resource::group(key)),
@@ -59,7 +59,7 @@ impl Kind {
         }
     }
 
-    /// The start of the names of the configs that say how the topic is made.
+    /// Returns the prefix of the broker configs that define the internal topic.
     fn configs(self) -> &'static str {
         match self {
             Kind::Groups => "offsets.topic",
@@ -133,8 +133,8 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorReques
     }))
 }
 
-/// The refusal while there is no such topic. When it could not be made, it says why, since the client asks again and
-/// again and sees nothing else.
+/// Returns the error for a missing internal topic. It includes the reason if creation failed, because the client keeps
+/// retrying and sees nothing else.
 fn no_topic(kind: Kind, failed: Option<&Refusal>) -> Refusal {
     let why = match failed {
         Some(failed) => format!("{} cannot be made: {}", kind.topic(), failed.message),
@@ -180,12 +180,13 @@ pub(crate) async fn ensure_topic(broker: &Arc<Broker>, kind: Kind, caller: &Call
     create_topic(broker, kind, caller).await
 }
 
-/// Makes the topic with the partitions and replicas that the configs say, compacted, as Kafka does.
+/// Creates the internal topic with the configured partition count and replication factor, and the same topic configs as
+/// Kafka.
 async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Result<(), Refusal> {
     let replicas = format!("{}.replication.factor", kind.configs());
     let number = |name: &str| broker.context.config.number(&format!("{}.{name}", kind.configs()));
     let mut configs = vec![("segment.bytes", number("segment.bytes").to_string())];
-    // The share coordinator cuts its log itself.
+    // The share coordinator prunes its own log.
     configs.push(("cleanup.policy", if kind == Kind::Shares { "delete" } else { "compact" }.to_owned()));
     configs.extend(match kind {
         Kind::Groups => vec![("compression.type", "producer".to_owned())],
@@ -215,7 +216,8 @@ async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Resu
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    // The node makes it, on nobody's behalf: who looks for a coordinator need not have the right to make topics.
+    // The node creates the topic as itself: a client that looks up a coordinator does not need permission to create
+    // topics.
     let response = crate::api::forwarding::ask_controller(
         &broker.context,
         &caller.of_node(),
@@ -226,7 +228,7 @@ async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Resu
     .await?;
     let code = response.topics.first().and_then(|topic| ErrorCode::from_code(topic.error_code));
     match code.unwrap_or(ErrorCode::UnknownServerError) {
-        // Another request was faster.
+        // Another request may have created it first.
         ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
         code => {
             let why = response.topics.first().and_then(|topic| topic.error_message.as_deref()).unwrap_or_default();
@@ -260,7 +262,7 @@ fn response(version: i16, found: Vec<(String, Found)>) -> FindCoordinatorRespons
     let one = coordinators.pop().unwrap_or_default();
     FindCoordinatorResponse {
         error_code: one.error_code,
-        // Kafka spells out in these versions, and in no other, that there is no error.
+        // In these versions, and only these, Kafka sets the error message to "NONE" on success.
         error_message: if one.error_code == 0 { Some(Cow::Borrowed("NONE")) } else { one.error_message },
         node_id: one.node_id,
         host: one.host,
@@ -276,7 +278,7 @@ mod tests {
     use types::{ErrorCode, Refusal};
 
     #[test]
-    fn a_client_is_told_why_there_is_no_coordinator() {
+    fn error_explains_why_coordinator_is_unavailable() {
         let failed = Refusal::new(ErrorCode::InvalidReplicationFactor, "3 replicas need 3 brokers");
         let refusal = no_topic(Kind::Groups, Some(&failed));
         assert_eq!(refusal.code, ErrorCode::CoordinatorNotAvailable, "a client asks again");

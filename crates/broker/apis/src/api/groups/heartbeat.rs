@@ -25,7 +25,7 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &Hea
         |outcome| match outcome {
             Ok(group_coordinator::Reply::Heartbeat(response)) => response,
             Ok(_) => HeartbeatResponse::refusing(&mismatch()),
-            // Members of a group that is being loaded are alive: they need not join again.
+            // While the group is loading, treat its members as alive so that they need not rejoin.
             Err(refusal) if refusal.code == ErrorCode::CoordinatorLoadInProgress => HeartbeatResponse::default(),
             Err(refusal) => HeartbeatResponse::refusing(&refusal),
         },

@@ -11,7 +11,7 @@ use protocol::wire::Refusing;
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-/// From this version on there may be no protocol in an answer.
+/// The first version in which the response's protocol name is nullable.
 const PROTOCOL_NULLABLE_FROM: i16 = 7;
 
 pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &JoinGroupRequest<'_>) -> Reply {

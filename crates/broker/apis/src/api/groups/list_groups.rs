@@ -35,7 +35,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
             match settled(answer).await {
                 Ok(group_coordinator::Reply::List(groups)) => response.groups.extend(groups),
                 Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
-                // A shard that has moved is listed where it is now.
+                // A shard that has moved is listed by its new coordinator.
                 Err(refusal) if refusal.code == ErrorCode::NotCoordinator => {}
                 Err(refusal) => response.error_code = refusal.code.code(),
             }

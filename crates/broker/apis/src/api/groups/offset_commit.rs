@@ -15,7 +15,7 @@ use protocol::messages::offset_commit_response::{
 use std::borrow::Cow;
 use types::{ErrorCode, Uuid};
 
-/// From this version on topics come by id.
+/// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 10;
 
 pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: OffsetCommitRequest<'_>) -> Reply {
@@ -48,8 +48,8 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
     )
 }
 
-/// The topics and partitions that exist and that the caller reads, with name and id; the others are answered in
-/// `unknown`.
+/// Returns the topics and partitions that exist and that the caller may read, with both name and ID filled in. Error
+/// results for the rest are added to `unknown`.
 pub(super) fn known_topics<'a>(
     caller: &Caller,
     image: &MetadataImage,
@@ -119,7 +119,7 @@ pub(super) fn with_code(
     topics
 }
 
-/// A topic is answered once, also when only some of its partitions exist.
+/// Merges the results so that each topic appears once, even if only some of its partitions exist.
 pub(super) fn merged(topics: Vec<OffsetCommitResponseTopic<'static>>) -> Vec<OffsetCommitResponseTopic<'static>> {
     let places = places(topics.iter().map(|topic| (&*topic.name, topic.topic_id)));
     let mut merged: Vec<OffsetCommitResponseTopic<'static>> = Vec::new();

@@ -54,7 +54,7 @@ pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: 
     )
 }
 
-/// A topic is answered once, also when only some of its partitions exist.
+/// Merges the results so that each topic appears once, even if only some of its partitions exist.
 fn merged(topics: Vec<OffsetDeleteResponseTopic<'static>>) -> Vec<OffsetDeleteResponseTopic<'static>> {
     let places = places(topics.iter().map(|topic| &*topic.name));
     let mut merged: Vec<OffsetDeleteResponseTopic<'static>> = Vec::new();

@@ -1,7 +1,7 @@
-//! OffsetFetch (KIP-447, KIP-709, KIP-848; by topic id since version 10).
+//! OffsetFetch (KIP-447, KIP-709, KIP-848; by topic ID since version 10).
 //!
-//! Consumers ask for stable offsets before they begin to read. Those are told only by a coordinator that has made sure
-//! that it has no successor.
+//! Consumers request stable offsets before they start reading. A coordinator returns those only after confirming that
+//! it has no successor.
 
 use super::{Outcome, mismatch, settled};
 use crate::request::caller::Caller;
@@ -22,22 +22,22 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal, Uuid};
 
-/// From this version on several groups are asked for at once (KIP-709).
+/// The first version that supports multiple groups per request (KIP-709).
 const GROUPS_FROM: i16 = 8;
-/// From this version on topics come by id.
+/// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 10;
-/// From this version on an error stands beside the topics.
+/// The first version with a top-level error code.
 const TOP_LEVEL_ERROR_FROM: i16 = 2;
 
-/// One group that was asked for.
+/// One requested group.
 struct Asked {
     group_id: String,
-    /// Topics and partitions, to answer them with an error where there is no other place for it.
+    /// The requested topics and partitions, which carry the error in versions without a top-level error code.
     topics: Vec<OffsetFetchResponseTopics<'static>>,
-    /// Topics whose ids nobody knows, and those that the caller may not know of.
+    /// The results for unknown topic IDs and for topics that the caller may not describe.
     unknown: Vec<OffsetFetchResponseTopics<'static>>,
     answer: Result<Answer<Groups>, Refusal>,
-    /// Has to be confirmed before the answer is given.
+    /// The leadership that must be confirmed before responding.
     leadership: Option<Leadership>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }))
 }
 
-/// Older versions ask for one group, in fields of their own.
+/// Returns the requested groups. Older versions request a single group in separate fields.
 fn groups_of(version: i16, request: OffsetFetchRequest<'_>) -> Vec<OffsetFetchRequestGroup<'_>> {
     if version >= GROUPS_FROM {
         return request.groups;
@@ -164,7 +164,7 @@ fn group_answer(
         Err(refusal) => return failed(version, group_id, asked, refusal.code.code()),
     };
     if version >= TOPIC_IDS_FROM {
-        // Topics of a group that were not asked for by id have none yet; those that are gone cannot be told of.
+        // Topics that were not requested by ID have no ID yet. Deleted topics have none at all and are omitted.
         response.topics.retain_mut(|topic| {
             if topic.topic_id == Uuid::ZERO {
                 topic.topic_id = image.topics().by_name(&topic.name).map_or(Uuid::ZERO, metadata::TopicImage::id);

@@ -1,5 +1,5 @@
-//! StreamsGroupHeartbeat (KIP-1071). The internal topics that an application lacks are made here, in the name of the
-//! member that asks.
+//! StreamsGroupHeartbeat (KIP-1071). An application's missing internal topics are created here, on behalf of the
+//! requesting member.
 
 use super::{mismatch, settled, streams_protocol};
 use crate::api::topics::create_topics::may_create;
@@ -18,9 +18,9 @@ use protocol::wire::Refusing;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// How long making the topics may take; the member asks for them again with its next heartbeat.
+/// The timeout for creating the topics. The member's next heartbeat triggers a retry.
 const CREATE_TIMEOUT_MS: i32 = 5_000;
-/// The status of a member whose application lacks internal topics.
+/// The status code for a member whose application lacks internal topics.
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 
 pub(crate) fn handle(
@@ -51,7 +51,7 @@ pub(crate) fn handle(
     }))
 }
 
-/// A member may be in the group, and may know of each topic of its topology.
+/// Checks that the member may read the group and describe each topic in its topology.
 fn rights(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
     let parts = request.topology.iter().flat_map(|topology| &topology.subtopologies);
@@ -62,8 +62,8 @@ fn rights(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Result
     topics.try_for_each(|topic| caller.check(Operation::Describe, Resource::topic(topic)))
 }
 
-/// Makes the missing topics before the answer leaves, so that the member's next heartbeat brings its tasks. If that
-/// fails, the answer says why: nothing else would tell the application.
+/// Creates the missing topics before responding, so that the member's next heartbeat returns its tasks. If that fails,
+/// the response includes the reason, since nothing else would tell the application.
 async fn with_topics(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
@@ -87,7 +87,7 @@ async fn with_topics(
     response
 }
 
-/// Makes these topics; says which could not be made.
+/// Creates the topics. Returns a description of the failures, if any.
 async fn make(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
@@ -111,7 +111,8 @@ async fn make(
     }
 }
 
-/// The topics that could not be made, each with the reason. Another member may have been faster.
+/// Describes the topics that could not be created, each with its reason. A topic that another member created first is
+/// not a failure.
 fn failed(made: &CreateTopicsResponse<'_>) -> Option<String> {
     let is_there = [ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()];
     let failed = made.topics.iter().filter(|topic| !is_there.contains(&topic.error_code)).map(|topic| {
@@ -129,7 +130,7 @@ mod tests {
     use types::ErrorCode;
 
     #[test]
-    fn a_member_is_told_which_topics_cannot_be_made_and_why() {
+    fn topic_creation_failures_are_reported_with_reasons() {
         let topic = |name: &'static str, code: ErrorCode, why: Option<&'static str>| CreatableTopicResult {
             name: name.into(),
             error_code: code.code(),

@@ -1,7 +1,7 @@
-//! StreamsGroupTopologyDescriptionUpdate (KIP-1331): the application's own words for its topology.
+//! StreamsGroupTopologyDescriptionUpdate (KIP-1331): the application's own description of its topology.
 //!
-//! Kafka keeps them only where a plugin does. Here the group's coordinator does, in memory, and asks a member for them
-//! again when it has moved.
+//! Kafka stores it only if a plugin does. Here the group coordinator keeps it in memory, and requests it again from a
+//! member after the coordinator moves.
 
 use super::{ask_group, mismatch, streams_protocol};
 use crate::request::caller::Caller;

@@ -10,7 +10,7 @@ use protocol::messages::sync_group_response::SyncGroupResponse;
 use protocol::wire::Refusing;
 use types::{ErrorCode, Refusal};
 
-/// From this version on a member says which protocol it takes the group to have (KIP-559).
+/// The first version in which a member must specify the group's protocol (KIP-559).
 const PROTOCOL_REQUIRED_FROM: i16 = 5;
 
 pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &SyncGroupRequest<'_>) -> Reply {

@@ -1,4 +1,4 @@
-//! TxnOffsetCommit (KIP-98, KIP-447, KIP-890): offsets that count once a transaction is committed.
+//! TxnOffsetCommit (KIP-98, KIP-447, KIP-890): offsets that take effect when a transaction commits.
 
 use super::offset_commit::{known_topics, merged, with_code};
 use super::{mismatch, settled};
@@ -21,11 +21,11 @@ use protocol::messages::txn_offset_commit_response::{
 use std::sync::Arc;
 use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
-/// From this version on topics come by id.
+/// The first version that identifies topics by ID.
 const TOPIC_IDS_FROM: i16 = 6;
-/// From this version on the coordinator adds the group's offsets to the transaction.
+/// The first version in which the coordinator adds the group's offsets partition to the transaction.
 const ADDS_SINCE: i16 = 5;
-/// From this version on clients know TRANSACTION_ABORTABLE.
+/// The first version whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 4;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: TxnOffsetCommitRequest<'_>) -> Reply {
@@ -94,7 +94,8 @@ async fn committed(
     settled(answer).await
 }
 
-/// The error that a client of this version understands. It has to repeat its request after an error that passes.
+/// Maps an error to one that a client of this version understands. A transient error must map to one that the client
+/// retries.
 fn understood(code: ErrorCode, version: i16) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,

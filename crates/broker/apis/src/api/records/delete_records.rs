@@ -1,5 +1,6 @@
-//! DeleteRecords (KIP-107): moves a partition's log start offset up, answered once that is on the disks of all replicas
-//! in sync: the next leader would show the records again. Segments below it go with the next retention pass.
+//! DeleteRecords (KIP-107): advances a partition's log start offset. The response is sent once the new offset is on
+//! disk on all in-sync replicas; otherwise the next leader could expose the records again. Segments below it are
+//! removed by the next retention pass.
 
 use crate::request::caller::Caller;
 use crate::request::changes;
@@ -18,14 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{ErrorCode, Offset, Refusal};
 
-/// Asks for the high watermark as the new log start.
+/// The offset value that requests the high watermark as the new log start offset.
 const HIGH_WATERMARK: i64 = -1;
 
-/// A partition whose new start is still to be written.
+/// A partition whose new log start offset is not persisted yet.
 struct Wanted {
     partition: Arc<Partition>,
     start: Offset,
-    /// Where its answer stands in the response.
+    /// The position of the partition's result in the response.
     topic: usize,
     index: usize,
 }
@@ -47,12 +48,13 @@ pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: De
     }))
 }
 
-/// Confirmed records can be deleted, so the request waits until they are committed.
+/// Returns the commits to wait for. Acknowledged records must be deletable, so the request waits until they are
+/// committed.
 fn commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> Commits {
     let mut commits = Commits::default();
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     for (topic, one) in all {
-        // An error of the partition is told when its start is to be moved.
+        // A partition error is reported later, when its log start offset is to be advanced.
         if let Ok(partition) = manager.partition_by_name(topic, one.partition_index)
             && (one.offset == HIGH_WATERMARK || one.offset > partition.high_watermark().0)
         {
@@ -62,7 +64,8 @@ fn commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> Comm
     commits
 }
 
-/// Lets each partition decide on its new start. The answers of those that take one are blank until it is written.
+/// Requests the new log start offset on each partition. The results of those that accept it stay blank until it is
+/// persisted.
 fn want_starts(
     manager: &ReplicaManager,
     caller: &Caller,
@@ -73,7 +76,7 @@ fn want_starts(
     let mut wanted = Vec::new();
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         let last = last_words(topic);
-        // The last word on a partition counts, and is answered once.
+        // If a partition is listed more than once, the last entry wins and gets the only result.
         let counting = topic.partitions.iter().enumerate();
         let counting = counting.filter(|(at, asked)| last.get(&asked.partition_index) == Some(at));
         let mut partitions = Vec::new();
@@ -102,8 +105,8 @@ fn want_starts(
     (response, wanted)
 }
 
-/// Waits until the new starts are on disk, and answers for them. Returns a sentence for each partition that has lost
-/// records.
+/// Waits until the new log start offsets are on disk and fills in the results. Returns a log message for each partition
+/// whose records were deleted.
 async fn keep_starts(
     manager: &ReplicaManager,
     wanted: Vec<Wanted>,
@@ -124,7 +127,7 @@ async fn keep_starts(
                 answer.low_watermark = low_watermark.0;
                 deleted.push(format!("deleted records of {} before offset {start}", partition.tp));
             }
-            // The next leader may have the records still.
+            // The next leader may still have the records.
             (ErrorCode::None, Ok(None)) => answer.error_code = ErrorCode::RequestTimedOut.code(),
             (ErrorCode::None, Err(Refusal { code, .. })) | (code, _) => answer.error_code = code.code(),
         }
@@ -132,8 +135,8 @@ async fn keep_starts(
     deleted
 }
 
-/// Waits until the new starts are on this node's disks. A partition that moves to another log dir meanwhile is waited
-/// for there.
+/// Waits until the new log start offsets are on this node's disks. If a partition moves to another log directory in the
+/// meantime, waits for that directory.
 async fn keep_own_starts(manager: &ReplicaManager, wanted: &[Wanted]) -> Vec<ErrorCode> {
     let mut codes = vec![ErrorCode::None; wanted.len()];
     let mut open: Vec<(usize, usize)> = wanted.iter().map(|one| one.partition.dir()).enumerate().collect();
@@ -142,7 +145,8 @@ async fn keep_own_starts(manager: &ReplicaManager, wanted: &[Wanted]) -> Vec<Err
         let kept: Vec<_> = dirs.into_iter().map(|dir| (dir, manager.log_dirs[dir].flusher.want_log_starts())).collect();
         let mut is_kept = BTreeMap::new();
         for (dir, kept) in kept {
-            // The request's timeout is for the other replicas; this is the leader's own work, which Kafka does at once.
+            // The request timeout applies only to the other replicas. This is the leader's own work, which Kafka does
+            // synchronously.
             is_kept.insert(dir, kept.await == Ok(true));
         }
         for (at, dir) in &open {
@@ -159,7 +163,8 @@ async fn keep_own_starts(manager: &ReplicaManager, wanted: &[Wanted]) -> Vec<Err
     codes
 }
 
-/// Waits until all replicas in sync start where they are to, as far as this node leads them.
+/// Waits until all in-sync replicas have reached the new log start offsets, for the partitions that this node still
+/// leads.
 async fn replicas_follow(wanted: &[Wanted], signal: &Arc<Signal>) {
     let is_behind = |one: &Wanted| one.partition.wait_deleted(one.start, signal) == Ok(None);
     while wanted.iter().filter(|one| is_behind(one)).count() > 0 {
@@ -167,7 +172,7 @@ async fn replicas_follow(wanted: &[Wanted], signal: &Arc<Signal>) {
     }
 }
 
-/// Where each partition of a topic is named for the last time.
+/// Returns the position of the last entry for each partition of a topic.
 fn last_words(topic: &DeleteRecordsTopic<'_>) -> BTreeMap<i32, usize> {
     topic.partitions.iter().enumerate().map(|(at, wanted)| (wanted.partition_index, at)).collect()
 }

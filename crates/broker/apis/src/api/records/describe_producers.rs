@@ -1,4 +1,4 @@
-//! DescribeProducers (KIP-664): the producer ids that a partition remembers.
+//! DescribeProducers (KIP-664): the producer state that a partition retains.
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};

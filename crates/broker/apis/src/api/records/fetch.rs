@@ -1,5 +1,6 @@
-//! Fetch (KIP-74, KIP-227, KIP-320, KIP-516): expands the session, bounds each read by the high watermark or the last
-//! stable offset, and hands file slices, not bytes, to the connection. Waits for `min_bytes` at its partitions.
+//! Fetch (KIP-74, KIP-227, KIP-320, KIP-516). Expands the fetch session, bounds each read by the high watermark or last
+//! stable offset, and passes file slices rather than bytes to the connection. Waits on its partitions until `min_bytes`
+//! are available.
 
 use crate::Broker;
 use crate::request::caller::Caller;
@@ -46,7 +47,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     let deadline = broker.context.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     let signal = Arc::new(Signal::default());
-    // Now, and not in the future: a nudge may be the next frame that was read.
+    // Register here, not inside the future: the very next frame may be a nudge.
     let listed = followers::list(&broker, &plan, &signal);
     Reply::Later(Box::pin(async move {
         let _listed = listed;
@@ -62,14 +63,14 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
 
 /// One pass over the plan's partitions.
 pub(crate) struct Attempt {
-    /// One outcome a target, in the plan's order.
+    /// One outcome per target, in plan order.
     outcomes: Vec<Result<ReadOutcome, Refusal>>,
     bytes: usize,
-    /// An error, a diverging epoch or anything else that must be told at once.
+    /// Whether there is an error, a diverging epoch or anything else that must be returned immediately.
     urgent: bool,
-    /// A record that is asked for was written and is not on disk yet.
+    /// Whether a requested record is written but not yet on disk.
     awaits_sync: bool,
-    /// Records that are asked for are in tiered storage only.
+    /// Whether some requested records exist only in tiered storage.
     is_tiered: bool,
 }
 
@@ -88,8 +89,9 @@ impl Attempt {
                     attempt.awaits_sync |= read.awaits_sync;
                     attempt.is_tiered |= read.is_tiered;
                 }
-                // As in Kafka. Clients have no other backoff: else they ask for a deleted topic without a pause.
-                // Followers have one, and mostly ask for a new topic that this node is about to hear of.
+                // As in Kafka, an unknown topic does not complete a consumer's fetch early. Clients have no other
+                // backoff and would poll a deleted topic in a tight loop. Followers do back off, and are usually
+                // fetching a new topic that this node is about to learn of.
                 Err(_) => attempt.urgent |= !target.is_unknown() || plan.follower.is_some(),
             }
             attempt.outcomes.push(outcome);
@@ -98,16 +100,16 @@ impl Attempt {
     }
 
     fn is_enough(&self, plan: &Plan) -> bool {
-        // Kafka answers for a deleted topic alone at once, each time, and a Java consumer asks again some hundred times
-        // a second. Here only the first answer comes at once.
+        // Kafka always responds immediately to a fetch of only a deleted topic, and a Java consumer then retries
+        // hundreds of times per second. Here only the first response is immediate.
         let is_unknown = !plan.is_repeated && plan.targets.iter().all(Target::is_unknown);
         let all_rest = plan.targets.is_empty() && plan.is_replica;
         let has_time = plan.max_wait_ms > 0 && (all_rest || !is_unknown);
         self.urgent || self.bytes >= plan.bytes_min || !(has_time || self.waits_for_sync())
     }
 
-    /// Acks=1 confirms a record before it can be read. Its reader gets it with the next sync, however short
-    /// `max_wait_ms` is.
+    /// Returns whether the fetch waits for an fsync. With acks=1 a record is acknowledged before it is readable, so its
+    /// consumer gets it after the next sync, however short `max_wait_ms` is.
     fn waits_for_sync(&self) -> bool {
         self.awaits_sync && self.bytes == 0
     }
@@ -130,7 +132,7 @@ fn read_one(
     let read = partition.read(&ReadRequest {
         offset: target.offset,
         bytes_max: if is_held_back { 0 } else { left.min(target.bytes_max) },
-        // KIP-74: the first batch is returned even when it is larger than the limits, so that no consumer is stuck.
+        // KIP-74: the first batch is returned even if it exceeds the limits, so that no consumer gets stuck.
         at_least_one: nothing_yet && !is_held_back,
         isolation: plan.isolation,
         current_leader_epoch: target.current_leader_epoch,
@@ -146,7 +148,7 @@ fn read_one(
     {
         return Ok(ReadOutcome { slice: None, nearer: Some(nearer), ..read });
     }
-    // A follower that has caught up is to be in sync.
+    // A follower that has caught up should join the ISR.
     if read.may_join
         && let SessionTopic::Id(id) = target.key.0
     {
@@ -162,7 +164,7 @@ fn read_one(
     Ok(read)
 }
 
-/// The replica in the consumer's rack that it should read from; `None` when this one is as near as any.
+/// Returns the preferred read replica in the consumer's rack, or `None` if this replica is as close as any.
 fn nearer(broker: &Broker, partition: &Partition, place: &Place, offset: Offset) -> Option<NodeId> {
     let image = broker.context.quorum.borrowed_image();
     let is_there = |node: &NodeId| image.broker(*node).is_some_and(|other| place.has(other));
@@ -185,7 +187,7 @@ async fn wait_for_bytes(
     let event = if is_follower { Event::Appended } else { Event::Visible };
     loop {
         watch.plan.add_woken(broker);
-        // Watch first, read second: an append between the two is then seen by one of them.
+        // Watch first, then read, so that an append between the two is seen by one of them.
         watch.partitions().for_each(|partition| partition.watch(signal, event));
         let attempt = Attempt::run(broker, watch.plan);
         let is_nudged = is_follower && signal.take_doubt();
@@ -199,7 +201,7 @@ async fn wait_for_bytes(
     }
 }
 
-/// Takes the signal off the partitions' lists however the wait ends, also when the connection closes.
+/// A guard that unregisters the signal from the partitions however the wait ends, including when the connection closes.
 struct Watch<'w> {
     plan: &'w mut Plan,
     signal: &'w Arc<Signal>,

@@ -1,5 +1,5 @@
-//! ListOffsets (KIP-79, KIP-734, KIP-1005, KIP-1023): offsets by special timestamp, or the first record at or after a
-//! time.
+//! ListOffsets (KIP-79, KIP-734, KIP-1005, KIP-1023): looks up offsets by special timestamp, or the first record at or
+//! after a time.
 
 use crate::Broker;
 use crate::request::caller::Caller;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{ErrorCode, LeaderEpoch, Refusal, Timestamp};
 
-/// The timestamps that name a place instead of a time.
+/// The special timestamps that denote a log position rather than a time.
 mod special {
     pub(super) const LATEST: i64 = -1;
     pub(super) const EARLIEST: i64 = -2;
@@ -54,13 +54,14 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsets
     caller.now(&response(topics.collect()))
 }
 
-/// As Kafka: a topic of which nothing is asked is not answered.
+/// Builds the response. As in Kafka, topics with no requested partitions are omitted.
 fn response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsResponse<'_> {
     topics.retain(|topic| !topic.partitions.is_empty());
     ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
 }
 
-/// The commits that a consumer's answer waits for: confirmed records count for a log's end and for look-ups by time.
+/// Returns the commits that a consumer's request waits for. Acknowledged records must count for the latest offset and
+/// for timestamp lookups.
 fn commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> Commits {
     let mut commits = Commits::default();
     if request.replica_id != CONSUMER {
@@ -69,7 +70,7 @@ fn commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> Commits {
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     let about_the_end = |timestamp| matches!(timestamp, special::LATEST | special::MAX_TIMESTAMP | 0..);
     for (topic, one) in all.filter(|(_, one)| about_the_end(one.timestamp)) {
-        // An error of the partition is told by its look-up.
+        // A partition error is reported by its lookup.
         if let Ok(partition) = broker.manager.partition_by_name(topic, one.partition_index) {
             commits.add(partition);
         }
@@ -77,7 +78,7 @@ fn commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> Commits {
     commits
 }
 
-/// Partitions whose batches have to be looked into, and perhaps decompressed: what takes time.
+/// Returns the number of slow lookups: those that have to read, and possibly decompress, batches.
 fn look_ups(request: &ListOffsetsRequest<'_>) -> usize {
     let all = request.topics.iter().flat_map(|topic| &topic.partitions);
     let looks = |one: &&ListOffsetsPartition| {
@@ -86,7 +87,7 @@ fn look_ups(request: &ListOffsetsRequest<'_>) -> usize {
     all.filter(looks).count()
 }
 
-/// Whether a record is looked up by time that may be in tiered storage.
+/// Returns whether any timestamp lookup may need to search tiered storage.
 fn searches_tiers(broker: &Broker, request: &ListOffsetsRequest<'_>) -> bool {
     let mut all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     broker.tiers.is_some()
@@ -96,7 +97,7 @@ fn searches_tiers(broker: &Broker, request: &ListOffsetsRequest<'_>) -> bool {
         })
 }
 
-/// Answers one partition after the other, and lets others run in between.
+/// Handles one partition at a time, yielding to other tasks in between.
 async fn in_turns<'a>(
     broker: &Broker,
     caller: &Caller,
@@ -118,18 +119,18 @@ async fn in_turns<'a>(
     response(topics)
 }
 
-/// The part of a request that holds for each of its partitions.
+/// The request state shared by all of its partitions.
 struct Asked<'a> {
     isolation: Isolation,
     commits: &'a Commits,
-    /// Named more than once, and of them those that this was told of.
+    /// The partitions listed more than once. The next field holds those already reported as duplicates.
     twice: BTreeSet<(&'a str, i32)>,
     told: BTreeSet<(&'a str, i32)>,
-    /// The record that tiered storage has for the next partition, or why that cannot be said.
+    /// The result of the tiered storage search for the next partition.
     in_tiers: Result<Option<FoundOffset>, Refusal>,
 }
 
-/// Looks a record up by time in tiered storage, if the log begins there and the caller may know.
+/// Looks up a record by timestamp in tiered storage, if the log starts there and the caller is authorized.
 async fn find_in_tiers(
     broker: &Broker,
     caller: &Caller,
@@ -137,7 +138,7 @@ async fn find_in_tiers(
     one: &ListOffsetsPartition,
 ) -> Result<Option<FoundOffset>, Refusal> {
     let Some(tiers) = broker.tiers.as_ref().filter(|_| one.timestamp >= 0) else { return Ok(None) };
-    // Any refusal is told by the answer itself.
+    // Any error is reported by the regular lookup.
     let is_allowed = caller.check(Operation::Describe, Resource::topic(topic)).is_ok();
     let partition = broker.manager.partition_by_name(topic, one.partition_index);
     let Some(partition) = partition.ok().filter(|partition| is_allowed && partition.begins_in_tiers()) else {
@@ -170,7 +171,7 @@ impl<'a> Asked<'a> {
         Asked { isolation, commits, twice: named_twice(request), told: BTreeSet::new(), in_tiers: Ok(None) }
     }
 
-    /// A partition that is named twice is refused once.
+    /// Returns the result for one partition. A partition listed more than once gets a single error.
     fn answer(
         &mut self,
         broker: &Broker,
@@ -224,7 +225,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// The answer to the coordinator of groups that read this partition. Only nodes get it, for it takes reads of the log.
+/// Answers a group coordinator's lag query for this partition. Only nodes may send one, because it requires log reads.
 fn what_is_left(broker: &Broker, caller: &Caller, topic: &str, wanted: &ListOffsetsPartition) -> UnknownTags {
     if caller.check(Operation::ClusterAction, Resource::CLUSTER).is_err() {
         return UnknownTags::default();

@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch (KIP-101, KIP-320): where an epoch ended in this log, so that a client or follower finds where
-//! it diverged.
+//! OffsetForLeaderEpoch (KIP-101, KIP-320): the end offset of an epoch in this log, from which a client or follower
+//! finds where it diverged.
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use types::{LeaderEpoch, Offset, Refusal};
 
 pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &OffsetForLeaderEpochRequest<'_>) -> Reply {
-    // Followers ask for everything, too.
+    // Followers use this API too, for any topic.
     let is_node = caller.may(Operation::ClusterAction, Resource::CLUSTER);
     let check = |topic: &str| match is_node {
         true => Ok(()),

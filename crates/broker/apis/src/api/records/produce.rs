@@ -33,31 +33,31 @@ use std::sync::Arc;
 use std::task::Poll;
 use types::{Awaited, ErrorCode, Monotonic, Offset, Refusal};
 
-/// The first version whose batches may be zstd (KIP-110).
+/// The first version that allows zstd batches (KIP-110).
 const ZSTD_SINCE: i16 = 7;
-/// The first version that names topics by their ids.
+/// The first version that identifies topics by ID.
 const TOPIC_IDS_SINCE: i16 = 13;
-/// The first version that names leaders with their addresses.
+/// The first version whose response includes leaders and their endpoints.
 const LEADERS_SINCE: i16 = 10;
-/// The client id under which Kafka's own tools may write to internal topics.
+/// The client ID with which Kafka's own tools may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 const ACKS_ALL: i16 = -1;
-/// Where a batch says its format.
+/// The position of a batch's magic byte.
 const MAGIC_AT: usize = 16;
-/// Where the low byte of a batch's attributes stands.
+/// The position of the low byte of a batch's attributes.
 const ATTRIBUTES_AT: usize = 22;
 const CODEC_MASK: u8 = 0x07;
 const ZSTD: u8 = 4;
 const TRANSACTIONAL: u8 = 0x10;
 
-/// A batch that still has to be confirmed.
+/// A batch that has not been acknowledged yet.
 struct PendingAck {
     partition: Arc<Partition>,
-    /// The records whose commit confirms the batch.
+    /// The records that must be committed to acknowledge the batch.
     awaited: Awaited,
-    /// Earlier records wait for their commit too.
+    /// Whether earlier records are also waiting for their commit.
     is_queued: bool,
-    /// Where its answer stands in the response.
+    /// The position of the batch's result in the response.
     topic: usize,
     index: usize,
 }
@@ -161,7 +161,8 @@ fn append_all(
     }
 }
 
-/// Answers a request with acks=1 whose only batch is buffered. The requests that came with it are appended first.
+/// Responds to an acks=1 request whose only batch is buffered. Requests pipelined with it are appended before the
+/// buffer is written.
 fn answer_when_written(caller: &Caller, response: ProduceResponse<'_>, partition: Arc<Partition>) -> Reply {
     let (caller, mut response) = (caller.clone(), response.into_owned());
     Reply::Later(Box::pin(async move {
@@ -173,14 +174,14 @@ fn answer_when_written(caller: &Caller, response: ProduceResponse<'_>, partition
     }))
 }
 
-/// Takes back the answer that a batch was appended.
+/// Replaces a batch's success result with an error.
 fn refuse(answer: &mut PartitionProduceResponse<'_>, refusal: Refusal) {
     answer.error_code = refusal.code.code();
     answer.error_message = Some(refusal.message);
     answer.base_offset = -1;
 }
 
-/// Where the leaders are that the answer names, so that the client need not ask (KIP-951).
+/// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request (KIP-951).
 fn leaders(context: &NodeContext, caller: &Caller, response: &ProduceResponse<'_>) -> Vec<NodeEndpoint<'static>> {
     let answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     let named = answers.map(|answer| answer.current_leader.leader_id).filter(|leader| *leader >= 0).collect();
@@ -205,8 +206,8 @@ fn answer(
     failed: Option<Refusal>,
 ) -> Reply {
     if request.acks == 0 {
-        // Nothing tells an acks=0 producer of an error but a closed connection, on which it looks its metadata up
-        // again.
+        // The only way to report an error to an acks=0 producer is to close the connection, which makes it refresh its
+        // metadata.
         return match failed {
             Some(refusal) => Reply::Close(format!("Produce request with acks=0 failed: {refusal}")),
             None => Reply::Nothing,
@@ -234,8 +235,8 @@ fn answer(
     }))
 }
 
-/// Asks for the commit of every batch that still needs it, of all of them at once, and returns these: `signal` wakes
-/// once each of them may be committed. Adds what never will be to `refused`, with the reason.
+/// Requests one commit for all batches that still need it, and returns those batches. `signal` fires once all of them
+/// may be committed. Batches that never will be are added to `refused` with their error.
 fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, refused: &mut Vec<(PendingAck, Refusal)>) -> Vec<PendingAck> {
     signal.expect(pending.len());
     let mut group = CommitGroup::default();
@@ -251,15 +252,16 @@ fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, refused: &mut Vec<(Pendi
     pending.into_iter().filter_map(still_open).collect()
 }
 
-/// A connection polls an answer when it is made, and again when those before it have left. Most batches of a pipeline
-/// are committed by then, so they never need a timer or a waker.
+/// Waits until the response is polled a second time. A connection polls a response when it is created, and again once
+/// the earlier responses have been sent. Most pipelined batches are committed by then, so they never need a timer or a
+/// waker.
 async fn until_polled_again(caller: &Caller) {
     let mut is_first = true;
     std::future::poll_fn(|cx| {
         if !std::mem::take(&mut is_first) {
             return Poll::Ready(());
         }
-        // A connection that is woken in the middle of a pipeline could not give way to the other sockets (S16).
+        // Waking the connection in the middle of a pipeline would prevent it from yielding to other sockets (S16).
         if !caller.is_followed() {
             cx.waker().wake_by_ref();
         }
@@ -268,7 +270,7 @@ async fn until_polled_again(caller: &Caller) {
     .await;
 }
 
-/// Waits until every batch is committed or `deadline`; adds those that were not to `refused`.
+/// Waits until every batch is committed or `deadline` passes. Adds the uncommitted batches to `refused`.
 async fn wait_for_acks(
     manager: &ReplicaManager,
     timers: &Timers,
@@ -289,7 +291,7 @@ async fn wait_for_acks(
     }
 }
 
-/// The batch with the reason why it is not confirmed, unless it was just committed, while others of its request were
+/// Returns a timed-out batch with its error, or `None` if it was committed and only other batches of its request were
 /// not.
 fn too_late(ack: PendingAck, signal: &Arc<Signal>) -> Option<(PendingAck, Refusal)> {
     ack.partition.forget(signal);
@@ -305,7 +307,7 @@ fn too_late(ack: PendingAck, signal: &Arc<Signal>) -> Option<(PendingAck, Refusa
     Some((ack, refusal))
 }
 
-/// The low byte of the attributes of a partition's batch; 0 when there is none, and of older formats.
+/// Returns the low byte of a batch's attributes, or 0 if there is no batch or it has an older format.
 fn attributes(data: &PartitionProduceData<'_>) -> u8 {
     match &data.records {
         Records::Bytes(bytes) if bytes.get(MAGIC_AT) == Some(&2) => bytes.get(ATTRIBUTES_AT).copied().unwrap_or(0),
@@ -313,7 +315,7 @@ fn attributes(data: &PartitionProduceData<'_>) -> u8 {
     }
 }
 
-/// Why one partition's batch was not appended.
+/// The reason one partition's batch was not appended.
 struct ProduceError {
     refusal: Refusal,
     record_errors: Vec<(u32, String)>,
@@ -402,8 +404,7 @@ fn append(
     let policy = partition.produce_policy(context.clock.wall());
     let policy = ProducePolicy { decompressed_total_max: *decompressed_left, ..policy };
     let mut scratch = caller.scratch();
-    // The codec that the producer sent counts, not the topic's: an old producer may write to a topic that is kept in
-    // zstd.
+    // Check the producer's codec, not the topic's: an old producer may write to a topic that is stored as zstd.
     if caller.version() < ZSTD_SINCE && attributes(data) & CODEC_MASK == ZSTD {
         let why = format!(
             "zstd requires Produce version {ZSTD_SINCE} or later, but the request uses version {}",
@@ -440,12 +441,14 @@ fn append(
     }
 }
 
-/// Whether the client should look its metadata up, for which the leader travels along (KIP-951).
+/// Returns whether the error means that the leader has changed, so the response should include the current leader
+/// (KIP-951).
 fn moved(refusal: &Refusal) -> bool {
     matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
 }
 
-/// As in Kafka, the log's start travels with what the records themselves did wrong, not with bytes that are no batch.
+/// Converts a validation failure. As in Kafka, the log start offset is included for invalid records, but not for bytes
+/// that are not a valid batch.
 fn rejected(rejection: record::Rejection, bytes: &[u8], partition: &Partition) -> ProduceError {
     let is_one_batch = record::BatchHeader::parse(bytes).is_ok_and(|header| header.size == bytes.len());
     let about_records =

@@ -1,4 +1,4 @@
-//! ShareAcknowledge: a member says what became of records that it holds.
+//! ShareAcknowledge: a member acknowledges records that it has acquired.
 
 use super::acknowledged::{Speaker, Told};
 use super::member;
@@ -103,7 +103,7 @@ fn response(
     }
 }
 
-/// The words of a refusal, if it has any.
+/// Returns the error's message, unless it is empty.
 pub(super) fn message(refusal: Refusal) -> Option<Cow<'static, str>> {
     Some(refusal.message).filter(|message| !message.is_empty())
 }

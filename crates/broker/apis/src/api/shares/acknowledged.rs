@@ -1,4 +1,4 @@
-//! Acknowledgements: members say what became of records that they hold, in a ShareAcknowledge or a ShareFetch.
+//! Processes the acknowledgements of acquired records in a ShareAcknowledge or ShareFetch.
 
 use super::check_place;
 use crate::request::caller::Caller;
@@ -13,34 +13,34 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use types::{ErrorCode, Refusal};
 
-/// The highest type of an acknowledgement; the next one renews a lock.
+/// The highest acknowledge type other than lock renewal.
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
-/// The first version that knows of it.
+/// The first version that supports lock renewal.
 const RENEW_SINCE: i16 = 2;
 
 /// The outcome of the acknowledgements for each partition.
 pub(super) type Told = BTreeMap<Place, Result<(), Refusal>>;
 
-/// Acknowledgements of which some are being written.
+/// Acknowledgements, some of which are still being persisted.
 pub(super) struct Settling {
     told: Told,
     writes: Vec<(Place, oneshot::Receiver<Result<(), Refusal>>)>,
 }
 
-/// The member that says it, and to whom.
+/// The acknowledging member and its request context.
 pub(super) struct Speaker<'a> {
     pub(super) coordinators: &'a Arc<Coordinators>,
     pub(super) caller: &'a Caller,
     pub(super) image: &'a MetadataImage,
     pub(super) group: &'a Arc<str>,
     pub(super) member: &'a Arc<str>,
-    /// Whether the request says that it renews locks.
+    /// Whether the request is flagged as a lock renewal.
     pub(super) is_renewal: bool,
 }
 
 impl Speaker<'_> {
-    /// Takes what is said. It is written whether or not the client waits for the answer.
+    /// Applies the acknowledgements. They are persisted whether or not the client waits for the response.
     pub(super) fn say(&self, said: impl Iterator<Item = (Place, Vec<Acknowledgement>)>) -> Settling {
         let mut settling = Settling { told: Told::new(), writes: Vec::new() };
         let (mut silent, mut is_silent) = (Vec::new(), true);
@@ -61,7 +61,7 @@ impl Speaker<'_> {
                 }
             }
         }
-        // As in Kafka, a partition of which nothing is said is only answered for beside others.
+        // As in Kafka, a partition without acknowledgements gets a result only if other partitions have some.
         settling.told.extend(silent.into_iter().filter(|_| !is_silent).map(|place| (place, Ok(()))));
         settling
     }
@@ -85,7 +85,7 @@ impl Speaker<'_> {
         let limits = coordinators.shares.settings(self.image, self.group).limits;
         let now = coordinators.context.clock.monotonic();
         let said = held.with(coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
-        // While the partition is read, nobody holds anything of this leader's.
+        // While the share partition is loading, no records have been acquired from this leader.
         let never_delivered = || Refusal::new(ErrorCode::InvalidRecordState, "these records were never delivered");
         let write = said.ok_or_else(never_delivered)??;
         let records = batches.iter().map(|batch| batch.last.abs_diff(batch.first) + 1);
@@ -94,7 +94,7 @@ impl Speaker<'_> {
             let (tell, told) = oneshot::channel();
             let coordinators = Arc::clone(coordinators);
             tokio::task::spawn_local(async move {
-                // The client may have gone meanwhile.
+                // The client may have disconnected in the meantime.
                 let _gone = tell.send(persist(&coordinators, &held, write).await);
             });
             told
@@ -118,7 +118,7 @@ impl Speaker<'_> {
 }
 
 impl Settling {
-    /// Waits until all is written.
+    /// Waits until all acknowledgements are persisted.
     pub(super) async fn done(self) -> Told {
         let mut told = self.told;
         for (place, write) in self.writes {

@@ -1,5 +1,5 @@
-//! ShareFetch: takes records for a member, once it has said what became of those before. Waits for `min_bytes`, as
-//! Fetch does.
+//! ShareFetch: processes a member's acknowledgements and acquires new records for it. Waits for `min_bytes`, as Fetch
+//! does.
 
 mod read;
 mod respond;
@@ -24,9 +24,9 @@ use std::sync::Arc;
 use tiered::Brought;
 use types::{ErrorCode, Monotonic, Refusal};
 
-/// KIP-1206's mode in which a member never gets more records than it asked for.
+/// The KIP-1206 acquire mode in which a member never gets more records than it requested.
 const RECORD_LIMIT: i8 = 1;
-/// How often one request reads tiered storage at most. It holds all that was read until it is answered.
+/// The maximum number of tiered storage reads per request. Everything read stays in memory until the response is sent.
 const BRINGS_MAX: usize = 8;
 
 /// A partition that a member reads.
@@ -35,7 +35,7 @@ struct Target {
     held: Result<Arc<Held>, Refusal>,
 }
 
-/// A ShareFetch whose session is begun or gone on with.
+/// A ShareFetch whose session has been opened or continued.
 struct Plan {
     group: Arc<str>,
     settings: Settings,
@@ -44,9 +44,9 @@ struct Plan {
     bytes_min: usize,
     bytes_max: usize,
     deadline: Monotonic,
-    /// The session begins: the answer tells of all partitions.
+    /// Whether the request opens the session, in which case the response lists all partitions.
     is_first: bool,
-    /// It ends when the answer is there.
+    /// Whether the session closes once the response is ready.
     is_last: bool,
 }
 
@@ -86,7 +86,7 @@ async fn settling_done(settling: Option<Settling>) -> Told {
     }
 }
 
-/// A client that cannot have a session yet asks again at once when it is told so.
+/// Delays the error for a client that cannot get a session yet, because it retries immediately.
 fn refuse_later(broker: &Arc<Broker>, caller: &Caller, request: &ShareFetchRequest<'_>, refusal: Refusal) -> Reply {
     use protocol::wire::Request;
     let response = request.refused(caller.version(), &refusal);
@@ -98,7 +98,7 @@ fn refuse_later(broker: &Arc<Broker>, caller: &Caller, request: &ShareFetchReque
     }))
 }
 
-/// A renewal must not wait for records.
+/// Checks that a lock renewal does not also ask for records or wait for them.
 fn check_renewal(request: &ShareFetchRequest<'_>) -> Result<(), Refusal> {
     let limits = [
         ("maxBytes", request.max_bytes),
@@ -170,7 +170,7 @@ fn begin(
     Ok((plan, settling))
 }
 
-/// The partitions that the session reads now. Each request begins with another one, so that all have their turn.
+/// Returns the session's current partitions. Each request starts with a different one, so that none is starved.
 fn places(
     broker: &Arc<Broker>,
     cx: &mut ConnContext<Session>,
@@ -223,25 +223,25 @@ fn said(request: &ShareFetchRequest<'_>) -> impl Iterator<Item = (Place, Vec<Ack
     })
 }
 
-/// Waits until there are enough records to take, or the time is over.
+/// Waits until enough records can be acquired or the deadline passes.
 async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
     let signal = Arc::new(Signal::default());
     let _watch = Watch { targets: &plan.targets, signal: &signal };
     let mut brought: Vec<Brought> = Vec::new();
     loop {
-        // Watch first, read second: what happens between the two is then seen by one of them.
+        // Watch first, then read, so that a change between the two is seen by one of them.
         for held in plan.targets.iter().filter_map(|target| target.held.as_ref().ok()) {
             held.partition.watch(&signal, Event::Visible);
             held.watch(&signal);
         }
         let is_over = broker.context.clock.monotonic() >= plan.deadline;
         let has_failed = brought.iter().any(|brought| brought.read.is_err());
-        // Tiered storage is read once in any case. Another member may take those records first, so it is read again
-        // while there is time and the store works.
+        // Tiered storage is always read once. Another member may acquire those records first, so it is read again as
+        // long as there is time and the store works.
         let may_bring = brought.is_empty() || (brought.len() < BRINGS_MAX && !is_over && !has_failed);
         let attempt = Taker::new(&broker.coordinators, plan, &brought).take(is_over, may_bring);
         if let Some(lacks) = attempt.lacks {
-            // Nothing was taken yet.
+            // Nothing has been acquired yet.
             brought.push(tiered::bring(broker, caller, plan, lacks).await);
             continue;
         }
@@ -255,7 +255,7 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
     }
 }
 
-/// Takes the signal off all lists however the wait ends.
+/// A guard that unregisters the signal from all waiter lists however the wait ends.
 struct Watch<'w> {
     targets: &'w [Target],
     signal: &'w Arc<Signal>,
@@ -270,7 +270,7 @@ impl Drop for Watch<'_> {
     }
 }
 
-/// The words of a refusal, if it has any.
+/// Returns the error's message, unless it is empty.
 fn message(refusal: &Refusal) -> Option<Cow<'static, str>> {
     Some(refusal.message.clone()).filter(|message| !message.is_empty())
 }

@@ -1,5 +1,5 @@
-//! ShareGroupHeartbeat. Where a group gets partitions that it has never read, the share coordinator is told before any
-//! member gets them.
+//! ShareGroupHeartbeat. When a group gets partitions that it has never consumed, their state is initialized in the
+//! share coordinator before they are assigned to any member.
 
 use super::{check_member, share_protocol};
 use crate::Broker;
@@ -53,7 +53,7 @@ fn check(broker: &Broker, caller: &Caller, request: &ShareGroupHeartbeatRequest<
     topics.try_for_each(|topic| caller.check(Operation::Describe, Resource::topic(topic)))
 }
 
-/// Lets the share coordinator begin the states of partitions, and tells the group which of them are there.
+/// Initializes the partitions' state in the share coordinator and reports the outcomes to the group.
 pub(super) async fn begin_states(broker: Arc<Broker>, of_node: Caller, group: Arc<str>, initialize: Initialize) {
     let state_epoch = initialize.state_epoch;
     let mut outcomes: [BTreeMap<Uuid, BTreeSet<i32>>; 2] = Default::default();
@@ -66,7 +66,7 @@ pub(super) async fn begin_states(broker: Arc<Broker>, of_node: Caller, group: Ar
     note_states(&broker, &group, &outcomes);
 }
 
-/// Tells the group which states are there (the second), and which are not.
+/// Reports to the group which states failed to initialize (first element) and which succeeded (second).
 pub(super) fn note_states(broker: &Broker, group: &str, outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2]) {
     let Ok(index) = GroupCoordinator::shard_of(&broker.context.image(), group) else { return };
     for (topics, is_there) in outcomes.iter().zip([false, true]).filter(|(topics, _)| !topics.is_empty()) {
@@ -77,7 +77,7 @@ pub(super) fn note_states(broker: &Broker, group: &str, outcomes: &[BTreeMap<Uui
     }
 }
 
-/// Asks the share coordinator to begin these states, and says what came of each.
+/// Asks the share coordinator to initialize these states, and returns the outcome of each.
 pub(super) async fn begin(
     broker: &Arc<Broker>,
     of_node: &Caller,

@@ -1,5 +1,5 @@
-//! Where a share group is: Describe, Alter and DeleteShareGroupOffsets. The group's coordinator knows which partitions
-//! the group has a state for, the share coordinator what that is.
+//! Share group offsets: DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets. The group
+//! coordinator knows which partitions the group has state for, and the share coordinator stores that state.
 
 mod latest;
 
@@ -39,7 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ErrorCode, Refusal, Uuid};
 
-/// Lets the group's shard decide.
+/// Runs an operation on the group's shard.
 async fn ask(
     broker: &Broker,
     caller: &Caller,
@@ -59,7 +59,7 @@ fn check_id(group: &str) -> Result<(), Refusal> {
     if group.is_empty() { Err(Refusal::new(ErrorCode::InvalidGroupId, "a group has a name")) } else { Ok(()) }
 }
 
-/// The words of a refusal, if it has any.
+/// Returns the error's message, unless it is empty.
 fn words(refusal: &Refusal) -> Option<Cow<'static, str>> {
     Some(refusal.message.clone()).filter(|message| !message.is_empty())
 }
@@ -148,7 +148,7 @@ async fn describe_one(
     Ok(topics.chain(others).collect())
 }
 
-/// Whether it is known how many records are left.
+/// Returns whether the summary has enough information to compute the lag.
 fn is_counted(summary: &Summary) -> bool {
     summary.start >= 0 && summary.complete_count >= 0
 }
@@ -169,7 +169,7 @@ fn described(index: i32, summary: Option<&Summary>, latest: Option<&Result<i64, 
     }
 }
 
-/// A topic that is not there, or of which the caller may not know.
+/// Returns the result for a topic that does not exist or that the caller may not describe.
 fn nothing_of(topic_name: Cow<'static, str>, partitions: &[i32], denied: Option<&Refusal>) -> Topic<'static> {
     let partitions = partitions.iter().map(|index| Partition {
         partition_index: *index,
@@ -292,7 +292,7 @@ async fn delete_checked(
     Ok(DeleteShareGroupOffsetsResponse { responses, ..DeleteShareGroupOffsetsResponse::default() })
 }
 
-/// Lets the share coordinator forget a group's states, and the group that there are some. Returns the outcome for
+/// Deletes a group's states from the share coordinator and then removes them from the group. Returns the outcome for
 /// each topic.
 pub(crate) async fn forget(
     broker: &Arc<Broker>,

@@ -1,5 +1,5 @@
-//! The requests of leaders and group coordinators to the share coordinator: Initialize, Read, Write, Delete and
-//! ReadSummary of a ShareGroupState. Each partition of a group has a shard of its own.
+//! The share coordinator APIs used by partition leaders and group coordinators: Initialize, Read, Write and Delete
+//! ShareGroupState, and ReadShareGroupStateSummary. Each partition of a group maps to its shard independently.
 
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
@@ -18,13 +18,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{Refusal, Uuid};
 
-/// The questions about each topic's partitions.
+/// The per-partition requests, grouped by topic.
 type Asked = Vec<(Uuid, Vec<(i32, Ask)>)>;
-/// The code, its words, and what was said.
+/// The error code, the error message and the shard's reply.
 type Outcome = (i16, Option<Cow<'static, str>>, Said);
 
-/// Asks about each partition, and answers once all shards have. A request that names no group gets an answer that names
-/// nothing, as in Kafka; so does one with a topic without partitions, unless it begins states (see [`whole`]).
+/// Submits each partition's request and responds once all shards have replied. As in Kafka, a request with no group ID
+/// gets an empty response. So does one that lists a topic without partitions, except for Initialize (see [`whole`]).
 fn answer<T: 'static, R: Response + 'static>(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -70,7 +70,7 @@ fn outcome_of(outcome: Result<Said, Refusal>) -> Outcome {
     }
 }
 
-/// The questions, or none when a topic is named without partitions.
+/// Returns the requests, or none if any topic is listed without partitions.
 fn whole(asked: impl Iterator<Item = (Uuid, Vec<(i32, Ask)>)>) -> Asked {
     let asked: Asked = asked.collect();
     if asked.iter().any(|(_, partitions)| partitions.is_empty()) { Vec::new() } else { asked }

@@ -1,4 +1,4 @@
-//! CreatePartitions (KIP-195): more partitions for a topic; never fewer.
+//! CreatePartitions (KIP-195): increases a topic's partition count. It can never decrease.
 
 use crate::api::ask_controller_for_rest;
 use crate::request::caller::Caller;

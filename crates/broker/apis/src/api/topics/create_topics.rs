@@ -1,4 +1,4 @@
-//! CreateTopics (KIP-4, KIP-195, KIP-525) and the automatic creation that Metadata asks for.
+//! CreateTopics (KIP-4, KIP-195, KIP-525), and the automatic topic creation triggered by Metadata.
 
 use crate::api::ask_controller_for_rest;
 use crate::request::caller::Caller;
@@ -33,7 +33,7 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Creat
     })
 }
 
-/// Whether the caller may make a topic of this name, or any.
+/// Checks that the caller may create this topic, or any topic.
 ///
 /// # Errors
 /// TOPIC_AUTHORIZATION_FAILED.
@@ -44,7 +44,7 @@ pub(crate) fn may_create(caller: &Caller, topic: &str) -> Result<(), Refusal> {
     caller.check(Operation::Create, Resource::topic(topic))
 }
 
-/// The configs of a new topic are for those who may describe them (KIP-525).
+/// Removes a new topic's configs from the result unless the caller may describe them (KIP-525).
 fn hide_configs(caller: &Caller, topic: &mut CreatableTopicResult<'static>) {
     let is_made = topic.error_code == ErrorCode::None.code();
     if is_made && !caller.may(Operation::DescribeConfigs, Resource::topic(&topic.name)) {
@@ -53,14 +53,14 @@ fn hide_configs(caller: &Caller, topic: &mut CreatableTopicResult<'static>) {
     }
 }
 
-/// The result for a topic that was to be made automatically.
+/// The result of automatically creating a topic.
 pub(crate) struct AutoCreated {
     pub name: String,
     pub code: ErrorCode,
 }
 
-/// Makes the topics that a Metadata request found missing, with the partition count and replication factor that this
-/// broker's file sets. Where it sets none, the controller's defaults apply.
+/// Creates the topics that a Metadata request found missing, with the partition count and replication factor from this
+/// broker's properties file. Where it sets none, the controller's defaults apply.
 pub(crate) async fn create_missing(context: &Arc<NodeContext>, caller: &Caller, names: &[String]) -> Vec<AutoCreated> {
     let (names, denied): (Vec<&String>, Vec<&String>) = names.iter().partition(|name| may_create(caller, name).is_ok());
     let code = ErrorCode::TopicAuthorizationFailed;

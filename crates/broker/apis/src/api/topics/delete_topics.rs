@@ -37,7 +37,8 @@ pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: Delet
     })
 }
 
-/// A caller who may not describe a topic does not learn whether it exists, nor the name of an id.
+/// Authorizes the deletion of one topic. A caller that may not describe it learns neither whether it exists nor the
+/// name behind its ID.
 fn check(
     caller: &Caller,
     image: &MetadataImage,
@@ -48,7 +49,7 @@ fn check(
         Some(name) => image.topics().by_name(name),
         None => image.topics().by_id(topic_id),
     };
-    // An id that no topic has is for the controller to tell.
+    // An unknown topic ID is reported by the controller.
     let Some(name) = name.or(topic.map(|topic| &**topic.name())) else { return Ok(()) };
     let denied = |refusal: Refusal, name: Option<&str>| {
         Box::new(DeletableTopicResult {

@@ -32,7 +32,7 @@ fn answer(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsReq
     } else {
         request.topics.iter().map(|topic| topic.name.to_string()).collect()
     };
-    // A topic that was not asked for by name is left out, and one that was is refused.
+    // An unauthorized topic gets an error if it was requested by name, and is omitted otherwise.
     let is_named = !request.topics.is_empty();
     let (all, denied): (BTreeSet<String>, BTreeSet<String>) = all.into_iter().partition(|name| match is_named {
         true => caller.check(Operation::Describe, Resource::topic(name)).is_ok(),
@@ -52,7 +52,7 @@ fn answer(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsReq
         }
         match image.topics().by_name(name) {
             Some(topic) => page.add_topic(broker, &image, topic, first),
-            // A name that only the listing held is gone; a name that the client asked for deserves an answer.
+            // Skip a missing topic when listing all topics; one that the client named gets an error.
             None if request.topics.is_empty() => {}
             None => page.add_unknown(name),
         }
@@ -76,7 +76,8 @@ fn answer(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsReq
     caller.now(&page.response)
 }
 
-/// A cursor stands at a partition of a topic that is asked for: each is refused, in the request's order.
+/// Returns the response for a cursor that does not point to a partition of a requested topic: an error for each topic,
+/// in request order.
 fn bad_cursor<'a>(request: &'a DescribeTopicPartitionsRequest<'_>) -> DescribeTopicPartitionsResponse<'a> {
     let topics = request.topics.iter().map(|topic| DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),

@@ -1,5 +1,5 @@
-//! Metadata: brokers, topics and partitions as this listener's clients should see them; makes missing topics when both
-//! the node and the client allow it.
+//! Metadata: the brokers, topics and partitions as seen by this listener's clients. Creates missing topics if both the
+//! node and the client allow it.
 
 use super::create_topics::AutoCreated;
 use crate::Broker;
@@ -18,18 +18,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ErrorCode, Uuid};
 
-/// The topics that the client asked about.
+/// The topics that the client requested.
 enum Asked {
     Everything,
     Names(BTreeSet<String>),
     Ids(BTreeSet<Uuid>),
 }
 
-/// The brokers that an answer lists.
+/// The brokers that a response lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Listed {
     Serving,
-    /// Also those that have just died: see [`crate::request::departed`].
+    /// Unfenced brokers and recently fenced ones: see [`crate::request::departed`].
     DepartedToo,
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn handle(
     software: Option<&ClientSoftware>,
     request: MetadataRequest<'_>,
 ) -> Reply {
-    // Producers and consumers name their topics. Other answers list only unfenced brokers.
+    // Producers and consumers name their topics. Other requests get only unfenced brokers.
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let listed =
         if names_topics && software.is_some_and(is_librdkafka) { Listed::DepartedToo } else { Listed::Serving };
@@ -75,7 +75,7 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, 
     }))
 }
 
-/// Says whether the client wants its authorized operations on the cluster and on each topic (KIP-430).
+/// Whether the client wants its authorized operations on the cluster and on each topic (KIP-430).
 struct Operations {
     cluster: bool,
     topics: bool,
@@ -110,8 +110,8 @@ fn add_rights(
     answer.topics.extend(denied);
 }
 
-/// Takes the topics off the list that the caller may not know of. Those that it has named are answered with an error,
-/// which says neither whether they exist nor how those are called that were named by their ids.
+/// Removes the topics that the caller may not describe. Returns an error for each that it requested explicitly, which
+/// reveals neither whether the topic exists nor the name behind its ID.
 fn denied(caller: &Caller, image: &MetadataImage, asked: &mut Asked) -> Vec<MetadataResponseTopic<'static>> {
     if !caller.is_judged() {
         return Vec::new();
@@ -141,8 +141,8 @@ fn denied(caller: &Caller, image: &MetadataImage, asked: &mut Asked) -> Vec<Meta
     }
 }
 
-/// Versions 10 and 11 have a field for ids that no broker could look up yet: the topics are refused, and nothing else
-/// is said.
+/// Rejects a lookup by topic ID in versions 10 and 11, which have the field although no broker supported it yet. The
+/// response contains only the topic errors.
 fn ids_refused(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
     let topics = request.topics.iter().flatten().map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
@@ -153,7 +153,7 @@ fn ids_refused(request: &MetadataRequest<'_>) -> MetadataResponse<'static> {
     MetadataResponse { topics: topics.collect(), ..MetadataResponse::default() }
 }
 
-/// The topics that the request names; `None` when it names one by id in a version before 12.
+/// Returns the requested topics, or `None` if one is requested by ID in a version before 12.
 fn asked(version: i16, request: &MetadataRequest<'_>) -> Option<Asked> {
     let Some(topics) = &request.topics else { return Some(Asked::Everything) };
     if version == 0 && topics.is_empty() {
@@ -235,10 +235,10 @@ fn unknown_id(topic_id: Uuid) -> MetadataResponseTopic<'static> {
     }
 }
 
-/// A name that no topic has; `created` is what came of making it.
+/// Returns the result for an unknown topic name. `created` is the outcome of auto-creation, if attempted.
 fn unknown_name(name: &str, created: Option<ErrorCode>) -> MetadataResponseTopic<'static> {
     let code = match created {
-        // Made, but not in this image yet: the client asks again.
+        // Created, but not in this image yet. The client will retry.
         Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => ErrorCode::LeaderNotAvailable,
         Some(refused) => refused,
         None if ::metadata::check_topic_name(name).is_err() => ErrorCode::InvalidTopicException,
@@ -283,7 +283,7 @@ fn describe(
     let code = if !leader_alive {
         ErrorCode::LeaderNotAvailable
     } else if image.broker(partition.leader).is_none_or(|broker| broker.endpoint(listener).is_none()) {
-        // Since version 6 a missing listener is told apart, so that a wrong configuration can be found.
+        // Since version 6, a missing listener has its own error, which helps diagnose the misconfiguration.
         if version >= 6 { ErrorCode::ListenerNotFound } else { ErrorCode::LeaderNotAvailable }
     } else if version == 0 && !offline.is_empty() {
         ErrorCode::ReplicaNotAvailable

@@ -1,5 +1,5 @@
-//! AddPartitionsToTxn and AddOffsetsToTxn (KIP-98): a client names the partitions that its transaction writes to. Since
-//! version 4 it is brokers that ask, for several transactions at once (KIP-890).
+//! AddPartitionsToTxn and AddOffsetsToTxn (KIP-98): a client lists the partitions that its transaction writes to. Since
+//! version 4, AddPartitionsToTxn is sent by brokers, for several transactions at once (KIP-890).
 
 use super::{FENCED_SINCE, ask, check_id, understood};
 use crate::Broker;
@@ -22,9 +22,9 @@ use std::sync::Arc;
 use txn_coordinator::Add;
 use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
-/// From this version on several transactions are asked about at once.
+/// The first version that supports multiple transactions per request.
 const SEVERAL_SINCE: i16 = 4;
-/// From this version on partitions are added for clients that do not do it themselves.
+/// The first version in which brokers add partitions for clients that do not do so themselves.
 const ADDS_SINCE: i16 = 5;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartitionsToTxnRequest<'_>) -> Reply {
@@ -55,7 +55,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartiti
     Reply::Later(Box::pin(async move {
         let mut results = Vec::with_capacity(all.len());
         for add in all {
-            // Since version 4 the broker that asks has looked at the rights of its client.
+            // Since version 4, the requesting broker has already authorized its client.
             let of_client = Some(&caller).filter(|_| version < SEVERAL_SINCE);
             let codes = outcome(&broker, of_client, &add).await;
             let codes = codes.into_iter().map(|code| understood(code, version, FENCED_SINCE));
@@ -94,7 +94,8 @@ fn add(
     }
 }
 
-/// An outcome for each partition. If one of them does not exist, or `client` may not write to it, none is added.
+/// Adds the partitions and returns an outcome for each. If any does not exist, or `client` may not write to it, none is
+/// added.
 async fn outcome(broker: &Broker, client: Option<&Caller>, add: &Add) -> Vec<ErrorCode> {
     if let Err(refusal) = check_id(&add.id) {
         return vec![refusal.code; add.partitions.len()];
@@ -141,7 +142,7 @@ fn by_topic<'a>(
     topics
 }
 
-/// AddOffsetsToTxn: the offsets of a group are in a partition, too.
+/// Handles AddOffsetsToTxn, which adds the group's `__consumer_offsets` partition to the transaction.
 pub(crate) fn handle_offsets(broker: &Arc<Broker>, caller: &Caller, request: &AddOffsetsToTxnRequest<'_>) -> Reply {
     let allowed = check_id(&request.transactional_id)
         .and_then(|()| caller.check(Operation::Write, Resource::transactional_id(&request.transactional_id)))

@@ -53,7 +53,7 @@ async fn describe(coordinators: &Coordinators, id: &str) -> Result<Entry, Refusa
     }
 }
 
-/// The transaction, without the topics that the caller may not know of.
+/// Describes the transaction, omitting the topics that the caller may not describe.
 fn state_of(caller: &Caller, id: String, entry: &Entry) -> TransactionState<'static> {
     let topics = entry.partitions.iter().filter(|(topic, _)| caller.may(Operation::Describe, Resource::topic(topic)));
     let topics = topics.map(|(topic, partitions)| TopicData {
@@ -73,7 +73,7 @@ fn state_of(caller: &Caller, id: String, entry: &Entry) -> TransactionState<'sta
     }
 }
 
-/// ListTransactions: those of every shard of this node.
+/// Handles ListTransactions across all shards on this node.
 pub(crate) fn handle_list(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
@@ -100,7 +100,7 @@ pub(crate) fn handle_list(
         producers: request.producer_id_filters.iter().copied().map(ProducerId).collect(),
         open_for_ms: Some(request.duration_filter).filter(|ms| *ms >= 0),
     };
-    // A filter of states that do not exist admits nothing.
+    // A filter with only unknown states matches nothing.
     let admits_none = filter.states.is_empty() && !request.state_filters.is_empty();
     let indexes = if admits_none { Vec::new() } else { coordinators.transactions.indexes() };
     let list = |index| {
@@ -123,7 +123,7 @@ pub(crate) fn handle_list(
                     response.transaction_states.extend(admitted.map(listed_state));
                 }
                 Ok(_) => response.error_code = mismatch().code.code(),
-                // A shard that has moved is listed where it is now.
+                // A shard that has moved is listed by its new coordinator.
                 Err(refusal) if refusal.code == ErrorCode::NotCoordinator => {}
                 Err(refusal) => response.error_code = refusal.code.code(),
             }

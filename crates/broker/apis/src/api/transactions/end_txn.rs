@@ -13,7 +13,7 @@ use std::sync::Arc;
 use txn_coordinator::End;
 use types::{ProducerEpoch, ProducerId, Refusal};
 
-/// From this version on the client takes its next epoch from the answer.
+/// The first version in which the client takes its next epoch from the response.
 const NEXT_EPOCH_SINCE: i16 = 5;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &EndTxnRequest<'_>) -> Reply {

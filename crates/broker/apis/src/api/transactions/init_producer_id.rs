@@ -1,5 +1,5 @@
-//! InitProducerId (KIP-98, KIP-360): a producer id for an idempotent producer, or for the next producer with a
-//! transactional id.
+//! InitProducerId (KIP-98, KIP-360): assigns a producer ID to an idempotent producer, or to the next producer with a
+//! given transactional ID.
 
 use super::{ask_with_spare, check_id, mismatch, understood};
 use crate::request::caller::Caller;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use txn_coordinator::Init;
 use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
-/// From this version on clients know PRODUCER_FENCED.
+/// The first version whose clients understand PRODUCER_FENCED.
 const FENCED_SINCE: i16 = 4;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &InitProducerIdRequest<'_>) -> Reply {
@@ -49,7 +49,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }))
 }
 
-/// A caller who may write to one topic may have a producer id (KIP-679).
+/// Authorizes the request. Without a transactional ID, permission to write to any topic is enough (KIP-679).
 fn rights(caller: &Caller, request: &InitProducerIdRequest<'_>) -> Result<(), Refusal> {
     match request.transactional_id.as_deref() {
         Some(id) => caller.check(Operation::Write, Resource::transactional_id(id)),

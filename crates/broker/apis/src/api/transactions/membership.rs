@@ -1,6 +1,6 @@
-//! Which partitions belong to a transaction. Clients of KIP-890 do not say it themselves: the leader of a partition, or
-//! of a group's offsets, adds it before the first record of a transaction is written. Of older clients it asks whether
-//! they have, so that no record is left open for ever.
+//! Adds partitions to a transaction, or verifies that they are in it. KIP-890 clients do not add partitions themselves:
+//! the leader of a partition, or of a group's offsets partition, adds it before the transaction's first record is
+//! written. For older clients the leader verifies that they did, so that no transaction hangs forever.
 
 use super::ask;
 use coordinator_core::Transaction;
@@ -18,13 +18,13 @@ use tokio::time::Instant;
 use txn_coordinator::Add;
 use types::{ErrorCode, NodeId, Refusal};
 
-/// The version in which a coordinator on another node is asked.
+/// The API version used for a coordinator on another node.
 const VERSION: i16 = 5;
-/// How long a coordinator on another node may take.
+/// The request timeout for a coordinator on another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a coordinator that moves is looked for. Clients ask again after that.
+/// How long to keep retrying while the coordinator moves. After that, the client retries.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Between two looks for it.
+/// The backoff between retries.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The partitions that a transaction is about to write to.
@@ -32,11 +32,11 @@ pub(crate) struct Joining<'a> {
     pub id: &'a str,
     pub(crate) producer: Transaction,
     pub partitions: Vec<(Box<str>, i32)>,
-    /// They are added; otherwise the client has to have done it.
+    /// Whether to add the partitions. If false, the client must already have added them.
     pub(crate) adds: bool,
 }
 
-/// Asks the coordinator, wherever it is, and says what it has said of each partition.
+/// Sends the request to the coordinator, local or remote, and returns its result for each partition.
 pub(crate) async fn join(coordinators: &Coordinators, joining: &Joining<'_>) -> Vec<ErrorCode> {
     let deadline = Instant::now() + PATIENCE;
     loop {

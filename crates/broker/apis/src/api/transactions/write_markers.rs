@@ -1,4 +1,4 @@
-//! WriteTxnMarkers (KIP-98): the coordinator of a transaction, or an operator, ends it in this node's partitions.
+//! WriteTxnMarkers (KIP-98): a transaction coordinator, or an operator, ends a transaction in this node's partitions.
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
@@ -15,11 +15,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ErrorCode, ProducerEpoch, ProducerId};
 
-/// How long markers may wait for replicas, ms. Coordinators ask again after that.
+/// How long markers may wait for replication, in ms. After that, the coordinator retries.
 const COMMIT_MS_MAX: i64 = 25_000;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &WriteTxnMarkersRequest<'_>) -> Reply {
-    // Kafka's tool that ends hanging transactions is an operator's.
+    // Also allow ALTER, for operators who use Kafka's tool to abort hanging transactions.
     if !caller.may(Operation::Alter, Resource::CLUSTER)
         && let Err(refusal) = caller.check(Operation::ClusterAction, Resource::CLUSTER)
     {
@@ -41,8 +41,8 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }))
 }
 
-/// A coordinator of Kafka sends a marker again after a few codes only. Upon any other that could pass, such as
-/// COORDINATOR_LOAD_IN_PROGRESS, it leaves the transaction open for good.
+/// Maps an error to one that a Kafka coordinator retries. It retries a marker only for a few codes; on any other
+/// transient error, such as COORDINATOR_LOAD_IN_PROGRESS, it leaves the transaction open forever.
 fn understood(code: ErrorCode) -> ErrorCode {
     use ErrorCode::{
         KafkaStorageError, NotEnoughReplicas, NotEnoughReplicasAfterAppend, RequestTimedOut, UnknownTopicOrPartition,
@@ -70,7 +70,7 @@ fn markers_of<'a>(marker: &'a WritableTxnMarker<'_>) -> impl Iterator<Item = Mar
     partitions.map(move |(topic, partition)| Marker { end, raised, topic: (&**topic).into(), partition })
 }
 
-/// The codes stand in the order of the markers.
+/// Builds the response. `codes` are in the order of the request's markers.
 fn response<'a>(
     request: &'a WriteTxnMarkersRequest<'_>,
     mut codes: impl Iterator<Item = ErrorCode>,

@@ -30,7 +30,7 @@ fn config(resource_type: i8, resource: &str, name: &str, value: Option<&str>) ->
 }
 
 #[test]
-fn the_log_tells_what_became_of_topics_and_configs() {
+fn topic_and_config_changes_are_logged() {
     let mut image = MetadataImage::default();
     let made = [topic("rides", 1), partition(1, 0), partition(1, 1), config(2, "rides", "retention.ms", Some("5"))];
     assert_eq!(
@@ -57,7 +57,7 @@ fn the_log_tells_what_became_of_topics_and_configs() {
 }
 
 #[test]
-fn a_request_that_changes_much_does_not_flood_the_log() {
+fn logged_changes_per_request_are_capped() {
     let many: Vec<VersionedRecord> = (0..1000).map(|id| topic(&format!("t{id}"), id + 1)).collect();
     let told = sentences(&MetadataImage::default(), &many);
     assert_eq!(told.len(), LINES_MAX + 1);

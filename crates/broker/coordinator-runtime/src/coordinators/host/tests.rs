@@ -1,5 +1,4 @@
-//! A shard on its partition: what is asked of it while it loads, when its log cannot be read or written, and what it
-//! tells the metrics.
+//! Tests for a hosted shard: requests during loading, log read and write failures, and metrics.
 
 use super::Host;
 use crate::coordinators::{Answer, Driver, Outbox};
@@ -26,7 +25,7 @@ fn groups(image: &MetadataImage) -> Groups {
     Groups::new(Arc::new(Settings::default()), image.clone(), SeededRng::new(1))
 }
 
-/// A shard of groups whose partition is on a disk in memory.
+/// A group coordinator shard whose partition is on an in-memory disk.
 struct Rig {
     disk: FaultyMemDisk,
     committer: Arc<Committer>,
@@ -54,12 +53,12 @@ impl Rig {
         self.host.load(groups, NOW);
     }
 
-    /// Commits an offset of a group without members.
+    /// Commits one offset for a group without members.
     fn ask(&self) -> Result<Answer<Groups>, Refusal> {
         self.ask_for(1)
     }
 
-    /// Commits an offset of each of so many partitions.
+    /// Commits an offset for each of `count` partitions.
     fn ask_for(&self, count: i32) -> Result<Answer<Groups>, Refusal> {
         let request = OffsetCommitRequest {
             group_id: "g".into(),
@@ -85,14 +84,14 @@ impl Rig {
         self.host.ask(NOW, |_| Ok(()), commit, None)
     }
 
-    /// Bytes of the log's batches, at least 1 MiB where a test asks for it.
+    /// Returns the total size of the log's batches in bytes, and asserts that it exceeds 1 MiB.
     fn partition_bytes(&self) -> usize {
         let all = self.partition.read_own(types::Offset::ZERO, usize::MAX >> 1).unwrap();
         assert!(all.len() > 1 << 20, "{}", all.len());
         all.len()
     }
 
-    /// Another shard that has loaded the log.
+    /// Returns a new shard loaded from the same log.
     fn reopened(&self) -> Arc<Host<Groups>> {
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::default());
         let outbox = Arc::new(Outbox::new(Arc::new(Driver::default())));
@@ -112,7 +111,7 @@ impl Rig {
 }
 
 #[test]
-fn r41_who_asks_while_a_shard_loads_is_told_so_and_served_after_it() {
+fn requests_fail_with_load_in_progress_until_shard_is_loaded() {
     let rig = Rig::new();
     assert_eq!(rig.asked(), ErrorCode::CoordinatorLoadInProgress);
     assert!(rig.host.wants_loading());
@@ -124,10 +123,10 @@ fn r41_who_asks_while_a_shard_loads_is_told_so_and_served_after_it() {
 }
 
 #[test]
-fn r41_a_log_that_cannot_be_read_closes_the_shard_and_is_not_read_again() {
+fn unreadable_log_closes_shard_without_reload() {
     let rig = Rig::new();
     let mut builder = BatchBuilder::new(BatchOptions::default());
-    // A commit of an offset whose value breaks off.
+    // An offset commit record with a truncated value.
     let key = [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 0];
     builder.append(&NewRecord { key: Some(&key), value: Some(&[0, 3, 0]), ..NewRecord::default() });
     rig.partition.append_internal(&builder.build(), Timestamp(0)).unwrap();
@@ -138,9 +137,9 @@ fn r41_a_log_that_cannot_be_read_closes_the_shard_and_is_not_read_again() {
     assert_eq!(rig.host.look(|_| panic!("the machine is gone")), ("closed", 0));
 }
 
-/// A decision is one batch, and that is larger than what is read of the log at a time.
+/// An operation's records form one batch, which here is larger than one log read.
 #[test]
-fn r41_a_large_decision_is_loaded_again() {
+fn batch_larger_than_read_size_is_reloaded() {
     let rig = Rig::new();
     rig.load();
     let mut answer = rig.ask_for(40_000).unwrap();
@@ -154,7 +153,7 @@ fn r41_a_large_decision_is_loaded_again() {
 }
 
 #[test]
-fn a_reply_leaves_with_the_high_watermark_and_the_metrics_tell_of_it() {
+fn reply_is_sent_at_high_watermark_and_updates_metrics() {
     let rig = Rig::new();
     rig.load();
     let mut answer = rig.ask().unwrap();
@@ -173,7 +172,7 @@ fn a_reply_leaves_with_the_high_watermark_and_the_metrics_tell_of_it() {
 }
 
 #[test]
-fn what_was_counted_is_told_when_the_shard_closes_and_who_waits_is_refused() {
+fn closing_shard_flushes_metrics_and_fails_pending_requests() {
     let rig = Rig::new();
     rig.load();
     let mut waits = rig.ask().unwrap();
@@ -184,7 +183,8 @@ fn what_was_counted_is_told_when_the_shard_closes_and_who_waits_is_refused() {
     assert_eq!(rig.metrics.groups.offset_commits.get(), 1);
 }
 
-/// Stands in for other threads. A host reads its clock right after an append, and the log is replaced at that moment.
+/// Simulates concurrent threads. A host reads its clock right after an append, and this clock replaces the log at that
+/// moment.
 struct Overtaking(Arc<Partition>);
 
 impl std::fmt::Debug for Overtaking {
@@ -206,7 +206,7 @@ impl Clock for Overtaking {
 }
 
 #[test]
-fn i1_the_high_watermark_of_a_later_leader_confirms_no_commit() {
+fn i1_later_leaders_high_watermark_does_not_ack_commit() {
     let mut rig = Rig::new();
     let (clock, outbox) = (Overtaking(Arc::clone(&rig.partition)), Outbox::new(Arc::default()));
     let (partition, image) = (Arc::clone(&rig.partition), MetadataImage::default());

@@ -1,4 +1,4 @@
-//! A leader that gathers the requests of a producer with several in flight.
+//! Tests for commit batching on a leader whose producer has several requests in flight.
 
 use super::*;
 use crate::partition::{Isolation, ReadOutcome, ReadRequest};
@@ -15,7 +15,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// It has just committed two rounds of three requests, and gathers the third for 2 ms.
+    /// Returns a leader that has just completed two commits of three requests each, and delays the third for 2 ms.
     fn gathering() -> Pair {
         let (disk, clock) = (FaultyMemDisk::new(1), Arc::new(ManualClock::default()));
         disk.create_dir(Path::new("/d")).unwrap();
@@ -46,7 +46,7 @@ impl Pair {
         round(&self.disk, &self.committer)
     }
 
-    /// Whether the follower gets records from `offset` on.
+    /// Returns whether a follower fetch at `offset` returns records.
     fn fetch(&self, offset: i64) -> bool {
         self.read(offset).unwrap().slice.is_some()
     }
@@ -65,7 +65,7 @@ impl Pair {
         })
     }
 
-    /// Lets the follower wait for records, and counts how often it is woken.
+    /// Makes the follower wait for records, and counts how often it is woken.
     fn wait(&self) -> Arc<AtomicUsize> {
         let woken = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&woken);
@@ -76,7 +76,7 @@ impl Pair {
 }
 
 #[test]
-fn disk_and_follower_get_a_producers_requests_together() {
+fn producer_requests_are_batched_for_disk_and_follower() {
     let pair = Pair::gathering();
     let woken = pair.wait();
     for _ in 0..2 {
@@ -91,7 +91,7 @@ fn disk_and_follower_get_a_producers_requests_together() {
 }
 
 #[test]
-fn a_hold_ends_at_its_time_when_the_requests_do_not_come() {
+fn batching_delay_expires_without_further_requests() {
     let pair = Pair::gathering();
     let woken = pair.wait();
     pair.produce();
@@ -102,7 +102,7 @@ fn a_hold_ends_at_its_time_when_the_requests_do_not_come() {
 }
 
 #[test]
-fn buffered_records_are_written_before_pagecache_confirms_them() {
+fn buffered_records_are_written_before_pagecache_acks() {
     let pair = Pair::gathering();
     (0..2).for_each(|_| pair.produce());
     let written = || pair.disk.file_len(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
@@ -112,7 +112,7 @@ fn buffered_records_are_written_before_pagecache_confirms_them() {
 }
 
 #[test]
-fn a_follower_gets_a_producers_requests_together_under_pagecache_too() {
+fn producer_requests_are_batched_for_follower_with_pagecache() {
     let pair = Pair::gathering();
     use_page_cache(&pair.partition);
     (0..3).for_each(|_| pair.produce());
@@ -125,9 +125,9 @@ fn a_follower_gets_a_producers_requests_together_under_pagecache_too() {
     assert!(pair.fetch(9), "the committer ends the hold, though it has nothing to sync");
 }
 
-/// The committer may be in a sync that hangs. The followers must not fall out of the ISR for that.
+/// The committer may be stuck in a sync. That must not make followers fall out of the ISR.
 #[test]
-fn a_followers_fetch_ends_a_hold_whose_time_is_over() {
+fn follower_fetch_ends_expired_batching_delay() {
     let pair = Pair::gathering();
     let woken = pair.wait();
     pair.produce();
@@ -136,9 +136,9 @@ fn a_followers_fetch_ends_a_hold_whose_time_is_over() {
     assert!(woken.load(Ordering::Relaxed) == 1 && pair.fetch(6));
 }
 
-/// After an unclean election an emptied follower may start beyond the leader's end, and names no epoch to compare.
+/// After an unclean election, an emptied follower may start beyond the leader's log end and has no epoch to compare.
 #[test]
-fn r06_a_fetch_beyond_the_logs_end_is_no_progress() {
+fn fetch_beyond_log_end_does_not_advance_high_watermark() {
     let pair = Pair::gathering();
     (0..3).for_each(|_| pair.produce());
     assert!(pair.round());
@@ -146,9 +146,10 @@ fn r06_a_fetch_beyond_the_logs_end_is_no_progress() {
     assert_eq!(pair.partition.high_watermark(), Offset(6));
 }
 
-/// Told first, the oldest request woke its connection while the others were not ready: three sends a round, not one.
+/// If notified first, the oldest request wakes its connection before the others are ready, causing three sends per
+/// commit instead of one.
 #[test]
-fn a_commit_tells_its_oldest_request_last() {
+fn commit_notifies_oldest_request_last() {
     let (pair, told) = (Pair::gathering(), Arc::new(parking_lot::Mutex::new(Vec::new())));
     for request in 0..3 {
         let told = Arc::clone(&told);

@@ -1,5 +1,5 @@
-//! Three replicas, a controller and a network that delays: nodes lose what they have not synced and come back, and what
-//! was confirmed stays. With a rule left out some run has to notice.
+//! Randomized test with three replicas, a controller and a network that delays messages. Nodes crash, lose unsynced
+//! records and restart, and acknowledged records must survive. With any safety check disabled, some run must fail.
 
 use super::super::{Decision, DisabledSafetyChecks, Follower, IsrWish, Replica};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ const LAG_MAX_MS: i64 = 20;
 const STEPS: u64 = 600;
 const SEEDS: u64 = 300;
 
-/// A follower's fetch: in which of the leader's epochs, and the number of it.
+/// Identifies a follower's fetch by follower, leader epoch and sequence number.
 #[derive(Clone, Copy, Debug)]
 struct Asking {
     from: Follower,
@@ -19,7 +19,7 @@ struct Asking {
     number: u64,
 }
 
-/// The leader's epoch, and a value that no other record has.
+/// A record: its leader epoch and a unique value.
 type Record = (i32, u64);
 
 /// A node's disk, and its replica while it runs.
@@ -29,9 +29,9 @@ struct Node {
     durable: usize,
     replica: Option<Replica>,
     broker_epoch: i64,
-    /// The number of its last fetch: it takes no answer to an older one.
+    /// The sequence number of the last fetch. Responses to older fetches are ignored.
     fetches: u64,
-    /// Of the checkpoint.
+    /// The checkpointed high watermark.
     high_watermark: usize,
 }
 
@@ -42,7 +42,7 @@ enum Message {
         offset: usize,
         last_epoch: i32,
     },
-    /// The largest epoch that both logs may share, and where it ends at the leader.
+    /// The largest epoch that both logs may share, and its end offset on the leader.
     Diverging {
         asking: Asking,
         at: (i32, usize),
@@ -65,11 +65,11 @@ struct World {
     disabled_checks: DisabledSafetyChecks,
     now: Monotonic,
     nodes: Vec<Node>,
-    /// The controller's decision, and which nodes are registered.
+    /// The controller's partition state. The next field tracks which nodes are registered.
     decision: Decision,
     alive: [bool; NODES],
     network: Vec<Message>,
-    /// Committed records by offset: a producer or a consumer was told of them.
+    /// The committed records by offset, which a producer or consumer has seen.
     shown: BTreeMap<usize, Record>,
     values: u64,
 }
@@ -82,7 +82,7 @@ fn id(at: usize) -> NodeId {
     NodeId(at as i32)
 }
 
-/// The largest epoch of the log that is at most `epoch`, and where it ends.
+/// Returns the log's largest epoch that is at most `epoch`, and its end offset.
 fn end_of(log: &[Record], epoch: i32) -> (i32, usize) {
     let end = log.partition_point(|(of, _)| *of <= epoch);
     (end.checked_sub(1).map_or(-1, |last| log[last].0), end)
@@ -156,8 +156,8 @@ impl World {
         self.network.push(Message::Fetch { asking, offset, last_epoch });
     }
 
-    /// One message arrives, in no order. Fetches and their answers are lost now and then; a change of the ISR is asked
-    /// for until it is answered.
+    /// Delivers a random message. Fetches and their responses are occasionally lost; an ISR change is retried until it
+    /// gets a response.
     fn deliver(&mut self) {
         if self.network.is_empty() {
             return;
@@ -183,7 +183,7 @@ impl World {
         }
     }
 
-    /// The node that believes to lead in this epoch.
+    /// Returns the node that believes it is the leader in this epoch.
     fn leader_in(&self, epoch: i32) -> Option<usize> {
         self.nodes.iter().position(|node| {
             let replica = node.replica.as_ref();
@@ -205,7 +205,7 @@ impl World {
         self.network.push(Message::Records { asking, offset, records, high_watermark });
     }
 
-    /// The follower, if it is still the one that asked, and follows in the same epoch.
+    /// Returns the follower, if this is still its latest fetch and it follows in the same epoch.
     fn asked(&mut self, asking: Asking) -> Option<&mut Node> {
         let node = &mut self.nodes[asking.from.node.0 as usize];
         let replica = node.replica.as_ref()?;
@@ -230,7 +230,7 @@ impl World {
         for (at, record) in (from..).zip(records) {
             match node.log.get(at) {
                 Some(known) if known == record => {}
-                // Of an older answer: its log was cut since.
+                // A stale response: the log has been truncated since.
                 Some(_) => return,
                 None => node.log.push(*record),
             }
@@ -245,7 +245,7 @@ impl World {
         self.network.extend(wish.map(Message::Wish));
     }
 
-    /// AlterPartition (KIP-497, KIP-841, KIP-903).
+    /// Handles AlterPartition on the controller (KIP-497, KIP-841, KIP-903).
     fn decide(&mut self, wish: &IsrWish) {
         let (epoch, partition_epoch) = (wish.leader_epoch.0, wish.partition_epoch);
         let is_newest =
@@ -255,7 +255,7 @@ impl World {
             self.alive[at] && self.nodes[at].broker_epoch == follower.broker_epoch.0
         };
         let keeps = |follower: &Follower| follower.broker_epoch.0 < 0 && self.decision.isr.contains(&follower.node);
-        // The leader learns of the newer decision, which may be the one that it asked for.
+        // The leader will learn of the newer state, which may be the one it proposed.
         if !is_newest {
             return;
         }
@@ -273,21 +273,21 @@ impl World {
         self.nodes[at].replica.as_mut().map(|replica| replica.follow(now, &decision));
     }
 
-    /// Power is lost: the log keeps what was synced, and perhaps more.
+    /// Simulates power loss: the log keeps what was synced, and possibly more.
     fn crash(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         let kept = node.durable + self.rng.below((node.log.len() - node.durable) as u64 + 1) as usize;
         node.fetches += 1;
         node.high_watermark = node.replica.take().map_or(0, |replica| replica.high_watermark().0 as usize).min(kept);
         node.log.truncate(kept);
-        // The controller misses it sooner or later.
+        // The controller notices the crash either now or later.
         if self.rng.below(2) == 0 {
             self.fence(at);
         }
     }
 
-    /// The controller takes a node out, and elects another replica in sync. The last one stays in sync: it alone has
-    /// all that is committed.
+    /// Fences a node and elects another in-sync replica. The last ISR member stays in the ISR, because only it has all
+    /// committed records.
     fn fence(&mut self, at: usize) {
         self.alive[at] = false;
         let mut isr = self.decision.isr.clone();
@@ -309,7 +309,7 @@ impl World {
             Decision { leader, leader_epoch: LeaderEpoch(epoch), partition_epoch, isr, ..self.decision.clone() };
     }
 
-    /// A start is another registration, before which the node counts as gone.
+    /// Starts a node with a new broker epoch, fencing its previous registration first.
     fn start(&mut self, at: usize) {
         if self.nodes[at].broker_epoch > 0 && self.alive[at] {
             self.fence(at);
@@ -342,7 +342,7 @@ impl World {
             if let Some((offset, record)) = differs {
                 return Err(format!("I6: node {at} shows {:?} at {offset}, it was {record:?}", node.log[*offset]));
             }
-            // A leader that does not know yet that it leads no more is not the leader.
+            // Ignore a stale leader that has not yet learned that it was replaced.
             if replica.leader().1 == self.decision.leader_epoch && node.log.len() < self.shown.len() {
                 return Err(format!("I2: node {at} leads without the record at {}", node.log.len()));
             }
@@ -350,7 +350,7 @@ impl World {
         Ok(())
     }
 
-    /// Everything runs and is heard: then all logs are alike, and all of it is committed.
+    /// Runs all nodes without crashes, and checks that the logs converge and are fully committed.
     fn heal(&mut self) -> Result<(), String> {
         (0..NODES).filter(|at| self.nodes[*at].replica.is_none()).collect::<Vec<_>>().into_iter().for_each(|at| {
             self.start(at);
@@ -379,7 +379,7 @@ impl World {
     }
 }
 
-/// The first fault of many runs.
+/// Runs many seeds and returns the first failure.
 fn fault(disabled_checks: DisabledSafetyChecks) -> Option<(u64, String)> {
     (0..SEEDS).find_map(|seed| {
         let mut world = World::new(seed, disabled_checks);
@@ -389,12 +389,12 @@ fn fault(disabled_checks: DisabledSafetyChecks) -> Option<(u64, String)> {
 }
 
 #[test]
-fn i1_i2_i6_i10_what_was_confirmed_stays_whatever_fails() {
+fn i1_i2_i6_i10_acknowledged_records_survive_failures() {
     assert_eq!(fault(DisabledSafetyChecks::default()), None);
 }
 
 #[test]
-fn without_one_of_its_rules_records_are_lost() {
+fn disabling_any_safety_check_loses_records() {
     let all = [
         DisabledSafetyChecks {
             skip_pending_isr_members: types::NegativeControl::new(true),

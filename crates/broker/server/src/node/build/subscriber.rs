@@ -1,4 +1,4 @@
-//! The parts of a node that follow the metadata, and the order in which they hear of a change.
+//! The components that apply metadata changes, and the order in which they are notified.
 
 use super::CoordinatorParts;
 use crate::node::environment::Environment;
@@ -18,10 +18,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use types::{Clock, ConfigError};
 
-/// Opening this many partitions at once takes much memory that a node at rest does not need, so it is given back.
+/// Opening at least this many partitions at once uses a lot of temporary memory, which is then returned to the
+/// operating system.
 const MANY_PARTITIONS: usize = 256;
 
-/// The rules for clients that follow the metadata: their limits, their rights, and which brokers they are told of.
+/// The client policies derived from the metadata: quotas, ACLs and which brokers are listed to clients.
 #[derive(Clone)]
 pub(super) struct Policies {
     pub(super) quotas: Arc<ConnectionQuotas>,
@@ -46,7 +47,7 @@ impl Policies {
         Ok(Policies { quotas, rights, throttle, departed, replicas, authentication })
     }
 
-    /// Follows the metadata, all of it at the start.
+    /// Applies a metadata change, or the entire image at startup.
     fn publish(&self, config: &NodeConfig, new: &MetadataImage, changes: &Changes, is_first: bool) {
         if is_first || changes.acls {
             self.rights.publish(new);
@@ -72,8 +73,8 @@ impl Policies {
     }
 }
 
-/// Hands each new metadata image to its readers, in this order: policies, partitions, coordinators, and then every
-/// request.
+/// Returns a subscriber that passes each new metadata image to policies, partitions and coordinators, in that order,
+/// before any request sees it.
 pub(super) fn subscriber(
     config: &Arc<NodeConfig>,
     environment: &Environment,
@@ -93,7 +94,7 @@ pub(super) fn subscriber(
         policies.publish(&config, new, changes, is_first);
         let everything;
         let changes = if first.swap(false, Ordering::AcqRel) {
-            // Topics of a snapshot come with no change of their own.
+            // Topics loaded from a snapshot are not listed as changes.
             everything = changes.with_all_topics(new);
             &everything
         } else {
@@ -115,7 +116,7 @@ pub(super) fn subscriber(
     })
 }
 
-/// How many connections may be open, as the node's file or a dynamic config says.
+/// Returns the connection limits from the static and dynamic configs.
 fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<QuotaLimits, ConfigError> {
     let value = |name: &str| node_context::broker_config(config, image, name).unwrap_or_default();
     let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);

@@ -1,4 +1,5 @@
-//! Keeps a node's controller listed in the metadata. A controller has no heartbeat that would find out that it is not.
+//! Keeps a node's controller registered in the metadata. A controller has no heartbeat that would reveal a missing
+//! registration.
 
 use super::TIMEOUT;
 use crate::node::errands::Errands;
@@ -8,20 +9,20 @@ use protocol::messages::controller_registration_request::ControllerRegistrationR
 use std::sync::Arc;
 use types::{ErrorCode, Monotonic, Refusal};
 
-/// Between two looks at the metadata, ms.
+/// The interval between metadata checks, in ms.
 const CHECK_MS: i64 = 2_000;
-/// The same while two controllers have one id, and each replaces the other's registration.
+/// The check interval while two controllers share an ID and keep replacing each other's registration, in ms.
 const CONTESTED_CHECK_MS: i64 = 30_000;
 
 #[derive(Default)]
 pub(super) struct Listing {
-    /// `None` before the first look.
+    /// The time of the next check; `None` before the first call.
     next: Option<Monotonic>,
 }
 
 impl Listing {
-    /// Registers the controller again if the metadata lack this start of it. A late request of an earlier start may
-    /// have replaced it, or `metadata.version` had no such records at the time.
+    /// Registers the controller again if the metadata lacks this incarnation. A delayed request from a previous
+    /// incarnation may have replaced it, or `metadata.version` did not support such records at the time.
     pub(super) fn keep(
         &mut self,
         now: Monotonic,
@@ -29,7 +30,7 @@ impl Listing {
         request: &ControllerRegistrationRequest<'static>,
         errands: &mut Errands,
     ) {
-        // The first look waits too, since the node may not have read its own registration yet.
+        // The first check is delayed too, since the node may not have read its own registration yet.
         if now < *self.next.get_or_insert(now.plus_millis(CHECK_MS)) {
             return;
         }
@@ -56,14 +57,15 @@ impl Listing {
     }
 }
 
-/// Tells the active controller how this node's controller is reached (KIP-919).
+/// Registers this node's controller endpoints with the active controller (KIP-919).
 pub(super) async fn register_controller(
     broker: &Broker,
     request: &ControllerRegistrationRequest<'static>,
 ) -> Result<(), Refusal> {
     let response = broker.context.controller.ask_wherever(0, request, TIMEOUT).await?;
     match ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-        // Before metadata.version 3.7-IV0 Kafka's controllers keep no registrations, and the node serves without one.
+        // Before `metadata.version` 3.7-IV0, Kafka's controllers store no controller registrations, and the node serves
+        // without one.
         ErrorCode::None | ErrorCode::UnsupportedVersion => Ok(()),
         code => Err(Refusal::new(code, response.error_message.unwrap_or_default())),
     }

@@ -1,15 +1,16 @@
-//! Decides when a node warns that the controllers do not accept it, and when it gives up.
+//! Decides when a node warns that the controllers have not accepted its registration, and when it gives up.
 //!
-//! A node waits for absent controllers without a limit, since machines start in any order. Kafka gives up then too.
+//! A node waits indefinitely for unreachable controllers, because machines start in any order. Kafka times out in that
+//! case too.
 
 use types::{ErrorCode, Monotonic};
 
-/// An election, or the end of an earlier start's session, takes less than this.
+/// Delay before the first warning (ms). Longer than an election or the expiry of the previous incarnation's session.
 const QUIET_MS: i64 = 5_000;
-/// The time between two warnings.
+/// Interval between warnings (ms).
 const REPEAT_MS: i64 = 30_000;
 
-/// The refusals that only an operator can end.
+/// Registration errors that only an operator can resolve.
 const FOR_GOOD: [ErrorCode; 3] =
     [ErrorCode::DuplicateBrokerRegistration, ErrorCode::InconsistentClusterId, ErrorCode::UnsupportedVersion];
 
@@ -20,7 +21,7 @@ pub(super) enum Verdict {
     GiveUp,
 }
 
-/// The deadlines of one unbroken series of failures.
+/// The deadlines for one run of consecutive registration failures.
 #[derive(Default)]
 pub(super) struct Patience {
     warns_at: Option<Monotonic>,
@@ -28,7 +29,7 @@ pub(super) struct Patience {
 }
 
 impl Patience {
-    /// The node is still not accepted, because of `code`. Without `limit_ms` it never gives up.
+    /// Decides what to do after registration failed with `code`. Never gives up if `limit_ms` is `None`.
     pub(super) fn judge(&mut self, now: Monotonic, code: ErrorCode, limit_ms: Option<i64>) -> Verdict {
         self.refused_since = FOR_GOOD.contains(&code).then(|| self.refused_since.unwrap_or(now));
         if self.refused_since.zip(limit_ms).is_some_and(|(since, limit_ms)| now >= since.plus_millis(limit_ms)) {
@@ -52,7 +53,7 @@ mod tests {
     use super::Verdict::Warn;
 
     #[test]
-    fn a_node_warns_now_and_then_and_gives_up_only_after_an_unbroken_refusal() {
+    fn warns_periodically_and_gives_up_only_on_persistent_rejection() {
         let (absent, taken) = (ErrorCode::NotController, ErrorCode::DuplicateBrokerRegistration);
         let mut patience = Patience::default();
         for (seconds, code, limit_ms, verdict) in [

@@ -1,5 +1,5 @@
-//! How far groups are behind, under the names of kafka_exporter, of kminion, and our own: how many records a reader of
-//! committed ones would still get, not a difference of offsets.
+//! Consumer group lag metrics, under the names used by kafka_exporter and kminion and under Thalweg's own. Lag is the
+//! number of records that a `read_committed` consumer would still receive, not an offset difference.
 
 use apis::Broker;
 use consumer_lag::history::Sum;
@@ -12,8 +12,8 @@ use std::sync::Arc;
 use telemetry::Exposition;
 use types::Timestamp;
 
-/// Writes what is known of the groups that this node coordinates, and looks at no more than `places_max` partitions.
-/// Returns those that it has looked at.
+/// Writes metrics for the groups that this node coordinates, covering at most `places_max` partitions. Returns the
+/// partitions covered.
 pub(super) async fn write(broker: &Arc<Broker>, places_max: usize, out: &mut Exposition) -> Vec<Place> {
     let groups = lag::groups(&broker.coordinators, |_| true);
     let all = groups.iter().flat_map(|(id, reading)| lag::places(id, reading));
@@ -31,7 +31,7 @@ pub(super) async fn write(broker: &Arc<Broker>, places_max: usize, out: &mut Exp
     places
 }
 
-/// Writes the lag of each partition once more, as kminion calls it: after all that has one name only.
+/// Writes per-partition lag again under kminion's name. Called after the metrics that have only one name.
 pub(super) fn write_again(places: &[Place], out: &mut Exposition) {
     let lags = places.iter().filter_map(|place| Some((labels(place), place.count.records?)));
     out.write("kminion_kafka_consumer_group_topic_partition_lag", lags);
@@ -41,7 +41,7 @@ fn labels(place: &Place) -> [&dyn Display; 3] {
     [&place.group, &place.partition, &place.topic]
 }
 
-/// kafkajs resets a group with offsets below 0, which say where to begin.
+/// Returns the committed offset. Ignores negative offsets, which kafkajs commits on a reset to indicate where to start.
 fn committed(place: &Place) -> Option<i64> {
     place.committed.filter(|offset| *offset >= 0)
 }
@@ -57,7 +57,7 @@ fn of_groups(broker: &Broker, groups: &[(Arc<str>, Reading)], out: &mut Expositi
     out.write("kminion_kafka_consumer_group_info", info);
 }
 
-/// The sums by group and topic. A sum of lags is only told when each of them is known.
+/// Writes sums by group and topic. A lag sum is written only if every partition's lag is known.
 fn of_topics(places: &[Place], now: Timestamp, out: &mut Exposition) {
     let mut sums: BTreeMap<(&str, &str), (Sum, f64)> = BTreeMap::new();
     for place in places {

@@ -1,12 +1,12 @@
-//! The process in the words of Prometheus' own client libraries, as Linux tells of it.
+//! Process metrics from `/proc`, under the names that Prometheus client libraries use.
 
 use std::fs::{read_dir, read_to_string};
 use telemetry::{Exposition, ServiceStatus};
 
-/// Ticks of a second in `/proc`, the same on every Linux (`USER_HZ`).
+/// Clock ticks per second in `/proc` (`USER_HZ`), the same on every Linux system.
 const TICKS: f64 = 100.0;
 
-/// Writes what the system tells; a system without `/proc` tells nothing.
+/// Writes the process metrics. Writes nothing on a system without `/proc`.
 pub(super) fn write(out: &mut Exposition) {
     let stat = read_to_string("/proc/self/stat").unwrap_or_default();
     let boot = read_to_string("/proc/stat").unwrap_or_default();
@@ -26,7 +26,7 @@ pub(super) fn write_services(services: &[ServiceStatus], out: &mut Exposition) {
     out.write("thalweg_service_memory_bytes", services.iter().map(|one| ([&one.name as _], one.memory_bytes)));
 }
 
-/// A number of `/proc/self/stat` by its place in proc(5). The second field is a name, which may hold anything.
+/// Returns a field of `/proc/self/stat` by its number in proc(5). The second field is a name that may contain anything.
 fn field(stat: &str, number: usize) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(") ")?;
     rest.split(' ').nth(number.checked_sub(3)?)?.trim().parse().ok()
@@ -36,7 +36,7 @@ fn cpu_seconds(stat: &str) -> Option<f64> {
     Some((field(stat, 14)? + field(stat, 15)?) / TICKS)
 }
 
-/// Seconds since 1970 at which the process began.
+/// Returns the process start time in seconds since the Unix epoch.
 fn started(stat: &str, boot: &str) -> Option<f64> {
     let booted: f64 = boot.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
     Some(booted + field(stat, 22)? / TICKS)
@@ -54,7 +54,7 @@ mod tests {
     use super::started;
 
     #[test]
-    fn proc_is_read_as_linux_writes_it() {
+    fn parses_proc_files() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 250 50 0 0 20 0 9 0 1200 1 1 1";
         assert_eq!(cpu_seconds(stat), Some(3.0));
         assert_eq!(started(stat, "cpu 1 2\nbtime 1000\n"), Some(1012.0));

@@ -1,4 +1,4 @@
-//! The requests of the recorded table, and the topics, groups and transactions that they are about.
+//! The requests of the recorded table, and the topics, groups and transactions that they refer to.
 
 // tidy: table, because every API has its request here.
 
@@ -40,10 +40,10 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use types::{ProducerEpoch, ProducerId, Uuid};
 
-/// Asks, and says what was answered in the words of the table.
+/// Sends a request and returns the response in the table's notation.
 pub(super) type Question = fn(&mut Wire, &World) -> String;
 
-/// Served APIs that are not asked here: delegation tokens are for users who log in (`tests/cluster/tokens.rs`).
+/// Supported APIs that are not tested here. Delegation tokens need authenticated users (`tests/cluster/tokens.rs`).
 pub(super) const ELSEWHERE: [&str; 4] =
     ["CreateDelegationToken", "RenewDelegationToken", "ExpireDelegationToken", "DescribeDelegationToken"];
 
@@ -52,25 +52,25 @@ const IDS: [&str; 3] = ["own", "other", "unknown"];
 const BOTH: [&str; 2] = ["own", "other"];
 const UNKNOWN: Uuid = Uuid(77 << 64 | 77);
 
-/// All other fields.
+/// Shorthand for `Default::default`.
 fn d<T: Default>() -> T {
     T::default()
 }
 
-/// The things that requests are about.
+/// The resources that requests refer to.
 pub(super) struct World {
     ids: BTreeMap<&'static str, Uuid>,
     /// The producer of the transactional id `own`.
     producer: (i64, i16),
-    /// And of `own.ended`.
+    /// The producer ID of the transactional ID `own.ended`.
     ended: i64,
     member: Uuid,
-    /// Asks in this version, whatever the question says.
+    /// Overrides the version of every request.
     pub(super) version: Option<i16>,
 }
 
 impl World {
-    /// Topics, groups with offsets, transactions, and a member that stays.
+    /// Creates the topics, groups with offsets, transactions, and a permanent group member.
     pub(super) fn made(admin: &mut Script) -> World {
         let ids = ["own", "other", "own.log"].map(|name| (name, admin.topic(name, 1, &[]))).into_iter().collect();
         let mut world = World { ids, producer: (0, 0), ended: 0, member: Uuid(9), version: None };
@@ -121,12 +121,13 @@ impl World {
         self.ids.get(name).copied().unwrap_or(UNKNOWN)
     }
 
-    /// A member of groups that comes and goes.
+    /// Returns the ID of a temporary group member.
     pub(super) fn member(&self) -> String {
         self.member.to_string()
     }
 
-    /// The answer in the words of the table; `Unwritable` when the version cannot carry the request.
+    /// Sends a request and returns the response in the table's notation, or `Unwritable` if this version cannot encode
+    /// it.
     pub(super) fn ask<R>(&self, wire: &mut Wire, version: i16, request: &R) -> String
     where
         R: Request + Encode,
@@ -143,13 +144,13 @@ impl World {
     fn commit(&self, admin: &mut Script, group: &'static str) {
         let request = self.committing(group, &BOTH);
         while admin.look(9, &request, |response| response.topics[0].partitions[0].error_code) != 0 {
-            // The first one makes the topic that groups are in.
+            // The first FindCoordinator creates the offsets topic.
             let request = FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..d() };
             admin.look(6, &request, |_| ());
         }
     }
 
-    /// Makes what a request takes away.
+    /// Creates the resources that a request will delete.
     pub(super) fn prepare(&mut self, admin: &mut Script, (api, _, _): &(String, i16, String)) {
         match api.as_str() {
             "DeleteTopics" => {
@@ -163,7 +164,7 @@ impl World {
         }
     }
 
-    /// Takes away what a request has made.
+    /// Deletes the resources that a request has created.
     pub(super) fn clean_up(&self, admin: &mut Script, (api, _, _): &(String, i16, String)) {
         let topics: &[&str] = match api.as_str() {
             "CreateTopics" | "Metadata" | "StreamsGroupHeartbeat" => &["own.new", "other.new"],
@@ -273,7 +274,7 @@ impl World {
     }
 
     fn metadata(&self, topics: Option<Vec<MetadataRequestTopic<'static>>>) -> MetadataRequest<'static> {
-        // The first versions cannot say that nothing is to be made.
+        // The earliest versions cannot disable auto-creation.
         let allow_auto_topic_creation = self.version.is_some_and(|version| version < 4);
         MetadataRequest { topics, allow_auto_topic_creation, ..d() }
     }
@@ -337,7 +338,7 @@ fn by_name(name: &&'static str) -> MetadataRequestTopic<'static> {
     MetadataRequestTopic { name: Some((*name).into()), ..d() }
 }
 
-/// The names as a message has them.
+/// Converts names to the string type used in messages.
 fn words<'a>(names: &[&'static str]) -> Vec<Cow<'a, str>> {
     names.iter().map(|name| (*name).into()).collect()
 }
@@ -354,7 +355,7 @@ fn described(resources: &[(i8, &'static str)]) -> DescribeConfigsRequest<'static
     DescribeConfigsRequest { resources: resources.iter().map(resource).collect(), ..d() }
 }
 
-/// Resources with a config each.
+/// A resource with one config: resource type, resource name, config name and value.
 type Set = (i8, &'static str, &'static str, &'static str);
 
 fn replaced(resources: &[Set]) -> alter::AlterConfigsRequest<'static> {
@@ -396,7 +397,7 @@ fn created(names: [&'static str; 4]) -> create::CreateTopicsRequest<'static> {
     create::CreateTopicsRequest { topics: names.map(topic).into(), timeout_ms: 5_000, ..d() }
 }
 
-/// The request of a line; `None` for an API that is not served yet.
+/// Returns the request for a table line, or `None` if the API is not supported yet.
 #[rustfmt::skip] // a table reads better with one line a request
 pub(super) fn of((api, version, request): &(String, i16, String)) -> Option<Question> {
     let question: Question = match (api.as_str(), version, request.as_str()) {
@@ -422,7 +423,7 @@ pub(super) fn of((api, version, request): &(String, i16, String)) -> Option<Ques
         ("Metadata", _, "new topic, may be made") => |w, o| {
             let topics = ["own.new", "other.new"].iter().map(by_name).collect();
             let said = o.ask(w, 13, &MetadataRequest { allow_auto_topic_creation: true, ..o.metadata(Some(topics)) });
-            // Here the answer has the topics, which saves a client its next look-up.
+            // Thalweg's response already includes the new topics, which saves the client a second lookup.
             said.replace("#=ok[ok]", "=ok[ok]").replace("=ok[ok]", "=UNKNOWN_TOPIC_OR_PARTITION").replace(".new#", ".new")
         },
         ("Metadata", _, "cluster operations") => |w, o| {
@@ -503,7 +504,7 @@ pub(super) fn of((api, version, request): &(String, i16, String)) -> Option<Ques
         },
         ("JoinGroup", _, _) => |w, o| {
             let protocols = vec![JoinGroupRequestProtocol { name: "range".into(), metadata: Cow::Borrowed(b"x"), ..d() }];
-            // Before version 4, who comes without an id becomes a member at once, and the next one waits for him.
+            // Before version 4, a client without a member ID joins immediately, and the next one would wait for it.
             let member_id = if o.version.is_some_and(|version| version < 4) { "nobody" } else { "" }.into();
             o.ask(w, 9, &JoinGroupRequest { group_id: "own.classic".into(), member_id, session_timeout_ms: 10_000, rebalance_timeout_ms: 10_000, protocol_type: "consumer".into(), protocols, ..d() })
         },

@@ -1,5 +1,6 @@
-//! An answer in the words of the recorded table: errors, names and rights. `own=X` is an error at that resource,
-//! `own[X]` one at its partitions, `#own` was named by its id, `own#` has name and id.
+//! Formats a response in the recorded table's notation: errors, names and authorized operations. `own=X` is an error on
+//! that resource, `own[X]` an error on its partitions, `#own` a resource identified by ID, and `own#` one with both
+//! name and ID.
 
 use super::questions::World;
 use crate::canon::Value;
@@ -7,7 +8,7 @@ use authorizer::Operation;
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
-/// Fields that name what a structure is about, the first that says something.
+/// Fields that identify a structure. The first non-empty one is used.
 const LABELS: [&str; 10] = [
     "group_id",
     "transactional_id",
@@ -21,9 +22,9 @@ const LABELS: [&str; 10] = [
     "principal_name",
 ];
 const PARTITIONS: [&str; 4] = ["partition_index", "index", "partition", "partition_id"];
-/// Lists of which only matters that there is something in them.
+/// Lists for which only non-emptiness matters.
 const COUNTED: [&str; 6] = ["configs", "supported_features", "finalized_features", "api_keys", "members", "entity"];
-/// Groups and topics that other questions make.
+/// Groups and topics that other requests create.
 const COME_AND_GO: [&str; 7] =
     ["own.share2", "own.share3", "own.share", "own.streams2", "own.streams3", "own.streams", "__share_group_state#"];
 const SKIPPED: [&str; 13] = [
@@ -42,19 +43,19 @@ const SKIPPED: [&str; 13] = [
     "unknown_tags",
 ];
 
-/// The answer, from its Debug form.
+/// Formats a response from its parsed `Debug` output.
 pub(super) fn text(answer: &Value, world: &World) -> String {
     structure(answer, true, world).trim().replace("{-}", "")
 }
 
-/// Some versions have no field for an error or a list at all, which Debug shows as no error and an empty list. So both
-/// are left out on either side.
+/// Removes successes and empty lists, for comparison. Some versions lack an error or list field entirely, which `Debug`
+/// shows as no error and an empty list.
 pub(super) fn normal(text: &str) -> String {
     let mut without = text.replace("top=ok", "").replace("=ok", "").replace("{}", "");
     for name in COME_AND_GO {
         without = without.replace(&format!(",{name}"), "");
     }
-    // A streams group waits a while for more members.
+    // A new streams group briefly waits for more members.
     without = without.replace("status:5", "");
     without.split_whitespace().collect::<Vec<_>>().join(" ")
 }
@@ -129,7 +130,7 @@ fn structure(value: &Value, is_top: bool, world: &World) -> String {
     out
 }
 
-/// The words that a member of a streams group is told beside its tasks.
+/// Formats a status from a streams group heartbeat.
 fn status(status: &Value) -> String {
     let Value::Struct(fields) = status else { return String::new() };
     let field = |wanted: &str| fields.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);

@@ -1,5 +1,5 @@
-//! The part of the table that is about share groups: `own.share` has a member that reads `own` and `other`, in
-//! `own.share2` records are taken, and `own.share3` has offsets but no members.
+//! The share group rows of the table. `own.share` has a member subscribed to `own` and `other`, `own.share2` is used to
+//! acquire records, and `own.share3` has offsets but no members.
 
 use super::questions::{Question, World};
 use crate::script::Script;
@@ -14,7 +14,7 @@ use std::borrow::Cow;
 const TOPICS: [&str; 4] = ["own", "own.missing", "other", "other.missing"];
 const BOTH: [&str; 2] = ["own", "other"];
 
-/// All other fields.
+/// Shorthand for `Default::default`.
 fn d<T: Default>() -> T {
     T::default()
 }
@@ -23,9 +23,9 @@ fn words(names: &[&'static str]) -> Vec<Cow<'static, str>> {
     names.iter().map(|name| Cow::Borrowed(*name)).collect()
 }
 
-/// Makes the groups.
+/// Creates the share groups.
 pub(super) fn made(admin: &mut Script) {
-    // Partitions are given out once the share coordinator knows of them.
+    // Partitions are assigned once the share coordinator has initialized them.
     for group in ["own.share", "own.share2"] {
         let joins = joining(group, "stay", &BOTH);
         let assigned = |response: &m::share_group_heartbeat_response::ShareGroupHeartbeatResponse<'_>| {
@@ -37,7 +37,7 @@ pub(super) fn made(admin: &mut Script) {
     begin_anew(admin);
 }
 
-/// Lets `own.share3` begin at the start of both topics.
+/// Resets `own.share3` to the start of both topics.
 pub(super) fn begin_anew(admin: &mut Script) {
     admin.look(0, &altering(&BOTH), |response| {
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -94,7 +94,7 @@ fn describing(
     describe::DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics, ..d() }
 }
 
-/// The request of a line. Kafka fails at one that fetches from an unknown topic, so that one is not asked.
+/// Returns the request for a table line. Kafka fails on a fetch from an unknown topic, so that request is skipped.
 #[rustfmt::skip] // a table reads better with one line a request
 pub(super) fn of(api: &str, request: &str) -> Option<Question> {
     let question: Question = match (api, request) {
@@ -111,7 +111,7 @@ pub(super) fn of(api: &str, request: &str) -> Option<Question> {
             let topic = |name: &&str| acknowledge::AcknowledgeTopic { topic_id: o.id(name), partitions: vec![partition.clone()], ..d() };
             let (group_id, member_id) = (Some("own.share2".into()), Some("taker".into()));
             let said = o.ask(w, 2, &acknowledge::ShareAcknowledgeRequest { group_id, member_id, share_session_epoch: 1, topics: BOTH.iter().map(topic).collect(), ..d() });
-            // Which of the two it is depends on what is in flight, and not on rights.
+            // Which of the two errors occurs depends on what is in flight, not on ACLs.
             said.replace("INVALID_RECORD_STATE", "INVALID_REQUEST")
         },
         ("DescribeShareGroupOffsets", "by name") => |w, o| {

@@ -1,5 +1,5 @@
-//! The part of the table that is about streams groups: `own.streams` has a member that reads `own` and `other`, the
-//! others get theirs when they are asked about.
+//! The streams group rows of the table. `own.streams` has a member that reads `own` and `other`; the other groups get
+//! members only during their requests.
 
 use super::questions::Question;
 use crate::script::Script;
@@ -9,12 +9,12 @@ use protocol::messages::streams_group_heartbeat_request::{
 };
 use protocol::messages::streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest;
 
-/// All other fields.
+/// Shorthand for `Default::default`.
 fn d<T: Default>() -> T {
     T::default()
 }
 
-/// Joins with a topology that reads `sources`, and keeps its state in `changelogs`.
+/// Builds a join request with a topology that reads `sources` and stores its state in `changelogs`.
 pub(crate) fn joining(
     group: &'static str,
     member: String,
@@ -42,13 +42,13 @@ pub(crate) fn joining(
     }
 }
 
-/// Makes the group that has a member all the time.
+/// Creates the group that has a permanent member.
 pub(super) fn made(admin: &mut Script) {
     let joins = joining("own.streams", "stay".to_owned(), &["own", "other"], &[]);
     assert_eq!(admin.look(1, &joins, |response| response.error_code), 0);
 }
 
-/// Lets the members go that a question has made.
+/// Removes the members that a request has added.
 pub(super) fn left(admin: &mut Script, member: String) {
     for group in ["own.streams2", "own.streams3"] {
         let leaves = StreamsGroupHeartbeatRequest {
@@ -61,7 +61,7 @@ pub(super) fn left(admin: &mut Script, member: String) {
     }
 }
 
-/// The request of a line.
+/// Returns the request for a table line.
 pub(super) fn of(api: &str, request: &str) -> Option<Question> {
     let question: Question = match (api, request) {
         ("StreamsGroupHeartbeat", "join, changelog topic is there") => {
@@ -82,7 +82,7 @@ pub(super) fn of(api: &str, request: &str) -> Option<Question> {
                 topology_epoch: 1,
                 ..d()
             };
-            // In Kafka a plug-in has to keep what is told, and none does.
+            // Kafka needs a plugin to store topology descriptions, and has none.
             o.ask(w, 0, &request).replace("UNKNOWN_MEMBER_ID", "UNSUPPORTED_VERSION")
         },
         _ => return None,

@@ -1,5 +1,5 @@
-//! Operations and roles. A role is a name for operations on each type of resource, and nothing more: the cluster keeps
-//! ACLs, so that every tool sees the same.
+//! Operations and roles. A role is only a shorthand for a set of operations per resource type. The cluster stores plain
+//! ACLs, so all tools see the same permissions.
 
 use authorizer::{Operation, ResourceType};
 use cli_common::options::Format;
@@ -71,7 +71,7 @@ const ROLES: &[Role] = &[
     },
 ];
 
-/// A right of a user: an operation, or the operations of a role.
+/// A permission argument: a single operation or a role.
 #[derive(Clone, Copy)]
 pub(crate) enum Rights {
     One(Operation),
@@ -97,7 +97,7 @@ impl FromStr for Rights {
 }
 
 impl Rights {
-    /// The operations on resources of a type; none when there is nothing of it that can be done to them.
+    /// Returns the operations that apply to resources of type `kind`, which may be none.
     pub(super) fn on(self, kind: ResourceType) -> Vec<Operation> {
         match self {
             Rights::One(operation) => {
@@ -113,7 +113,7 @@ impl Rights {
     }
 }
 
-/// Operations as a role where they are exactly one's, else by their names.
+/// Formats operations as a role name if they match a role exactly, and otherwise as a list.
 pub(super) fn named(kind: ResourceType, operations: &BTreeSet<Operation>) -> String {
     let is_role = |role: &&Role| {
         let rights: BTreeSet<Operation> = Rights::Of(role.name).on(kind).into_iter().collect();
@@ -125,7 +125,7 @@ pub(super) fn named(kind: ResourceType, operations: &BTreeSet<Operation>) -> Str
     }
 }
 
-/// Prints what each role stands for.
+/// Prints the operations of each role.
 pub(super) fn print(format: Format) -> Result<(), Failure> {
     let rights = |role: &Role| {
         let of = |(kind, operations): &(ResourceType, &[Operation])| {
@@ -148,7 +148,7 @@ mod tests {
     use authorizer::{Operation, ResourceType};
 
     #[test]
-    fn roles_hold_only_what_can_be_done() {
+    fn roles_contain_only_valid_operations() {
         for role in ROLES {
             for (kind, operations) in role.rights {
                 let can = |operation: &Operation| *operation == Operation::All || kind.operations().contains(operation);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_operations_or_roles() {
+    fn parses_operations_and_roles() {
         let on = |word: &str, kind| word.parse::<Rights>().map(|rights| rights.on(kind));
         assert_eq!(on("read", ResourceType::Topic), Ok(vec![Operation::Read]));
         assert_eq!(on("alter-configs", ResourceType::Group), Ok(vec![Operation::AlterConfigs]));

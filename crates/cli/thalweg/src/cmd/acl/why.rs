@@ -1,4 +1,4 @@
-//! `thalweg acl why`: the decision that a broker would make, made here on the same ACLs.
+//! `thalweg acl why`: evaluates the cluster's ACLs locally to reproduce a broker's authorization decision.
 
 use super::roles::Rights;
 use super::{Named, needs_some};

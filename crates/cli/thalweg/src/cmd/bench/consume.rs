@@ -1,4 +1,4 @@
-//! `thalweg bench consume`: Kafka's `kafka-consumer-perf-test`.
+//! `thalweg bench consume`: the equivalent of `kafka-consumer-perf-test`.
 
 use super::{Figures, Latencies};
 use cli_common::output::{Failure, Progress};
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use tokio::time::{Duration, Instant};
 
-/// Reads all partitions up to their present ends, or so many records.
+/// Reads all partitions up to their current end offsets, or until `records` records have been read.
 pub(super) async fn run(
     client: Client,
     topic: &str,

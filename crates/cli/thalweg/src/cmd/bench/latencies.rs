@@ -1,14 +1,14 @@
-//! Times of any number in a few kilobytes: each is counted in a bucket that is at most 1.6% wide.
+//! Latency histogram of fixed size (a few kilobytes). Each bucket is at most 1.6% wide.
 
 use tokio::time::Duration;
 
-/// Buckets of one doubling.
+/// Number of buckets per power of two.
 const PARTS: usize = 64;
-/// Times below it have a bucket for each microsecond.
+/// Latencies below this value have one bucket per microsecond.
 const EXACT: usize = 2 * PARTS;
 const DOUBLINGS: usize = 57;
 
-/// Times in microseconds.
+/// Histogram of latencies in microseconds.
 pub(super) struct Latencies {
     counts: Vec<u64>,
     count: u64,
@@ -29,7 +29,7 @@ impl Latencies {
         self.longest_us = self.longest_us.max(micros);
     }
 
-    /// The time that this share of all is not longer than; 0 without any.
+    /// Returns the latency at `quantile`, or 0 if there are no samples.
     pub(super) fn quantile_us(&self, quantile: f64) -> u64 {
         let wanted = ((self.count as f64 * quantile).ceil() as u64).max(1);
         let mut seen = 0;
@@ -55,11 +55,11 @@ fn bucket(micros: u64) -> usize {
     let Some(doublings) = (63 - micros.max(1).leading_zeros() as usize).checked_sub(PARTS.ilog2() as usize) else {
         return micros as usize;
     };
-    // The highest seven bits say where it is; below `EXACT` these are all.
+    // The seven most significant bits select the bucket. Values below `EXACT` have no other bits.
     (micros >> doublings) as usize + doublings * PARTS
 }
 
-/// The middle of a bucket.
+/// Returns the midpoint of a bucket.
 fn middle(index: usize) -> u64 {
     if index < EXACT {
         return index as u64;
@@ -74,7 +74,7 @@ mod tests {
     use super::{Duration, Latencies, bucket, middle};
 
     #[test]
-    fn a_time_is_found_again_within_its_bucket() {
+    fn bucket_midpoint_is_within_error_bound() {
         let mut last = 0;
         for shift in 0..63 {
             for micros in [1_u64 << shift, (1 << shift) + (1 << shift) / 3, (2 << shift) - 1] {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_are_those_of_the_times() {
+    fn quantiles_match_samples() {
         let mut latencies = Latencies::new();
         assert_eq!(latencies.quantile_us(0.5), 0);
         (1..=100).for_each(|micros| latencies.add(Duration::from_micros(micros)));

@@ -1,4 +1,4 @@
-//! `thalweg bench produce`: Kafka's `kafka-producer-perf-test`.
+//! `thalweg bench produce`: the equivalent of `kafka-producer-perf-test`.
 
 use super::{Figures, Latencies};
 use cli_common::output::{Failure, Progress};
@@ -8,25 +8,25 @@ use std::collections::VecDeque;
 use tokio::time::Instant;
 use types::SeededRng;
 
-/// Records of one size begin at another letter of the same text.
+/// Number of distinct start positions in the random text that record values are sliced from.
 const TEXT_BYTES: usize = 64 * 1024;
 
 pub(super) struct Load<'a> {
     pub(super) topic: &'a str,
     pub(super) records: u64,
-    /// Bytes of a value.
+    /// Size of each value in bytes.
     pub(super) size: usize,
-    /// Records a second.
+    /// Records per second.
     pub(super) rate: Option<u64>,
 }
 
-/// Records of one batch, and when each was given to the producer.
+/// The records of one batch, with the time each was handed to the producer.
 struct Sent {
     last: Delivery,
     at: Vec<Instant>,
 }
 
-/// Letters, as many as the longest record and some more.
+/// Returns `size + TEXT_BYTES` pseudo-random letters.
 pub(super) fn letters(size: usize) -> Vec<u8> {
     let mut rng = SeededRng::new(1);
     (0..size + TEXT_BYTES).map(|_| b'A' + rng.below(26) as u8).collect()
@@ -57,7 +57,7 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
         }
         since_turn += load.size;
         if since_turn >= turn_bytes {
-            // The producer sends in turns with this loop.
+            // The producer runs on this thread, so yield to let it send.
             tokio::task::yield_now().await;
             progress.add((since_turn / load.size.max(1)) as u64, since_turn as u64);
             since_turn = 0;
@@ -72,7 +72,7 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
     Ok(Figures { records: load.records, bytes, took, latencies, of: "latency" })
 }
 
-/// Counts the oldest batches whose fate is known.
+/// Records the latencies of the oldest batches that have completed.
 fn take_known(under_way: &mut VecDeque<Sent>, latencies: &mut Latencies) -> Result<(), Failure> {
     while let Some((fate, since)) = under_way.front().and_then(|batch| batch.last.known()) {
         fate?;

@@ -1,4 +1,4 @@
-//! `thalweg bench latency`: Kafka's `kafka-e2e-latency`.
+//! `thalweg bench latency`: the equivalent of `kafka-e2e-latency`.
 
 use super::produce::letters;
 use super::{Figures, Latencies};
@@ -7,10 +7,10 @@ use cli_common::time::now_millis;
 use client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Start, ToSend};
 use tokio::time::{Duration, Instant};
 
-/// The partition that the records go through.
+/// The partition used for the measurement.
 const PARTITION: i32 = 0;
 
-/// Sends a record, waits until it is read, and sends the next one.
+/// Sends records one at a time, waiting until each is consumed before sending the next.
 pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) -> Result<Figures, Failure> {
     let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
     let timeout = client.options().api_timeout;

@@ -1,11 +1,11 @@
-//! `thalweg cluster add-controller` and `remove-controller`: who votes in the metadata quorum (KIP-853).
+//! `thalweg cluster add-controller` and `remove-controller`: change the voters of the metadata quorum (KIP-853).
 
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
 use client::{Admin, ControllerEndpoint, QuorumReplica};
 use serde_json::json;
 
-/// Makes a controller a voter. It runs already, and copies the metadata.
+/// Promotes a controller to a voter. It must already be running and replicating the metadata log.
 pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Format) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     if quorum.voters.iter().any(|voter| voter.node_id == node) {
@@ -26,7 +26,7 @@ pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Form
         endpoints = vec![ControllerEndpoint { listener, host, port }];
     }
     if endpoints.is_empty() {
-        // Apache Kafka's controllers tell so of voters alone.
+        // Apache Kafka's controllers report endpoints only for voters.
         return Err(Failure::said(format!(
             "the controller endpoint of node {node} is unknown: use --at with the HOST:PORT of its controller listener"
         )));
@@ -35,7 +35,7 @@ pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Form
     say(controller, "is a voter now", format)
 }
 
-/// Takes a voter out of the quorum. It goes on copying the metadata, if it runs.
+/// Removes a voter from the quorum. If it is running, it keeps replicating the metadata log.
 pub(super) async fn remove(admin: &Admin, node: i32, format: Format) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     let Some(controller) = quorum.voters.iter().find(|voter| voter.node_id == node) else {

@@ -1,6 +1,6 @@
-//! `thalweg cluster describe`: nodes, their roles, racks and lag, the partitions that lack replicas, and features.
+//! `thalweg cluster describe`: nodes with their roles, racks and lag, under-replicated partitions, and features.
 //!
-//! A part that the cluster does not have, or keeps from this user, is left out and the rest is shown.
+//! Sections that the cluster does not support, or that the user is not authorized to see, are omitted.
 
 use super::health::SHOWN_MAX;
 use super::{FEATURE_HEADINGS, feature_as_json, feature_row, look};
@@ -25,7 +25,7 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     }
 }
 
-/// `None` if the cluster is too old for the request, or the user lacks the right to it.
+/// Returns `None` if the cluster does not support the request or the user is not authorized.
 fn if_told<T>(answer: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
     match answer {
         Err(error) if error.is_unsupported() => Ok(None),
@@ -44,26 +44,27 @@ struct Described {
 /// A broker, a member of the metadata quorum, or both.
 struct Node {
     id: i32,
-    /// `controller` is a voter; `observer` follows the metadata and is neither that nor a broker.
+    /// The node's roles. `controller` means a voter. An `observer` replicates the metadata log but is neither a voter
+    /// nor a broker.
     roles: Vec<&'static str>,
-    /// For clients; of a node that is no broker, for other controllers.
+    /// The client address, or the controller endpoint if the node is not a broker.
     address: Option<String>,
     rack: Option<String>,
-    /// Offsets of the metadata log that it lacks, where the active controller has heard of it.
+    /// Metadata log lag in offsets, if the active controller knows it.
     metadata_lag: Option<i64>,
     is_fenced: bool,
     is_active_controller: bool,
 }
 
 impl Described {
-    /// By id.
+    /// Returns all nodes, sorted by ID.
     fn nodes(&self) -> Vec<Node> {
         let brokers = self.cluster.brokers.iter().map(|(node, _)| node.id);
         let ids: BTreeSet<i32> = brokers.chain(self.members().map(|replica| replica.node_id)).collect();
         ids.into_iter().map(|id| self.node(id)).collect()
     }
 
-    /// The quorum's voters, and then its observers.
+    /// Returns the quorum's voters followed by its observers.
     fn members(&self) -> impl Iterator<Item = &QuorumReplica> {
         self.quorum.iter().flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers))
     }
@@ -176,7 +177,8 @@ fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
     ))
 }
 
-/// The faults of partitions, those without a leader among them. Only these are named `TOPIC-NUMBER`.
+/// Returns the health problems of partitions, including leaderless ones. Only partition problems have a subject of the
+/// form `TOPIC-NUMBER`.
 fn under_replicated(health: &Health) -> Vec<&Fault> {
     let is_partition = |about: &str| about.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u32>().is_ok());
     health.faults.iter().filter(|fault| is_partition(&fault.about)).collect()
@@ -189,7 +191,8 @@ fn under_replicated_as_json(health: &Health) -> Value {
     json!({"count": faults.len(), "of": health.partitions, "partitions": listed})
 }
 
-/// Brokers leave out the topics that a user may not describe, so the sentence says how many partitions were seen.
+/// Prints under-replicated partitions. Brokers omit topics that the user may not describe, so the summary states how
+/// many partitions were visible.
 fn print_under_replicated(health: &Health) -> Result<(), Failure> {
     let faults = under_replicated(health);
     output::line(format_args!("under-replicated: {} of {} visible partitions", faults.len(), health.partitions))?;

@@ -1,15 +1,15 @@
-//! `thalweg cluster health`: what is wrong, and why.
+//! `thalweg cluster health`: reports cluster problems and their causes.
 
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
 use client::{Admin, Health};
 use serde_json::json;
 
-/// Partitions that are told of one by one; only the JSON of `health` has all.
+/// Maximum number of partitions listed individually. Only the JSON output of `health` lists all of them.
 pub(super) const SHOWN_MAX: usize = 50;
 
-/// Succeeds when every broker serves, every partition has a leader and all of its replicas, and the controllers keep
-/// up.
+/// Succeeds if all brokers are online, every partition has a leader and is fully replicated, and the controllers are
+/// caught up.
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     let Health { faults, brokers, topics, partitions, .. } = admin.health().await?;
     let summary = format!("{brokers} brokers, {topics} topics, {partitions} partitions");

@@ -1,4 +1,4 @@
-//! Commands that only look at a cluster: log dirs, the metadata quorum, APIs, features.
+//! Commands that inspect a cluster: log directories, the metadata quorum, API versions and features.
 
 use crate::names;
 use cli_common::options::Format;
@@ -9,7 +9,7 @@ use metadata::{METADATA_VERSION, MetadataVersion};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// `thalweg cluster log-dirs`: of these brokers, or of all.
+/// Runs `thalweg cluster log-dirs` for `brokers`, or for all brokers if it is empty.
 pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, format: Format) -> Result<(), Failure> {
     let brokers = serving(&admin.describe_cluster().await?, brokers)?;
     let (mut dirs, mut rows) = (Vec::new(), Vec::new());
@@ -44,7 +44,8 @@ pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, for
     Ok(())
 }
 
-/// The brokers that are `named`, or without names all that serve. A fenced one cannot be asked.
+/// Returns the `named` brokers, or all unfenced brokers if none are named. Fails if a named broker is fenced, because
+/// it cannot be queried.
 fn serving(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32>, Failure> {
     names::brokers(cluster, named)?;
     let mut serving = Vec::new();
@@ -90,7 +91,7 @@ fn log_dir_row(broker: i32, dir: &LogDirDescription) -> Vec<String> {
     ]
 }
 
-/// `thalweg cluster quorum`.
+/// Runs `thalweg cluster quorum`.
 pub(super) async fn quorum(admin: &Admin, format: Format) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     let voters = quorum.voters.iter().map(|replica| (replica, "voter"));
@@ -130,13 +131,13 @@ pub(super) async fn quorum(admin: &Admin, format: Format) -> Result<(), Failure>
     output::table(&["NODE", "ROLE", "LOG END", "BEHIND", "LAST FETCH", "LAST CAUGHT UP"], &rows)
 }
 
-/// Offsets that a replica of the quorum has not got yet.
+/// Returns how many offsets a quorum replica is behind the leader.
 pub(super) fn lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> i64 {
     let leader = quorum.voters.iter().find(|voter| voter.node_id == quorum.leader_id);
     leader.map_or(0, |leader| (leader.log_end_offset - replica.log_end_offset).max(0))
 }
 
-/// `thalweg cluster api-versions`: brokers that serve the same are shown together.
+/// Runs `thalweg cluster api-versions`. Brokers that support the same versions are grouped.
 pub(super) async fn api_versions(admin: &Admin, format: Format) -> Result<(), Failure> {
     let mut alike: BTreeMap<Vec<ServedApi>, Vec<i32>> = BTreeMap::new();
     for (node, is_fenced) in admin.describe_cluster().await?.brokers {
@@ -168,7 +169,7 @@ pub(super) struct FeatureChange {
     pub(super) dry_run: bool,
 }
 
-/// `thalweg cluster features`: shows them, or changes them where that is asked for.
+/// Runs `thalweg cluster features`: shows the feature levels, or applies the requested change.
 pub(super) async fn features(admin: &Admin, change: FeatureChange, format: Format) -> Result<(), Failure> {
     let known = admin.features().await?;
     if change.release.is_none() && change.set.is_empty() {
@@ -183,7 +184,7 @@ pub(super) async fn features(admin: &Admin, change: FeatureChange, format: Forma
     });
     let finalized =
         |name: &str| known.iter().find(|feature| feature.name == name).and_then(|feature| feature.finalized);
-    // A release raises, or with --downgrade lowers: a feature that is beyond its level already stays.
+    // A release only raises levels (or lowers them, with --downgrade). A feature already past the target is unchanged.
     let moves = |(name, level): &(String, i16)| match change.downgrade {
         true => finalized(name).unwrap_or(0) > *level,
         false => finalized(name).unwrap_or(0) < *level,

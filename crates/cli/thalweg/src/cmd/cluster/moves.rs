@@ -1,4 +1,4 @@
-//! Moving replicas and leaders: the plan is shown first, and carried out when it is asked for.
+//! Replica reassignment and leader election. A plan is shown first, and executed only on request.
 
 use crate::names;
 use cli_common::options::Format;
@@ -7,17 +7,17 @@ use client::plan::{Move, Spot, balanced, drained};
 use client::{Admin, Refused};
 use serde_json::json;
 
-/// The aim of a plan.
+/// The goal of a reassignment plan.
 pub(super) enum Aim {
-    /// All replicas leave this broker.
+    /// Move all replicas off this broker.
     Drain(i32),
-    /// Brokers get the same share.
+    /// Spread replicas and leaders evenly across brokers.
     Balance,
-    /// A partition gets these replicas; without a partition, all of the topic do.
+    /// Assign these replicas to one partition, or to all partitions of the topic if none is given.
     Place { topic: String, partition: Option<i32>, to: Vec<i32> },
 }
 
-/// Shows the plan, and carries it out with `execute`.
+/// Shows the plan, and executes it if `execute` is set.
 pub(super) async fn plan(admin: &Admin, aim: &Aim, execute: bool, format: Format) -> Result<(), Failure> {
     let (spots, brokers) = admin.places().await?;
     let named = match aim {
@@ -83,7 +83,7 @@ fn show(moves: &[Move], format: Format) -> Result<(), Failure> {
     output::table(&["TOPIC", "PARTITION", "REPLICAS", "WILL BE", "COST"], &moves.iter().map(row).collect::<Vec<_>>())
 }
 
-/// Shows what is being moved, or cancels it.
+/// Shows or cancels the reassignments in progress.
 pub(super) async fn progress(admin: &Admin, cancel: bool, format: Format) -> Result<(), Failure> {
     let moves = admin.reassignments().await?;
     if cancel {
@@ -110,7 +110,7 @@ pub(super) async fn progress(admin: &Admin, cancel: bool, format: Format) -> Res
     output::table(&["TOPIC", "PARTITION", "REPLICAS", "COPYING", "LEAVING"], &moves.iter().map(row).collect::<Vec<_>>())
 }
 
-/// Elects leaders of the partitions that are named, of a topic, or of all.
+/// Elects leaders for one partition, one topic or all partitions.
 pub(super) async fn elect(
     admin: &Admin,
     topic: Option<String>,

@@ -1,4 +1,4 @@
-//! How a record becomes bytes on stdout.
+//! Formats records for stdout.
 
 use crate::cmd::schema::records::Decoder;
 use cli_common::output::bytes_as_json;
@@ -16,15 +16,15 @@ enum Part {
     Headers,
 }
 
-/// The parts of a line before the value.
+/// The fields printed before the value.
 pub(super) struct Line<'a> {
     pub(super) headers: bool,
     pub(super) key: bool,
-    /// After each part.
+    /// Separator printed after each field.
     pub(super) separator: &'a str,
 }
 
-/// Prints records, each in the same way.
+/// Prints records in a fixed format.
 pub(super) struct Printer {
     json: bool,
     parts: Vec<Part>,
@@ -49,19 +49,19 @@ impl Printer {
         Printer { json: true, parts: Vec::new(), decoder: None }
     }
 
-    /// Shows keys and values as their schemas say, where there are some.
+    /// Sets the decoder for keys and values that have a schema.
     pub(super) fn with(self, decoder: Option<Decoder>) -> Printer {
         Printer { decoder, ..self }
     }
 
-    /// Reads a format such as `%k %s\n`.
+    /// Parses a format such as `%k %s\n`.
     pub(super) fn parse(format: &str) -> Result<Printer, String> {
         let mut parts = Vec::new();
         let mut literal = String::new();
         let mut chars = format.chars();
         while let Some(c) = chars.next() {
             if c == '\\' {
-                // Escapes are two characters; what they mean is decided at one place.
+                // An escape is two characters. `unescape` is the only place that interprets them.
                 literal.push_str(&crate::cmd::produce::unescape(&format!("\\{}", chars.next().unwrap_or('\\'))));
                 continue;
             }

@@ -1,4 +1,5 @@
-//! The reading itself: which partitions, from where, until when; alone or as a member of a group.
+//! The consume loop: selects partitions and their start and end offsets, then reads them standalone or as a group
+//! member.
 
 use super::print::Printer;
 use super::{Consume, OUT_BYTES};
@@ -21,26 +22,26 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Duration, Instant};
 use types::ErrorCode;
 
-/// How often a group's offsets are committed, as `auto.commit.interval.ms`.
+/// Offset commit interval, like `auto.commit.interval.ms`.
 const COMMIT_EVERY: Duration = Duration::from_secs(5);
 
-/// The reader of the partitions.
+/// The consumer: standalone or a group member.
 enum Source {
     Alone(Box<Consumer>),
     Member(Box<GroupConsumer>),
 }
 
-/// The partitions that are read, and how far.
+/// The partitions being consumed, and the progress in each.
 pub(super) struct Reading<'a> {
     client: &'a Client,
     command: &'a Consume,
     source: Source,
     isolation: Isolation,
-    /// Where each partition ends that is still read; a follower's have no end.
+    /// End offset of each partition still being read. `i64::MAX` with `--follow`.
     ends: BTreeMap<Place, i64>,
-    /// Whether a member waits for its partitions.
+    /// Whether the group member is waiting for its assignment.
     is_joining: bool,
-    /// Of a group's partitions: the offset after the last one that was printed, and is not committed.
+    /// Offsets still to commit for a group: the offset after the last printed record of each partition.
     printed: BTreeMap<Place, i64>,
     committed_at: Instant,
     left: u64,
@@ -49,7 +50,7 @@ pub(super) struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    /// Finds the topics, and where to begin.
+    /// Resolves the topics and the start positions.
     pub(super) async fn begin(client: &'a Client, command: &'a Consume) -> Result<Reading<'a>, Failure> {
         let topics = names::topics(&Admin::new(client.clone()), &command.topic).await?;
         let isolation = command.isolation();
@@ -87,7 +88,7 @@ impl<'a> Reading<'a> {
         Ok(reading)
     }
 
-    /// Begins to read partitions alone.
+    /// Assigns partitions to the standalone consumer.
     async fn assign(&mut self, topics: &[client::TopicMetadata]) -> Result<(), Failure> {
         let (mut all, mut beyond) = (0, 0);
         for topic in topics {
@@ -114,7 +115,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Reads a partition from here up to its present end; a follower reads on.
+    /// Sets a partition to be read from `position` up to `end`, or indefinitely with `--follow`.
     fn read_to(&mut self, place: Place, position: i64, end: i64) {
         if self.command.follow {
             self.ends.insert(place, i64::MAX);
@@ -138,10 +139,10 @@ impl<'a> Reading<'a> {
         self.left == 0 || (self.ends.is_empty() && !waits)
     }
 
-    /// Prints records until there is an end.
+    /// Prints records until a stop condition is reached.
     pub(super) async fn run(mut self, printer: &Printer) -> Result<(), Failure> {
         let read = self.read(printer).await;
-        // Records that cannot be printed are not committed, and another member reads them again.
+        // Records that could not be printed are not committed, so another member reads them again.
         let read = match read {
             Ok(()) => self.commit().await,
             failed => failed,
@@ -163,7 +164,7 @@ impl<'a> Reading<'a> {
         let mut gone = pin!(async move { if follow { reader_is_gone().await } else { std::future::pending().await } });
         let mut told_to_end =
             pin!(async move { if is_member { signals().await } else { std::future::pending().await } });
-        // A follower waits for ever unless it is told otherwise.
+        // With --follow, wait forever unless --timeout is given.
         let timeout = &self.command.connection;
         let silence_max = if follow { timeout.given_timeout() } else { Some(timeout.timeout()) };
         let mut last_news = Instant::now();
@@ -197,11 +198,11 @@ impl<'a> Reading<'a> {
                     self.is_joining = true;
                 }
             }
-            // A follower is also told of what is no record, such as a partition's new end.
+            // With --follow, a poll can return without records (such as for a new end offset), which is not activity.
             if !follow || was_joining || self.progress.records > before {
                 last_news = Instant::now();
             }
-            // A follower wants to see each record when it comes.
+            // With --follow, print each record as it arrives.
             if follow {
                 self.write()?;
             }
@@ -209,7 +210,7 @@ impl<'a> Reading<'a> {
         self.write()
     }
 
-    /// The group has given partitions to this member.
+    /// Handles a new partition assignment from the group.
     async fn assigned(&mut self, places: BTreeMap<Place, i64>) -> Result<(), Failure> {
         self.is_joining = false;
         if places.is_empty() {
@@ -222,7 +223,8 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Commits what was printed. Another member that has the partitions by now reads it again.
+    /// Commits the offsets of printed records. If the partitions have been reassigned, the new owner reads those
+    /// records again.
     async fn commit(&mut self) -> Result<(), Failure> {
         self.write()?;
         self.committed_at = Instant::now();
@@ -292,7 +294,7 @@ fn has_lost_its_partitions(error: &client::Error) -> bool {
     error.code().is_some_and(|code| codes.contains(&code))
 }
 
-/// Waits for this moment, where there is one.
+/// Waits until `moment`, or forever if it is `None`.
 async fn until(moment: Option<Instant>) {
     match moment {
         Some(moment) => tokio::time::sleep_until(moment).await,
@@ -300,7 +302,7 @@ async fn until(moment: Option<Instant>) {
     }
 }
 
-/// Waits for a signal to end: a member commits and leaves its group first.
+/// Waits for SIGINT or SIGTERM, so that a group member can commit and leave before exiting.
 pub(super) async fn signals() -> Result<(), Failure> {
     let cannot = |error: io::Error| Failure::said(format!("failed to install signal handlers: {error}"));
     let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot)?;
@@ -311,13 +313,13 @@ pub(super) async fn signals() -> Result<(), Failure> {
     }
 }
 
-/// Waits until the reader of the standard output has gone: a follower may otherwise learn of it only with a record that
-/// never comes.
+/// Waits until the reader of stdout has closed it. Otherwise `--follow` would notice only on the next record, which may
+/// never arrive.
 pub(super) async fn reader_is_gone() {
-    // Watched and never written to, so that what it stands for stays as it is: who writes to it waits.
+    // The duplicate is only polled, never written to. Its flags are left unchanged, so writes to stdout still block.
     let watched = io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
     let Ok(watched) = watched else {
-        // A file cannot be watched, and has no reader that could go.
+        // A regular file cannot be polled, and has no reader that could close it.
         return std::future::pending().await;
     };
     if let Err(error) = watched.ready(Interest::ERROR).await {
@@ -327,7 +329,7 @@ pub(super) async fn reader_is_gone() {
 }
 
 pub(super) fn flush(out: &mut Vec<u8>) -> io::Result<()> {
-    // `Stdout` would look for line ends in everything it is given; the file beneath it does not.
+    // `Stdout` scans all output for newlines; the underlying file does not.
     let mut stdout = io::stdout().lock();
     stdout.write_all(out)?;
     stdout.flush()?;
@@ -335,8 +337,8 @@ pub(super) fn flush(out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// Retention may delete the next record before it is read. Then reading goes on with the first that is left, unless its
-/// user has asked for that very offset.
+/// Returns the offset reset policy. Retention may delete the next record before it is read. Reading then continues at
+/// the earliest offset, unless the user asked for that exact offset.
 fn when_deleted(from: Position, goes_on: bool) -> OutOfRange {
     match from {
         Position::At(Start::Offset(_)) if !goes_on => OutOfRange::Fail,
@@ -349,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_that_is_deleted_while_a_topic_is_read_ends_no_reading_of_all_there_is() {
+    fn out_of_range_fails_only_for_explicit_offset_without_follow() {
         let offset = Position::At(Start::Offset(7));
         assert_eq!(when_deleted(Position::At(Start::Earliest), false), OutOfRange::Earliest);
         assert_eq!(when_deleted(offset, true), OutOfRange::Earliest);

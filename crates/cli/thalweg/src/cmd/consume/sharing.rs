@@ -1,4 +1,4 @@
-//! Reading as a member of a share group: each record is acknowledged once it is printed.
+//! Consumes as a member of a share group. Each record is acknowledged once it is printed.
 
 use super::print::Printer;
 use super::reading::{flush, reader_is_gone, signals};
@@ -11,12 +11,12 @@ use std::ops::ControlFlow;
 use std::pin::pin;
 use tokio::time::{Duration, Instant, timeout_at};
 
-/// How long a broker may wait for a record before it says that there is none.
+/// Maximum time a broker waits for records before returning an empty response.
 const WAIT: Duration = Duration::from_secs(2);
-/// Records that are taken at once.
+/// Maximum number of records acquired per poll.
 const RECORDS_MAX: i32 = 500;
 
-/// Reads until there is nothing left that nobody else has, or goes on with `--follow`.
+/// Reads until no records are available to acquire, or indefinitely with `--follow`.
 pub(super) async fn run(client: &Client, command: &Consume, group: &str, printer: &Printer) -> Result<(), Failure> {
     let topics = names::topics(&Admin::new(client.clone()), &command.topic).await?;
     let topics = topics.into_iter().map(|topic| topic.name).collect();
@@ -77,7 +77,7 @@ async fn read(
     Ok(())
 }
 
-/// Prints records, and says so once they are out.
+/// Prints records, and acknowledges them once the output is flushed.
 fn print(
     records: &ShareRecords,
     member: &mut ShareConsumer,
@@ -101,7 +101,7 @@ fn print(
     if is_whole {
         member.acknowledge(records, Fate::Accepted);
     } else {
-        // The others are given back when this member leaves.
+        // The remaining records are released when this member leaves.
         printed.iter().for_each(|offset| member.acknowledge_one(records, *offset, Fate::Accepted));
     }
     Ok((printed.len() as u64, bytes))

@@ -1,7 +1,7 @@
-//! Money that is moved between accounts in transactions, and a reader who counts it all the time.
+//! Transactional transfers between accounts, with a consumer that continuously checks the total.
 //!
-//! Each transaction takes an amount from one account and gives it to another. Some are aborted in between. Readers of
-//! committed records must always count the same sum; readers of everything see money that was never moved.
+//! Each transaction debits one account and credits another. Some are aborted between the two. A `read_committed`
+//! consumer must always see the same total; a `read_uncommitted` consumer also sees the aborted debits.
 
 use super::rides::{Plan, make_topic};
 use cli_common::output::Failure;
@@ -16,23 +16,23 @@ use types::SeededRng;
 
 const ACCOUNTS: u64 = 100;
 const TRANSFERS: u64 = 1_000;
-/// Every so many transfers one is aborted after the money was taken and before it was given.
+/// Every nth transfer is aborted between the debit and the credit.
 const ABORTED_EVERY: u64 = 10;
-/// Readers give up when nothing has come for this long.
+/// Consumers fail if no records arrive for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// How it went.
+/// Results of the transfer demo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) committed: u64,
     pub(super) aborted: u64,
-    /// How often the reader of committed records has counted.
+    /// Number of times the `read_committed` consumer checked the total.
     pub(super) counts: u64,
-    /// The money that a reader of all records misses at the end.
+    /// Final discrepancy in the total, as seen by a `read_uncommitted` consumer.
     pub(super) missing_uncommitted: i64,
 }
 
-/// The topic, beside the one of the rides.
+/// Returns the name of the accounts topic, derived from the rides topic.
 fn topic_of(plan: &Plan) -> String {
     format!("{}-accounts", plan.topic)
 }
@@ -51,7 +51,7 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
     })
 }
 
-/// Moves money; returns how many transfers were aborted.
+/// Runs the transfers and returns the number aborted.
 async fn transfer(client: &Client, topic: &str) -> Result<u64, Failure> {
     let transactional = Transactional { id: format!("thalweg-demo-{topic}"), timeout: Duration::from_secs(60) };
     let options =
@@ -66,7 +66,7 @@ async fn transfer(client: &Client, topic: &str) -> Result<u64, Failure> {
         producer.begin()?;
         change(&producer, topic, from, -amount).await?;
         if number % ABORTED_EVERY == 0 {
-            // On its way, so that there is something to take back.
+            // Flush so that the abort has a written record to roll back.
             producer.flush().await?;
             producer.abort().await?;
             aborted += 1;
@@ -91,7 +91,7 @@ async fn change(producer: &Producer, topic: &str, account: u64, amount: i64) -> 
     Ok(())
 }
 
-/// Counts the money whenever something new is committed, until all transfers are; returns how often.
+/// Checks the total after each poll until all committed transfers have been read. Returns the number of checks.
 async fn count(client: &Client, topic: &str, start: i64) -> Result<u64, Failure> {
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let mut consumer = Consumer::new(client.clone(), options);
@@ -119,7 +119,7 @@ async fn count(client: &Client, topic: &str, start: i64) -> Result<u64, Failure>
     Ok(counts)
 }
 
-/// The sum that a reader of all records counts, committed or not.
+/// Returns the sum of all records, committed or not.
 async fn sum_of_all(client: &Client, topic: &str, start: i64) -> Result<i64, Failure> {
     let end = client.offset_range(topic, 0, Isolation::ReadUncommitted).await?.1;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());

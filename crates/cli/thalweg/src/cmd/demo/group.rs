@@ -1,4 +1,4 @@
-//! A group of consumers that has read half of the rides, and what happens when a second consumer joins it.
+//! Consumer group demo: a group that has consumed half of the rides rebalances when a second consumer joins.
 
 use super::rides::Plan;
 use crate::cmd::storage::new_cluster_id as random_id;
@@ -11,24 +11,24 @@ use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
 use types::Uuid;
 
-/// How long two consumers may take to share the partitions.
+/// Timeout for the rebalance.
 const SHARING_MAX: Duration = Duration::from_secs(10);
-/// Between two heartbeats: shorter than what a consumer does, for a demo.
+/// Heartbeat interval. Shorter than a real consumer's, to keep the demo fast.
 const PAUSE: Duration = Duration::from_millis(1);
-/// The epochs by which a member says that it joins and leaves (KIP-848).
+/// Member epochs that signal joining and leaving (KIP-848).
 const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
 
-/// How it went.
+/// Results of the group demo.
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) name: String,
     /// Records that the group has not read.
     pub(super) lag: i64,
-    /// Partitions that the second consumer got, and those that the first one kept.
+    /// Number of partitions that moved to the second consumer. The first consumer retained `kept`.
     pub(super) moved: usize,
     pub(super) kept: usize,
-    /// From the second one's first word until both had what is theirs.
+    /// Time from the second consumer's first heartbeat until both had their assignments.
     pub(super) took: Duration,
 }
 
@@ -55,7 +55,7 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
     })
 }
 
-/// Commits the middle of each partition; returns how many records are left to read.
+/// Commits the midpoint of each partition and returns the remaining lag in records.
 async fn commit_half(client: &Client, admin: &Admin, plan: &Plan, group: &str) -> Result<i64, Failure> {
     let mut offsets: BTreeMap<Place, CommittedOffset> = BTreeMap::new();
     for partition in &client.refresh_topic(&plan.topic, false).await?.partitions {
@@ -88,7 +88,7 @@ impl Group {
         Ok(Member { id: random_id()?.to_string(), epoch: JOINS, partitions: Vec::new() })
     }
 
-    /// Sends heartbeats until the members have all `partitions`, and all know of each other.
+    /// Sends heartbeats until all `partitions` are assigned evenly across the members.
     async fn share(&self, members: &mut [&mut Member], partitions: usize) -> Result<(), Failure> {
         let deadline = Instant::now() + SHARING_MAX;
         loop {
@@ -110,7 +110,7 @@ impl Group {
         }
     }
 
-    /// Tells the coordinator what a member has, and takes what it is given.
+    /// Sends a heartbeat with the member's owned partitions and applies the returned assignment.
     async fn beat(&self, member: &mut Member) -> Result<(), Failure> {
         let owned = TopicPartitions {
             topic_id: self.topic_id,

@@ -1,4 +1,4 @@
-//! A demo with several nodes: each is a process of its own, and one is killed in the middle of the events.
+//! Multi-node demo. Each node is a separate process, and one is killed halfway through.
 
 use super::DEFAULT_ADDRESS;
 use super::rides::{self, Plan, Report};
@@ -22,37 +22,37 @@ use tokio::task::LocalSet;
 use tokio::time::{Duration, Instant};
 use types::Uuid;
 
-/// The topic whose records are timed, with so many partitions that each node leads some.
+/// Topic used to measure unavailability. It has enough partitions for every node to lead some.
 const TIMED_TOPIC: &str = "demo-pulse";
 const TIMED_PARTITIONS: i32 = 6;
-/// How often the demo looks whether half of the events are sent.
+/// Interval between checks of whether half of the events have been sent.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// The processes.
+/// The node processes.
 pub(super) struct Nodes {
     members: Vec<Member>,
 }
 
 struct Member {
     id: i32,
-    /// For clients.
+    /// The client listener address.
     address: SocketAddr,
     folder: PathBuf,
     process: Option<Child>,
 }
 
-/// How the cluster took the end of one of its nodes.
+/// The effect of killing a node.
 pub(super) struct Killed {
     pub(super) node: i32,
-    /// Events that had been sent by then.
+    /// Number of events sent before the kill.
     pub(super) after: u64,
-    /// The longest time from then on in which a partition confirmed nothing.
+    /// The longest gap between acknowledgements on any partition after the kill.
     pub(super) pause: Duration,
 }
 
 impl Nodes {
-    /// Formats and starts nodes 1 to `count` with folders in `data`, and waits until all serve. The first one is where
-    /// commands look by default, if it `may` be and the port is free.
+    /// Formats and starts nodes 1 to `count` under `data`, and waits until all are ready. If `may` is set and the
+    /// default port is free, the first node listens on it.
     pub(super) fn start(count: i32, data: &Path, cluster_id: Uuid, may: bool) -> Result<Nodes, Failure> {
         let addresses = free_addresses(2 * count, may)?;
         let (for_clients, for_controllers) = addresses.split_at(addresses.len() / 2);
@@ -84,13 +84,13 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Where clients begin.
+    /// Returns the bootstrap addresses.
     pub(super) fn bootstrap(&self) -> String {
         let addresses: Vec<String> = self.members.iter().map(|member| member.address.to_string()).collect();
         addresses.join(",")
     }
 
-    /// Sends the events, kills a node when half of them are sent, and starts it again when all have been checked.
+    /// Sends the events, kills a node halfway through, and restarts it after all events are verified.
     pub(super) async fn survive(&mut self, plan: &Plan) -> Result<(Report, Killed), Failure> {
         let timing = Arc::new(Timing::default());
         let timed = {
@@ -126,7 +126,7 @@ impl Nodes {
         Ok((report, Killed { node, after, pause }))
     }
 
-    /// Kills the leader of partition 0 without a warning; returns which node that was, and how many events were sent.
+    /// Sends SIGKILL to the leader of partition 0. Returns its node ID and the number of events sent so far.
     async fn kill_a_leader(&mut self, plan: &Plan, timing: &Timing) -> Result<(i32, u64), Failure> {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let topic = Admin::new(client).describe_topic(&plan.topic).await?;
@@ -143,12 +143,12 @@ impl Nodes {
 }
 
 impl Drop for Nodes {
-    /// Stops all that run.
+    /// Stops all running nodes.
     fn drop(&mut self) {
         let mut running: Vec<Child> = self.members.iter_mut().filter_map(|member| member.process.take()).collect();
         for process in &running {
             let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw);
-            // A node that has ended by itself needs no signal.
+            // A node that has already exited needs no signal.
             let _has_ended = pid.map(|pid| kill_process(pid, Signal::TERM));
         }
         for process in &mut running {
@@ -166,13 +166,13 @@ impl Member {
         let program = std::env::current_exe().map_err(on(Path::new("thalweg")))?;
         let mut command = Command::new(&program);
         command.arg("server").arg("--config").arg(self.folder.join("server.properties"));
-        // A signal of the terminal is for the demo, which then stops its nodes.
+        // Use a separate process group, so terminal signals reach only the demo, which then stops its nodes.
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).process_group(0);
         self.process = Some(command.spawn().map_err(on(&program))?);
         Ok(())
     }
 
-    /// Waits for the line that a node prints when it serves.
+    /// Waits for the node to print its `ready` line.
     fn wait_ready(&mut self) -> Result<(), Failure> {
         let output = self.process.as_mut().and_then(|process| process.stdout.as_mut());
         let mut line = String::new();
@@ -188,7 +188,7 @@ impl Member {
     }
 }
 
-/// Addresses that nobody uses now; with `default`, the first is that of commands if it is free.
+/// Returns unused addresses. If `default` is set, the first is the CLI's default address, provided it is free.
 fn free_addresses(count: i32, default: bool) -> Result<Vec<SocketAddr>, Failure> {
     let first = default.then(|| TcpListener::bind(DEFAULT_ADDRESS).ok()).flatten().map(Ok);
     let others = std::iter::repeat_with(|| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
@@ -198,14 +198,14 @@ fn free_addresses(count: i32, default: bool) -> Result<Vec<SocketAddr>, Failure>
     addresses.map_err(|error| Failure::said(format!("failed to find a free port: {error}")))
 }
 
-/// The times between confirmed records.
+/// Tracks the longest gap between acknowledged records.
 #[derive(Default)]
 struct Timing {
     is_over: AtomicBool,
     longest_us: AtomicU64,
 }
 
-/// Sends one record after the other to each partition of a topic, until it is over.
+/// Sends records one at a time to each partition of the timing topic until told to stop.
 async fn time_records(bootstrap: &str, timing: &Arc<Timing>) -> Result<(), Failure> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     rides::make_topic(&client, TIMED_TOPIC, TIMED_PARTITIONS, 3).await?;
@@ -228,7 +228,7 @@ async fn time_partition(producer: Rc<Producer>, partition: i32, timing: Arc<Timi
     let record = ToSend { partition: Some(partition), value: Some(b"pulse"), ..ToSend::default() };
     let mut confirmed = Instant::now();
     loop {
-        // The last record is sent after it is over, so that a pause that is under way ends first.
+        // Send one last record after the stop flag is set, so that a pause in progress is measured in full.
         let is_last = timing.is_over.load(Ordering::Acquire);
         producer.send(TIMED_TOPIC, &record).await?.wait().await?;
         let gap = u64::try_from(confirmed.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -240,7 +240,7 @@ async fn time_partition(producer: Rc<Producer>, partition: i32, timing: Arc<Timi
     }
 }
 
-/// Runs `work` on a thread of its own.
+/// Runs `work` on a new thread.
 pub(super) fn aside<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,

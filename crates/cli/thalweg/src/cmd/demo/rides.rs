@@ -1,7 +1,7 @@
-//! The events, those who send them, those who read them, and the check.
+//! The demo's ride events, their producers and consumers, and verification.
 //!
-//! Every event can be computed from its key and its number, so the readers know what must come: each key's events in
-//! their order, none missing, none twice, no byte changed.
+//! Every event is computed from its key and sequence number, so consumers know what to expect: each key's events in
+//! order, with none lost, duplicated or modified.
 
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
@@ -32,14 +32,14 @@ const CITIES: [&str; 12] = [
     "Sydney",
 ];
 const ZONES: u64 = 40;
-/// Every zone of every city is a key.
+/// Number of keys: one per zone of each city.
 const KEYS: usize = CITIES.len() * ZONES as usize;
-/// All events lie in the hour before the demo began. Retention would soon delete records of older ones.
+/// All event timestamps fall within the hour before the demo started. Retention would soon delete older records.
 const EVENTS_SPAN_MS: u64 = 3_600_000;
-/// Readers give up when nothing has come for this long.
+/// Consumers fail if no records arrive for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// The size and the place of a demo.
+/// Parameters of a demo run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) bootstrap: String,
@@ -48,20 +48,20 @@ pub(super) struct Plan {
     pub(super) records: u64,
     pub(super) producers: usize,
     pub(super) consumers: usize,
-    /// When it began, in milliseconds since 1970.
+    /// Start time in milliseconds since the Unix epoch.
     pub(super) began_ms: u64,
-    /// Replicas of each partition.
+    /// The replication factor.
     pub(super) replicas: i16,
-    /// Configs of the topic, when it is made.
+    /// Configs used when creating the topic.
     pub(super) configs: &'static [(&'static str, &'static str)],
     /// Counts the events that were handed to a producer.
     pub(super) progress: indicatif::ProgressBar,
 }
 
-/// How it went.
+/// Results of producing and verifying the events.
 #[derive(Debug)]
 pub(super) struct Report {
-    /// Where each partition began.
+    /// The offset of the first demo event in each partition.
     pub(super) starts: BTreeMap<i32, i64>,
     pub(super) records: u64,
     pub(super) bytes: u64,
@@ -70,20 +70,20 @@ pub(super) struct Report {
 }
 
 impl Plan {
-    /// When event number `number` of a key happened, in milliseconds since 1970.
+    /// Returns the timestamp of a key's event `number`, in milliseconds since the Unix epoch.
     fn event_ms(&self, number: u64) -> u64 {
         let of_a_key = events_of(self.records, KEYS, 0).max(1);
         self.began_ms.saturating_sub(EVENTS_SPAN_MS) + number * EVENTS_SPAN_MS / of_a_key
     }
 
-    /// Key and value of the first event, as every reader has seen them.
+    /// Returns the key and value of the first event.
     pub(super) fn example(&self) -> (String, String) {
         let mut value = String::new();
         self.write_event(&mut value, 0, 0);
         (keys().swap_remove(0), value)
     }
 
-    /// Event number `number` of a key, as JSON.
+    /// Writes a key's event `number` to `out` as JSON.
     fn write_event(&self, out: &mut String, key: usize, number: u64) {
         let mut rng = SeededRng::new((key as u64) << 40 | number);
         let (demand, supply) = (rng.below(200), 1 + rng.below(150));
@@ -101,7 +101,7 @@ fn keys() -> Vec<String> {
     CITIES.iter().flat_map(|city| (0..ZONES).map(move |zone| format!("{city}/{zone}"))).collect()
 }
 
-/// How many events key number `key` of `keys` gets.
+/// Returns the number of events for key index `key` out of `keys`.
 fn events_of(records: u64, keys: usize, key: usize) -> u64 {
     records / keys as u64 + u64::from((key as u64) < records % keys as u64)
 }
@@ -127,7 +127,7 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
     Ok(Report { starts, records, bytes, produce_seconds, consume_seconds })
 }
 
-/// Reads all events once more, and checks each; returns how many.
+/// Reads and verifies all events again. Returns the number read.
 pub(super) fn read_again(plan: &Plan, report: &Report) -> Result<u64, Failure> {
     let (plan, starts) = (Arc::new(plan.clone()), Arc::new(report.starts.clone()));
     let readers = start(plan.consumers, "consumer", |index| {
@@ -162,7 +162,7 @@ async fn connect(plan: &Plan) -> Result<Client, Failure> {
     Ok(Client::connect(&plan.bootstrap, ClientOptions::default()).await?)
 }
 
-/// Makes a topic unless it is there. Where it has several replicas, two must have a record before it is confirmed.
+/// Creates a topic if it does not exist. A replicated topic gets `min.insync.replicas=2`.
 pub(super) async fn make_topic(client: &Client, name: &str, partitions: i32, replicas: i16) -> Result<(), Failure> {
     make_topic_with(client, name, partitions, replicas, &[]).await
 }
@@ -189,7 +189,7 @@ async fn make_topic_with(
     }
 }
 
-/// Makes the topic, or goes on at the ends of the one that is there; returns where each partition begins for us.
+/// Creates the topic if needed and returns each partition's end offset, where this run starts.
 async fn prepare(plan: &Plan) -> Result<BTreeMap<i32, i64>, Failure> {
     let client = connect(plan).await?;
     make_topic_with(&client, &plan.topic, plan.partitions, plan.replicas, plan.configs).await?;
@@ -239,10 +239,10 @@ async fn write(plan: &Plan, index: usize) -> Result<u64, Failure> {
     Ok(bytes)
 }
 
-/// The events that a reader has seen and still expects.
+/// Verifies the events that one consumer receives.
 struct Check<'a> {
     plan: &'a Plan,
-    /// Number of each key, and of its next event.
+    /// For each key, its index and the sequence number of its next event.
     next: HashMap<Vec<u8>, (usize, u64)>,
     missing: u64,
     expected: String,
@@ -267,7 +267,7 @@ impl Check<'_> {
     }
 }
 
-/// Reads every `consumers`-th partition until all of its events have come; returns how many.
+/// Reads every `consumers`-th partition until all of its events have arrived. Returns the number of events.
 async fn read(plan: &Plan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<u64, Failure> {
     let mut consumer = Consumer::new(connect(plan).await?, ConsumerOptions::default());
     let is_mine = |partition: i32| partition as usize % plan.consumers == index;
@@ -308,7 +308,7 @@ async fn read(plan: &Plan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<
     Ok(expected)
 }
 
-/// Nothing more than the events was appended.
+/// Checks that exactly as many records were appended as events were sent.
 async fn check_ends(plan: &Plan, starts: &BTreeMap<i32, i64>) -> Result<(), Failure> {
     let ends = ends(&connect(plan).await?, plan).await?;
     let appended: i64 = ends.iter().map(|(partition, end)| end - starts.get(partition).copied().unwrap_or(0)).sum();
@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_share_all_events() {
+    fn event_counts_per_key_sum_to_total() {
         for records in [1, 479, 480, 481, 1_000_000] {
             let keys = keys();
             let total: u64 = (0..keys.len()).map(|key| events_of(records, keys.len(), key)).sum();
@@ -347,9 +347,10 @@ mod tests {
         }
     }
 
-    /// They were from a fixed day, and gone five minutes after the demo.
+    /// Regression test: timestamps once came from a fixed date, so retention deleted the events five minutes after the
+    /// demo.
     #[test]
-    fn events_are_younger_than_any_retention() {
+    fn event_timestamps_are_within_the_last_hour() {
         for records in [1, 480, 481, 1_000_000, 10_000_000_000] {
             let plan = plan(records);
             let last = events_of(records, KEYS, 0) - 1;
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_a_doubled_and_a_changed_event_are_noticed() {
+    fn check_detects_lost_duplicated_and_modified_events() {
         let plan = plan(1_000);
         let event = |number| {
             let mut text = String::new();

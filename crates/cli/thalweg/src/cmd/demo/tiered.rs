@@ -1,4 +1,4 @@
-//! `thalweg demo --tiered`: most of the rides lie in an object store, and every one is read again.
+//! `thalweg demo --tiered`: moves most of the rides to an object store, then reads all of them again.
 
 use super::rides::{self, Plan, Report};
 use cli_common::output::{Failure, grouped, line, size};
@@ -7,19 +7,19 @@ use config::Properties;
 use std::path::Path;
 use tokio::time::{Duration, Instant};
 
-/// The settings of a node that looks for work all the time, so that nobody has to wait.
+/// Short task intervals, so that the demo does not have to wait.
 const HURRY: [(&str, &str); 2] =
     [("remote.log.manager.task.interval.ms", "100"), ("log.retention.check.interval.ms", "100")];
-/// A topic that keeps nothing on the disk that is in the store.
+/// Topic configs that delete local segments as soon as they are uploaded.
 pub(super) const TOPIC: &[(&str, &str)] =
     &[("remote.storage.enable", "true"), ("segment.bytes", "1048576"), ("local.retention.bytes", "1")];
-/// How long the store may take until the disks are nearly empty.
+/// Timeout for offloading segments to the object store.
 const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(50);
-/// The bytes of a partition that stay on the disk: a segment that is written to, and one on its way.
+/// Maximum bytes that stay on local disk per partition: the active segment and one being uploaded.
 const LEFT_BYTES_MAX: i64 = 2 << 20;
 
-/// Adds a folder as the node's store.
+/// Configures a directory as the node's remote storage.
 pub(super) fn set_store(properties: &mut Properties, store: &Path) {
     properties.set("remote.log.storage.system.enable", "true");
     properties.set("rsm.config.storage.backend.class", "FileSystemStorage");
@@ -27,7 +27,7 @@ pub(super) fn set_store(properties: &mut Properties, store: &Path) {
     HURRY.iter().for_each(|(name, value)| properties.set(*name, *value));
 }
 
-/// Sends the rides, waits until most of them have left the disk, and reads all of them once more.
+/// Sends the rides, waits until most have been deleted from local disk, and reads all of them again.
 pub(super) fn run(plan: &Plan, store: &Path) -> Result<(), Failure> {
     let report = rides::run(plan)?;
     plan.progress.finish_and_clear();
@@ -37,7 +37,7 @@ pub(super) fn run(plan: &Plan, store: &Path) -> Result<(), Failure> {
     tell(&report, store, left, read, began.elapsed())
 }
 
-/// Waits until the disk holds no more of the topic than it has to, and says how much that is.
+/// Waits until the topic's local size has dropped to the minimum, and returns it in bytes.
 async fn wait_for_the_store(plan: &Plan) -> Result<i64, Failure> {
     let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
     let admin = Admin::new(client.clone());

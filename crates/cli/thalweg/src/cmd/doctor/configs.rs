@@ -1,11 +1,11 @@
-//! Configs that are each in order and fight each other.
+//! Detects configs that are valid individually but conflict with each other.
 
 use super::Finding;
 use cli_common::output::Failure;
 use client::{Admin, ConfigEntry, ConfigResource};
 use std::collections::BTreeMap;
 
-/// The values of a resource's configs, and whether they were set for it.
+/// A resource's config values, each with a flag for whether it was explicitly set.
 type Values = BTreeMap<String, (String, bool)>;
 
 fn values(entries: Vec<ConfigEntry>) -> Values {
@@ -13,7 +13,7 @@ fn values(entries: Vec<ConfigEntry>) -> Values {
     entries.into_iter().filter_map(value).collect()
 }
 
-/// Looks at every topic, and at the configs that new topics get.
+/// Checks every topic's configs and the broker defaults for new topics.
 pub(super) async fn look(admin: &Admin) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let cluster = admin.describe_cluster().await?;
@@ -117,14 +117,14 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_whose_configs_agree_is_left_alone() {
+    fn consistent_topic_configs_have_no_findings() {
         let sound = [("min.insync.replicas", "2"), ("retention.ms", "604800000"), ("segment.ms", "604800000")];
         assert_eq!(of_topic("t", &configs(&sound), 3), []);
         assert_eq!(of_topic("t", &configs(&[("retention.ms", "-1"), ("retention.bytes", "-1")]), 1), []);
     }
 
     #[test]
-    fn each_fight_of_a_topics_configs_is_told_with_its_end() {
+    fn conflicting_topic_configs_are_reported_with_a_fix() {
         for (set, weight, cure) in [
             (&[("min.insync.replicas", "4")][..], Weight::Error, "min.insync.replicas=3"),
             (&[("min.insync.replicas", "3")], Weight::Warning, "min.insync.replicas=2"),
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn factors_that_the_cluster_cannot_have_are_told() {
+    fn unsatisfiable_replication_factors_are_reported() {
         let one_node = [("offsets.topic.replication.factor", "1"), ("transaction.state.log.min.isr", "1")];
         assert_eq!(of_brokers(&configs(&one_node), 1), []);
         let kafkas = [("offsets.topic.replication.factor", "3"), ("transaction.state.log.replication.factor", "3")];

@@ -1,4 +1,4 @@
-//! This machine: its limits, and the node that a server.properties describes.
+//! Checks of the local machine: resource limits, and the node that a `server.properties` describes.
 
 use super::{FREE_SHARE_MIN, Finding, nearly_full};
 use cli_common::output::Failure;
@@ -7,10 +7,10 @@ use config::NodeConfig;
 use rustix::process::Resource;
 use std::path::Path;
 
-/// A node has a descriptor for each connection, and some for the files that it reads and writes.
+/// Minimum recommended file descriptor limit. A node needs one per connection, plus some for files.
 const DESCRIPTORS_MIN: u64 = 10_000;
 
-/// Looks at the limits, and at the node where one is named.
+/// Checks resource limits and, if `config` is given, the node it describes.
 pub(super) fn look(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
     // A node raises its soft limit itself.
     let limit = rustix::process::getrlimit(Resource::Nofile).maximum;
@@ -73,13 +73,13 @@ mod tests {
     use test_util::Scratch;
 
     #[test]
-    fn a_low_limit_of_open_files_is_told() {
+    fn low_open_file_limit_is_reported() {
         assert!(descriptors(4_096).is_some_and(|finding| finding.cause.contains("4096")));
         assert_eq!(descriptors(1 << 20), None);
     }
 
     #[test]
-    fn a_node_that_cannot_start_is_told_why() {
+    fn startup_blockers_are_reported() {
         let folder = Scratch::new("doctor");
         let file = folder.join("server.properties");
         let about_dir = |text: &str| {

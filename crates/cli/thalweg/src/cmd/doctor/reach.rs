@@ -1,4 +1,4 @@
-//! Whether brokers can be reached: where the user says, and where the cluster sends its clients.
+//! Checks that brokers are reachable at the bootstrap and advertised addresses.
 
 use super::Finding;
 use cli_common::output::Failure;
@@ -8,10 +8,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::time::Duration;
 
-/// How the user's connections are protected.
+/// The client's TLS and authentication settings.
 type Security = Option<Arc<ClientSecurity>>;
 
-/// How long one address may take.
+/// Connection timeout per address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn connect(address: &str, security: Security, timeout: Duration) -> Result<(), String> {
@@ -21,7 +21,7 @@ async fn connect(address: &str, security: Security, timeout: Duration) -> Result
     Channel::connect(address, options).await.map(drop).map_err(|error| error.to_string())
 }
 
-/// Asks each address that clients begin with.
+/// Tries to connect to each bootstrap address.
 pub(super) async fn bootstrap(addresses: &str, security: &Security, timeout: Duration) -> Vec<Finding> {
     let mut findings = Vec::new();
     for address in addresses.split(',').map(str::trim).filter(|address| !address.is_empty()) {
@@ -34,7 +34,7 @@ pub(super) async fn bootstrap(addresses: &str, security: &Security, timeout: Dur
     findings
 }
 
-/// Asks each broker at the address that the cluster gives to clients.
+/// Tries to connect to each broker at its advertised address.
 pub(super) async fn advertised(admin: &Admin, security: &Security, bootstrap: &str) -> Result<Vec<Finding>, Failure> {
     let mut findings = Vec::new();
     let brokers = admin.describe_cluster().await?.brokers;
@@ -73,7 +73,7 @@ mod tests {
     use super::{host, is_loopback};
 
     #[test]
-    fn an_address_of_this_machine_alone_is_known() {
+    fn loopback_addresses_are_recognized() {
         let is_local = |address| is_loopback(host(address));
         assert!(is_local("localhost:9092") && is_local("127.0.0.1:1") && is_local("[::1]:9092"));
         assert!(!is_local("kafka-1:9092") && !is_local("10.0.0.1:9092") && !is_local("[fe80::1]:9092"));

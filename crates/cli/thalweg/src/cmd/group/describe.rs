@@ -10,17 +10,17 @@ use client::{
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// A partition that the group has committed or a member has.
+/// A partition that the group has a committed offset for, or that is assigned to a member.
 struct Row {
     place: Place,
     lag: GroupLag,
-    /// How many records are left, where that is known.
+    /// Lag in records, if known.
     records: Option<i64>,
-    /// There may be fewer.
+    /// Whether `records` is only an upper bound.
     at_most: bool,
-    /// Its seconds of lag, where they are known.
+    /// Time lag in seconds, if known.
     seconds: Option<f64>,
-    /// Offsets after the start of an open transaction.
+    /// Number of offsets past the start of an open transaction.
     in_transactions: i64,
     metadata: String,
     member: Option<String>,
@@ -64,7 +64,8 @@ pub(super) async fn run(admin: &Admin, groups: &[String], why: bool, format: For
     Ok(())
 }
 
-/// A share group is where its first record is that nobody has dealt with; of those after it some may be done.
+/// Returns the rows of a share group. Its position is the share-partition start offset; some later records may already
+/// be acknowledged.
 async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Row>, Failure> {
     let offsets = admin.share_offsets(&group.id).await?;
     let started = offsets.iter().filter_map(|(place, offset)| {
@@ -74,11 +75,11 @@ async fn share_rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<Row>,
     let mut rows = rows(admin, group, started.collect()).await?;
     for row in &mut rows {
         row.records = offsets.get(&row.place).and_then(|offset| offset.lag).or(row.records);
-        // Its start moves with the next write.
+        // The start offset advances only with the next write.
         if row.records == Some(0) {
             row.seconds = Some(0.0);
         }
-        // Many may have the partition.
+        // Several members may share the partition.
         row.member = None;
     }
     Ok(rows)
@@ -91,7 +92,7 @@ async fn rows(
 ) -> Result<Vec<Row>, Failure> {
     let mut wanted: BTreeMap<Place, Option<i64>> =
         committed.iter().map(|(place, committed)| (place.clone(), Some(committed.offset))).collect();
-    // Its coordinator knows of partitions that nobody has read, and that Kafka's tool leaves out.
+    // The coordinator also reports partitions that were never consumed, which Kafka's tool omits.
     let report = lag::report(group)?;
     for place in report.iter().flat_map(|report| report["partitions"].as_array()).flatten() {
         wanted.entry(lag::place(place)).or_default();
@@ -121,7 +122,7 @@ async fn rows(
     Ok(lags.into_iter().map(row).collect())
 }
 
-/// Takes over what the coordinator has counted: records instead of offsets.
+/// Applies the coordinator's lag report, which counts records instead of offsets.
 fn count(rows: &mut [Row], report: &Value) {
     let partitions = report["partitions"].as_array().into_iter().flatten();
     let counted: BTreeMap<Place, &Value> = partitions.map(|one| (lag::place(one), one)).collect();
@@ -130,14 +131,15 @@ fn count(rows: &mut [Row], report: &Value) {
         row.records = counted["records"].as_i64();
         row.at_most = counted["at_most"] == true;
         row.in_transactions = counted["in_transactions"].as_i64().unwrap_or(0);
-        // A record that was read to tell its age is more exact, but may be one that is nothing to read.
+        // The age from fetching the next record is more precise, but that record may not be consumable (such as a
+        // transaction marker).
         if row.seconds.is_none() || row.records == Some(0) {
             row.seconds = counted["seconds"].as_f64();
         }
     }
 }
 
-/// How old the next record is; negative when its producer's clock is ahead of ours.
+/// Returns the age of the next record in seconds. Negative if the producer's clock is ahead of the local clock.
 fn seconds(lag: &GroupLag, now: i64) -> Option<f64> {
     lag.records()?;
     match lag.next {
@@ -209,7 +211,7 @@ fn offset_row(row: &Row) -> Vec<String> {
     ]
 }
 
-/// A sentence about a row whose numbers do not tell everything.
+/// Returns an explanatory note for a row whose numbers alone could mislead.
 fn note(row: &Row) -> Option<String> {
     let ((topic, partition), lag) = (&row.place, &row.lag);
     if lag.next == NextRecord::Unreachable {
@@ -270,7 +272,7 @@ fn as_json(group: &GroupDescription, rows: &[Row], why: bool) -> Result<Value, F
     Ok(value)
 }
 
-/// How many records were deleted before the group read them.
+/// Returns the number of records that were deleted before the group read them.
 fn deleted(lag: &GroupLag) -> i64 {
     match (lag.next, lag.committed) {
         (NextRecord::Deleted { first_kept }, Some(committed)) => first_kept - committed,
@@ -291,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn lag_is_told_exactly_or_not_at_all() {
+    fn lag_is_exact_or_shown_as_unknown() {
         let behind = row(Some(4), (0, 9), NextRecord::At { offset: 4, timestamp_ms: 10_000 });
         assert_eq!(offset_row(&behind)[2..6], ["4", "9", "5", "0.500"]);
         let ahead = row(Some(4), (0, 9), NextRecord::At { offset: 4, timestamp_ms: 11_000 });
@@ -310,10 +312,10 @@ mod tests {
         assert!(note(&row(Some(12), (0, 9), NextRecord::None)).is_some_and(|note| note.contains("after the end 9")));
     }
 
-    /// A group that has read everything stands before the marker that ends a transaction: an offset is left, and no
-    /// record.
+    /// A caught-up group's committed offset points at the final transaction marker, so its lag is one offset but zero
+    /// records.
     #[test]
-    fn what_the_coordinator_counts_holds() {
+    fn coordinator_record_counts_override_offset_lag() {
         let mut rows = [row(Some(8), (0, 9), NextRecord::None), row(None, (0, 9), NextRecord::None)];
         rows[1].place.1 = 4;
         let report = json!({"partitions": [

@@ -1,11 +1,12 @@
-//! The last rebalances of a group, as its coordinator told them: the newest first, and moves by ranges of partitions.
+//! Prints a group's rebalance history as reported by its coordinator: newest first, with moved partitions grouped into
+//! ranges.
 
 use cli_common::output::{self, Failure};
 use cli_common::time::format_millis;
 use client::GroupDescription;
 use serde_json::Value;
 
-/// The journal, the newest rebalance first; null when the coordinator keeps none.
+/// Returns the rebalance history, newest first, or null if the coordinator keeps none.
 pub(super) fn value(group: &GroupDescription) -> Result<Value, Failure> {
     let Some(json) = &group.journal else { return Ok(Value::Null) };
     let mut journal: Value = serde_json::from_str(json).map_err(|error| {
@@ -17,7 +18,7 @@ pub(super) fn value(group: &GroupDescription) -> Result<Value, Failure> {
     Ok(journal)
 }
 
-/// Prints it for people.
+/// Prints the rebalance history as text.
 pub(super) fn print(group: &GroupDescription) -> Result<(), Failure> {
     lines(group)?.into_iter().try_for_each(output::line)
 }
@@ -71,7 +72,7 @@ fn rebalance_lines(rebalance: &Value) -> Vec<String> {
     lines
 }
 
-/// The partitions of a topic that went from one member to another one, in the order in which the first of them did.
+/// Groups moved partitions by topic, previous owner and new owner, in order of first appearance.
 fn moves(rebalance: &Value) -> Vec<(&str, &str, &str, Vec<i32>)> {
     let mut moves: Vec<(&str, &str, &str, Vec<i32>)> = Vec::new();
     for one in rebalance["moves"].as_array().into_iter().flatten() {
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_reads_as_a_story() {
+    fn rebalance_history_is_formatted_newest_first() {
         let json = r#"[{"began_ms":0,"ended_ms":20,"took_ms":20,"generation":3,"members":2,
             "events":[{"at_ms":5,"what":"b joins"}],"events_dropped":2,
             "moves":[{"topic":"t","partition":1,"from":null,"to":"b"},{"topic":"t","partition":3,"from":"a","to":"b"},
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_says_neither_begins_a_line_nor_moves_the_cursor() {
+    fn control_characters_from_clients_are_escaped() {
         let json = r#"[{"began_ms":0,"ended_ms":0,"took_ms":0,"generation":1,"members":1,"events":[{"at_ms":0,
             "what":"b joins; its reason: \u001b[2J\n00:00:00.000Z  forged \u202eback"}],"events_dropped":0,
             "moves":[{"topic":"t","partition":0,"from":null,"to":"b\r"}],"moves_dropped":0}]"#;
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn no_journal_is_said_and_a_broken_one_is_a_failure() {
+    fn missing_history_is_reported_and_malformed_history_fails() {
         assert!(lines(&group(None)).expect("is said")[1].contains("keeps no journal"));
         assert!(lines(&group(Some("[]"))).expect("is said")[1].contains("no rebalance"));
         assert!(lines(&group(Some("{"))).is_err());

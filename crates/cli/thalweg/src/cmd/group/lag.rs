@@ -1,4 +1,4 @@
-//! `thalweg group lag`: the history that a group's coordinator keeps, and what it says of the hours to come.
+//! `thalweg group lag`: shows the lag history and trend that the group coordinator keeps.
 
 use super::sentence;
 use clap::Args;
@@ -9,19 +9,19 @@ use client::{Admin, GroupDescription, GroupExtras, Place};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Rows of the history that people get.
+/// Number of history rows in text output.
 const ROWS: i64 = 24;
-/// Characters of the longest bar.
+/// Width of the longest bar in characters.
 const BAR: f64 = 40.0;
 
 #[derive(Args)]
 pub(crate) struct Lag {
     /// The group
     group: String,
-    /// How far back, up to 31d: minutes for a day, and hours beyond
+    /// History length, up to 31d; per minute up to a day, hourly beyond
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = since)]
     since: i64,
-    /// Only this topic; with --output json also its partitions one by one
+    /// Only this topic; with --output json, also each of its partitions
     #[arg(long, short)]
     topic: Option<String>,
     #[command(flatten)]
@@ -34,7 +34,8 @@ fn since(text: &str) -> Result<i64, String> {
         .ok_or_else(|| "expected a duration such as 90m, 24h or 7d".to_owned())
 }
 
-/// The coordinator's report that a description came with; `None` from one that counts nothing, as Kafka.
+/// Parses the coordinator's lag report in a group description. Returns `None` if the coordinator does not track lag, as
+/// in Apache Kafka.
 pub(super) fn report(group: &GroupDescription) -> Result<Option<Value>, Failure> {
     let Some(json) = &group.lag else { return Ok(None) };
     let unreadable = |why: &dyn std::fmt::Display| {
@@ -47,7 +48,7 @@ pub(super) fn report(group: &GroupDescription) -> Result<Option<Value>, Failure>
     }
 }
 
-/// Says that a group has topics which this user may not see, and which its answers leave out.
+/// Returns a note if the report omits topics that the user is not authorized to describe.
 pub(super) fn hidden(group: &GroupDescription) -> Result<Option<String>, Failure> {
     let count = report(group)?.and_then(|report| report["hidden_topics"].as_u64());
     Ok(count.map(|count| {
@@ -55,7 +56,7 @@ pub(super) fn hidden(group: &GroupDescription) -> Result<Option<String>, Failure
     }))
 }
 
-/// The partition that a part of a report is about.
+/// Returns the topic-partition of a report entry.
 pub(super) fn place(part: &Value) -> Place {
     let partition = part["partition"].as_i64().and_then(|partition| i32::try_from(partition).ok());
     (part["topic"].as_str().unwrap_or_default().to_owned(), partition.unwrap_or(-1))
@@ -102,7 +103,7 @@ fn keep_topic(report: &mut Value, topic: &str) {
     }
 }
 
-/// The group in a few sentences.
+/// Formats the summary lines for a group.
 fn lines(group: &str, report: &Value) -> Vec<String> {
     let of = |value: &Value| {
         let records = value["records"].as_u64().unwrap_or(0);
@@ -125,7 +126,7 @@ fn lines(group: &str, report: &Value) -> Vec<String> {
     lines
 }
 
-/// A row for each topic, with the records that are left now.
+/// Returns one row per topic with its current lag.
 fn topic_rows(report: &Value) -> Vec<Vec<String>> {
     #[derive(Default)]
     struct Sum {
@@ -157,7 +158,7 @@ fn shown_seconds(seconds: Option<f64>) -> String {
     seconds.map_or("-".to_owned(), |seconds| format!("{seconds:.1}"))
 }
 
-/// The history of all topics together: a row for each part of the time, with its highest lag.
+/// Returns the lag history summed over all topics: one row per time bucket, with the peak lag in that bucket.
 fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
     let whole = report["history"].as_array().into_iter().flatten().filter(|one| one["partition"].is_null());
     let mut steps: BTreeMap<i64, (u64, Option<f64>)> = BTreeMap::new();
@@ -172,7 +173,7 @@ fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
             step.1 = seconds.as_f64().into_iter().chain(step.1).reduce(f64::max);
         }
     }
-    // As long as a whole number of steps.
+    // Round the bucket length down to a whole number of steps.
     let part_ms = (since_ms / ROWS / step_ms).max(1) * step_ms;
     let mut parts: BTreeMap<i64, (u64, Option<f64>)> = BTreeMap::new();
     for (at, (records, seconds)) in steps {
@@ -183,7 +184,7 @@ fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
     let highest = parts.values().map(|(records, _)| *records).max().unwrap_or(0).max(1);
     let row = |(at, (records, seconds)): (i64, (u64, Option<f64>))| {
         let bar = "#".repeat((records as f64 / highest as f64 * BAR).ceil() as usize);
-        // Minutes are all that there is.
+        // The history has a resolution of one minute.
         let time = format_millis(at)[..16].to_owned() + "Z";
         vec![time, output::grouped(records), shown_seconds(seconds), bar]
     };
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_told_in_sentences() {
+    fn summary_shows_lag_trend_and_most_lagging_partition() {
         let told = lines("billing", &report());
         assert_eq!(
             told,
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_has_a_row_for_each_part_of_the_time() {
+    fn history_has_one_row_per_time_bucket() {
         let rows = |since_ms| -> Vec<[String; 3]> {
             history_rows(&report(), since_ms)
                 .into_iter()

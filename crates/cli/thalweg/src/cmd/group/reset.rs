@@ -17,18 +17,18 @@ use types::ErrorCode;
 pub(crate) struct Reset {
     /// The group
     group: String,
-    /// Which partitions: a topic, or some of its partitions; may be repeated
+    /// A topic, or some of its partitions; may be repeated
     #[arg(long, short, alias = "topics", value_name = "TOPIC[:P,P..]", required_unless_present = "all_topics", value_parser = topic)]
     topic: Vec<Topic>,
-    /// All partitions that the group has committed
+    /// All partitions with committed offsets
     #[arg(long, conflicts_with = "topic")]
     all_topics: bool,
     #[command(flatten)]
     to: To,
-    /// Change the offsets; without it is only shown what would change
+    /// Apply the reset instead of only showing it
     #[arg(long)]
     execute: bool,
-    /// Only show what would change, as is done without --execute
+    /// Only show what would change (the default)
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
     #[command(flatten)]
@@ -38,30 +38,30 @@ pub(crate) struct Reset {
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 struct To {
-    /// To earliest, latest, an offset, the last -N, the first record of the last 1h, or that of a time
+    /// Reset to earliest, latest, an offset, -N for the last N, a duration ago such as 1h, or a time
     #[arg(long, value_name = "WHERE", value_parser = position, allow_hyphen_values = true)]
     to: Option<Position>,
-    /// To the first record there is
+    /// Reset to the earliest offset
     #[arg(long)]
     to_earliest: bool,
-    /// To the end
+    /// Reset to the latest offset
     #[arg(long)]
     to_latest: bool,
-    /// To this offset
+    /// Reset to this offset
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
-    /// To the first record of this time or a later one, such as 2026-11-24T10:00Z or @1795514400000
+    /// Reset to the first record at or after this time, such as 2026-11-24T10:00Z or @1795514400000
     #[arg(long, value_name = "TIME", value_parser = time)]
     to_datetime: Option<i64>,
-    /// By this many records, back when negative
+    /// Shift by this many records; negative moves back
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// To the first record of the last 90s, 15m, 2h, 7d or P1DT2H
+    /// Reset to the first record of the last 90s, 15m, 2h, 7d or P1DT2H
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     by_duration: Option<i64>,
 }
 
-/// A topic and which of its partitions; all when none are named.
+/// A topic and selected partitions. An empty list means all partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Topic {
     name: String,
@@ -69,13 +69,13 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
-    /// Its name, when no partitions are named.
+    /// Returns the topic name if no partitions are selected.
     pub(super) fn whole(&self) -> Option<String> {
         self.partitions.is_empty().then(|| self.name.clone())
     }
 }
 
-/// Whether there is a share group of this name.
+/// Returns whether a share group with this name exists.
 pub(super) async fn is_share(admin: &Admin, group: &str) -> Result<bool, Failure> {
     match admin.describe_group(group, false).await {
         Ok(found) => Ok(found.group_type == "share"),
@@ -105,12 +105,12 @@ fn duration(text: &str) -> Result<i64, String> {
     parse_duration_millis(text).ok_or_else(|| "expected a duration such as 90s, 15m, 2h, 7d or P1DT2H".to_owned())
 }
 
-/// A partition whose offset moves.
+/// A partition whose offset is being reset.
 struct Moved {
     place: Place,
     from: Option<i64>,
     to: i64,
-    /// Said when the log does not reach where the offset was to go.
+    /// The requested offset, if it was outside the log and had to be clamped.
     bounded: Option<i64>,
 }
 
@@ -142,7 +142,7 @@ pub(super) async fn run(admin: &Admin, reset: &Reset, format: Format) -> Result<
             let committed = CommittedOffset { offset: one.to, leader_epoch: -1, metadata: String::new() };
             (one.place.clone(), committed)
         });
-        // A member may have joined since: then the coordinator refuses.
+        // If a member has joined in the meantime, the coordinator rejects the commit.
         admin.commit_group_offsets(group, &offsets.collect()).await.map_err(|error| sentence(group, error))?;
     }
     print(&moved, reset.execute, format)
@@ -162,7 +162,7 @@ async fn refuse_members(admin: &Admin, group: &str) -> Result<(), Failure> {
             found.state,
             found.members.len()
         ))),
-        // It begins with the offsets that are set here.
+        // A new group will start at the offsets set here.
         Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -175,7 +175,7 @@ async fn places(admin: &Admin, reset: &Reset, committed: &BTreeMap<Place, i64>) 
     partitions(admin, &reset.topic).await
 }
 
-/// All partitions that these words name.
+/// Resolves topic arguments to topic-partitions.
 pub(super) async fn partitions(admin: &Admin, topics: &[Topic]) -> Result<BTreeSet<Place>, Failure> {
     let mut places = BTreeSet::new();
     for Topic { name, partitions } in topics {
@@ -205,7 +205,7 @@ async fn target(admin: &Admin, to: &To, place: Place, from: Option<i64>) -> Resu
         };
         from.saturating_add(by)
     } else if let Some(millis) = to.to_datetime.or_else(|| Some(now_millis().saturating_sub(to.by_duration?))) {
-        // A partition without a record of that time or later is set to its end.
+        // A partition with no record at or after that time is reset to its end offset.
         match admin.client().list_offset(topic, partition, millis, isolation).await?.0 {
             -1 => end,
             found => found,
@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_with_and_without_partitions() {
+    fn parses_topics_with_and_without_partitions() {
         let of = |name: &str, partitions: &[i32]| Ok(Topic { name: name.to_owned(), partitions: partitions.to_vec() });
         assert_eq!(topic("rides"), of("rides", &[]));
         assert_eq!(topic("rides:0,2"), of("rides", &[0, 2]));

@@ -1,11 +1,11 @@
-//! Records as JSON: one object a line, as `thalweg consume --output json` prints them.
+//! Parses records in JSON Lines format, as printed by `thalweg consume --output json`.
 
 use record::Header;
 use serde_json::{Map, Value};
 
 type Headers = Vec<(String, Option<Vec<u8>>)>;
 
-/// A record that was read.
+/// A parsed record.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Read {
     pub(super) partition: Option<i32>,
@@ -21,7 +21,7 @@ impl Read {
     }
 }
 
-/// Reads a line. A field that no record has is refused: a slip in its name would lose what it holds.
+/// Parses one line. Unknown fields are rejected, because a misspelled name would silently drop data.
 pub(super) fn read(line: &[u8]) -> Result<Read, String> {
     let value: Value = serde_json::from_slice(line).map_err(|error| format!("it is no JSON: {error}"))?;
     let Value::Object(fields) = value else { return Err("it is no JSON object".to_owned()) };
@@ -31,7 +31,7 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
     let mut read = Read::default();
     for (name, value) in &fields {
         match name.as_str() {
-            // Where it was: a record that is sent gets a place of its own.
+            // Ignore the source location: the record gets a new one when it is sent.
             "topic" | "offset" => {}
             "partition" => read.partition = Some(number(name, value)?),
             "timestamp" => read.timestamp_ms = Some(number(name, value)?),
@@ -52,7 +52,7 @@ fn number<T: TryFrom<i64>>(name: &str, value: &Value) -> Result<T, String> {
     number.ok_or_else(|| format!("`{name}` is {value}, and has to be a whole number"))
 }
 
-/// A text, `{"hex": ".."}` for other bytes, or null.
+/// Parses a string, `{"hex": ".."}` for arbitrary bytes, or null.
 fn bytes(name: &str, value: &Value) -> Result<Option<Vec<u8>>, String> {
     let hex = |fields: &Map<String, Value>| {
         let digits = fields.get("hex").filter(|_| fields.len() == 1)?.as_str()?;
@@ -86,7 +86,7 @@ mod tests {
     use super::read;
 
     #[test]
-    fn a_record_is_read_with_bytes_nulls_and_repeated_headers() {
+    fn parses_hex_bytes_nulls_and_repeated_headers() {
         let line = br#"{"topic":"t","partition":3,"offset":7,"timestamp":17,"key":null,"value":{"hex":"00fF"},
             "headers":[{"key":"h","value":"\u00e9"},{"key":"h","value":null}]}"#;
         let record = read(line).expect("is read");
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_refused_with_the_reason() {
+    fn invalid_records_are_rejected_with_a_reason() {
         for (line, why) in [
             ("x", "no JSON"),
             ("[]", "no JSON object"),

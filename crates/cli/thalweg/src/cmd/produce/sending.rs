@@ -1,4 +1,4 @@
-//! The options of a producer, for every command that sends records.
+//! Producer options shared by all commands that send records.
 
 use clap::{Args, ValueEnum};
 use cli_common::output::Failure;
@@ -8,35 +8,35 @@ use tokio::time::Duration;
 
 #[derive(Args, Clone)]
 pub(crate) struct Sending {
-    /// How batches are compressed
+    /// Compression codec
     #[arg(long, short = 'z', default_value = "none", value_parser = codec, value_name = "none|gzip|snappy|lz4|zstd")]
     compression: Codec,
-    /// Its level, for gzip, lz4 and zstd
+    /// Compression level, for gzip, lz4 and zstd
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     compression_level: Option<i32>,
-    /// The replicas that must have a record before it counts as sent
+    /// Acknowledgements required before a record counts as sent
     #[arg(long, value_enum, default_value_t = AcksArg::All)]
     acks: AcksArg,
-    /// Bytes of a batch before compression [default: 131072; of a bench 16384, as for Kafka's clients]
+    /// Batch size in bytes before compression [default: 131072; 16384 for bench, as in Kafka's clients]
     #[arg(long, value_name = "BYTES")]
     batch_size: Option<usize>,
-    /// How long a batch waits for more, in milliseconds
+    /// How long to wait for more records per batch, in milliseconds
     #[arg(long, default_value_t = 5, value_name = "MS")]
     linger: u64,
-    /// Bytes of the largest record, key and headers included; the topic's max.message.bytes is the broker's own limit
+    /// Maximum record size in bytes, including key and headers; the broker also enforces the topic's max.message.bytes
     #[arg(long, default_value_t = 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=256 << 20))]
     max_request_size: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum AcksArg {
-    /// None
+    /// No acknowledgement
     #[value(name = "0")]
     None,
-    /// The leader
+    /// The leader only
     #[value(name = "1")]
     Leader,
-    /// All in sync
+    /// All in-sync replicas
     #[value(name = "all", alias = "-1")]
     All,
 }
@@ -46,7 +46,7 @@ fn codec(name: &str) -> Result<Codec, String> {
 }
 
 impl Sending {
-    /// With batches of so many bytes where the user has not said how large they are.
+    /// Returns the producer options. `batch_bytes` is used if `--batch-size` is not given.
     pub(crate) fn options(&self, batch_bytes: usize, timeout: Duration) -> Result<ProducerOptions, Failure> {
         let compression = Compression { codec: self.compression, level: self.compression_level };
         check_level(compression)?;
@@ -66,7 +66,7 @@ impl Sending {
     }
 }
 
-/// The levels that a topic's config of the codec takes.
+/// Validates the compression level against the range of the codec's topic config.
 fn check_level(compression: Compression) -> Result<(), Failure> {
     let Some(level) = compression.level else { return Ok(()) };
     let name = compression.codec.name();
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_that_its_codec_does_not_have_is_refused() {
+    fn invalid_compression_level_is_rejected() {
         let check = |codec, level| check_level(Compression { codec, level: Some(level) }).is_ok();
         assert!(check(Codec::Gzip, 9) && check(Codec::Lz4, 17) && check(Codec::Zstd, -5) && check(Codec::Zstd, 22));
         assert!(!check(Codec::Gzip, 77) && !check(Codec::Lz4, 0) && !check(Codec::Zstd, 23));

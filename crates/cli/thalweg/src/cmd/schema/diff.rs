@@ -1,11 +1,11 @@
-//! Two versions side by side: the lines that changed, and whether each reads the other's data.
+//! Compares two schema versions: the changed lines, and whether each can read the other's data.
 
 use super::{files, said};
 use cli_common::output::{Failure, line};
 use schema_formats::Roles;
 use schema_formats::registry::{State, Version, WhichVersion};
 
-/// Longer schemas are shown as all old lines and all new ones.
+/// Schemas longer than this are not diffed: all old lines are shown, then all new ones.
 const LINES_MAX: usize = 2000;
 
 pub(super) fn run(state: &State, subject: &str, old: Option<WhichVersion>, new: WhichVersion) -> Result<(), Failure> {
@@ -42,13 +42,13 @@ fn tell(state: &State, reader: &Version, writer: &Version, roles: Roles) -> Resu
     }
 }
 
-/// The lines of both texts, each marked with its side. Those of a longest common subsequence belong to both.
+/// Returns a line diff based on the longest common subsequence, with each line marked as removed, added or unchanged.
 fn lines<'a>(old: &'a str, new: &'a str) -> Vec<(char, &'a str)> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     if old.len().max(new.len()) > LINES_MAX {
         return old.into_iter().map(|line| ('-', line)).chain(new.into_iter().map(|line| ('+', line))).collect();
     }
-    // common[i][j]: how many lines the texts have in common from line i and line j on.
+    // common[i][j] is the length of the longest common subsequence of old[i..] and new[j..].
     let mut common = vec![vec![0_u32; new.len() + 1]; old.len() + 1];
     for i in (0..old.len()).rev() {
         for j in (0..new.len()).rev() {

@@ -1,4 +1,4 @@
-//! Schemas in files: one to be registered, and all of a registry one a line.
+//! Schema files: a single schema to register, or a registry export with one schema per line.
 
 use super::said;
 use clap::Args;
@@ -10,20 +10,20 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// A file that is to become a version.
+/// A schema file to register or check.
 #[derive(Args, Clone)]
 pub(crate) struct Source {
-    /// The subject: TOPIC-value, or TOPIC-key
+    /// The subject: TOPIC-value or TOPIC-key
     pub(super) subject: String,
-    /// The file; `-` is the standard input
+    /// Schema file; `-` for standard input
     file: PathBuf,
-    /// Its format [default: by the file's name: .avsc, .json or .proto]
+    /// Schema format [default: by file extension: .avsc, .json or .proto]
     #[arg(long = "type", short = 't', value_parser = kind, value_name = "avro|json|protobuf")]
     kind: Option<SchemaType>,
-    /// A schema that it refers to; may be repeated
+    /// A schema reference; may be repeated
     #[arg(long, short, value_parser = reference, value_name = "NAME=SUBJECT[:VERSION]")]
     reference: Vec<Reference>,
-    /// Bring everything that has no meaning into a fixed order first
+    /// Normalize the schema first, so that insignificant ordering is ignored
     #[arg(long)]
     pub(super) normalize: bool,
 }
@@ -47,7 +47,7 @@ impl Source {
     }
 }
 
-/// Reads a schema whose format its file's name may tell.
+/// Reads a schema file, inferring the format from its extension if `kind` is `None`.
 pub(super) fn read_schema(
     file: &Path,
     kind: Option<SchemaType>,
@@ -77,14 +77,14 @@ fn read(file: &Path) -> Result<String, Failure> {
     read.map(|()| text).map_err(|error| Failure::said(format!("cannot read {}: {error}", file.display())))
 }
 
-/// A schema as people read it: JSON over several lines.
+/// Formats a schema for display, pretty-printing JSON.
 pub(super) fn readable(version: &Version) -> String {
     let json = serde_json::from_str::<Value>(&version.text).ok().filter(|_| version.kind != SchemaType::Protobuf);
     let pretty = json.and_then(|json| serde_json::to_string_pretty(&json).ok());
     pretty.unwrap_or_else(|| version.text.trim_end().to_owned())
 }
 
-/// Prints all schemas, each after those that it refers to.
+/// Prints all schemas in dependency order, referenced schemas first.
 pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failure> {
     let all = state.schemas_json(&Selection { prefix, ..Selection::default() });
     let mut left: Vec<&Value> = all.as_array().into_iter().flatten().collect();
@@ -112,7 +112,7 @@ pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failur
     Ok(())
 }
 
-/// The changes that register what was exported. Subjects are in the mode IMPORT meanwhile.
+/// Returns the changes that register an export. Each subject is in IMPORT mode while they are applied.
 pub(super) fn import(file: &Path) -> Result<Vec<Change>, Failure> {
     let text = read(file)?;
     let mut changes = Vec::new();

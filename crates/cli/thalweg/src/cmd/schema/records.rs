@@ -1,4 +1,4 @@
-//! Schemas of the records that `consume` reads and `produce` sends.
+//! Schema-based decoding for `consume` and encoding for `produce`.
 
 use super::{change, files, said};
 use clap::Args;
@@ -14,21 +14,21 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Keys and values as JSON.
+/// Options for decoding keys and values to JSON.
 #[derive(Args, Clone, Default)]
 pub(crate) struct Decoding {
-    /// Show keys and values that name a schema as JSON, by the schemas of the cluster
+    /// Decode keys and values that have a schema ID to JSON, using the cluster's schemas
     #[arg(long, short = 'd')]
     decode: bool,
-    /// Values are data of the schema in this file, without an id: .avsc or .proto
+    /// Decode values that have no schema ID with this file: .avsc or .proto
     #[arg(long, value_name = "FILE")]
     value_schema: Option<std::path::PathBuf>,
-    /// The same for keys
+    /// Like --value-schema, for keys
     #[arg(long, value_name = "FILE")]
     key_schema: Option<std::path::PathBuf>,
 }
 
-/// Turns keys and values into JSON.
+/// Decodes keys and values to JSON.
 pub(crate) struct Decoder {
     registered: Option<RefCell<Reader>>,
     key: Option<Schema>,
@@ -36,7 +36,7 @@ pub(crate) struct Decoder {
 }
 
 impl Decoding {
-    /// Nothing when the user wants the bytes.
+    /// Creates the decoder, or returns `None` if no decoding was requested.
     pub(crate) async fn begin(&self, client: &Client) -> Result<Option<Decoder>, Failure> {
         let read = |file: &Option<std::path::PathBuf>| file.as_deref().map(read_alone).transpose();
         let (key, value) = (read(&self.key_schema)?, read(&self.value_schema)?);
@@ -52,7 +52,8 @@ impl Decoding {
 }
 
 impl Decoder {
-    /// Hands a record on with JSON in place of what has a schema. Bytes that cannot be read stay, and the user is told.
+    /// Calls `print` with the record's key and value decoded to JSON where they have a schema. Undecodable bytes are
+    /// passed through with a warning.
     pub(crate) fn show(&self, place: (&str, i32), record: &RecordView<'_>, print: impl FnOnce(&RecordView<'_>)) {
         let header = |name: &str| record.headers().find(|(key, _)| key == name).and_then(|(_, value)| value);
         let json = |what: &str, bytes: Option<&[u8]>, own: &Option<Schema>, name: &str| {
@@ -78,7 +79,7 @@ impl Decoder {
             |read: Result<Value, schema_formats::Invalid>| read.map(|json| json.to_string()).map_err(|why| why.0);
         if let Some(schema) = own {
             return match schema {
-                // A file of messages has no index before each.
+                // Raw Protobuf data has no message-index prefix.
                 Schema::Protobuf(schema) => text(schema.decode(&[0], bytes)).map(Some),
                 schema => text(schema.decode(bytes, Form::People)).map(Some),
             };
@@ -99,19 +100,18 @@ fn read_alone(file: &Path) -> Result<Schema, Failure> {
     Schema::parse(kind, &new.text, &[]).map_err(|why| Failure::said(format!("{}: {why}", file.display())))
 }
 
-/// Schemas that are written by.
+/// Options for encoding keys and values with a schema.
 #[derive(Args, Clone, Default)]
 pub(crate) struct Encoding {
-    /// Values are JSON, and are sent as data of this schema: SUBJECT[:VERSION], or a file that is registered for the
-    /// topic
+    /// Encode JSON values with this schema: SUBJECT[:VERSION], or a file to register for the topic
     #[arg(long, value_name = "SUBJECT|FILE")]
     value_schema: Option<String>,
-    /// The same for keys
+    /// Like --value-schema, for keys
     #[arg(long, value_name = "SUBJECT|FILE")]
     key_schema: Option<String>,
 }
 
-/// Turns JSON into data that names its schema.
+/// Encodes JSON in the schema registry wire format.
 #[derive(Default)]
 pub(crate) struct Encoder {
     key: Option<(i32, Arc<Schema>)>,
@@ -130,7 +130,7 @@ impl Encoding {
     }
 }
 
-/// A schema by its subject, or in a file, which is registered first.
+/// Looks up a schema by subject. If `wanted` is a file, registers it under `subject` first.
 async fn find(client: &Client, wanted: &str, subject: &str) -> Result<(i32, Arc<Schema>), Failure> {
     let (name, version) = match Path::new(wanted).is_file() {
         true => {
@@ -161,10 +161,10 @@ impl Encoder {
     }
 }
 
-/// `None` where no schema is wanted, or there is nothing to write.
+/// Encodes `text`, or returns `None` if there is no schema or no data.
 fn encode(schema: Option<&(i32, Arc<Schema>)>, text: Option<&[u8]>) -> Result<Option<Vec<u8>>, String> {
     let (Some((id, schema)), Some(text)) = (schema, text) else { return Ok(None) };
-    // Words are easier to type without quotes.
+    // Treat non-JSON text as a string, so that users can omit the quotes.
     let json = serde_json::from_slice(text).or_else(|_| std::str::from_utf8(text).map(Value::from));
     let json = json.map_err(|_| "the input is neither JSON nor UTF-8 text".to_owned())?;
     schema.encode(&json, Form::People).map(|data| Some(wire::frame(*id, &data))).map_err(|why| format!("{why}: {json}"))

@@ -9,17 +9,17 @@ use rcgen::{
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// The files of the authority.
+/// File names of the CA's certificate and key.
 pub(super) const CERTIFICATE: &str = "ca.pem";
 pub(super) const KEY: &str = "ca-key.pem";
 
 const NAME: &str = "Thalweg cluster CA";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long certificates hold. There is no list of those that are revoked, so a user's end is a matter of ACLs.
+/// Certificate validity in days. There is no revocation list, so a user's access is revoked through ACLs.
 const AUTHORITY_DAYS: u32 = 3650;
 const ISSUED_DAYS: u32 = 825;
 
-/// The authority with its key.
+/// A certificate authority and its private key.
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
@@ -30,14 +30,14 @@ fn failed(error: rcgen::Error) -> Failure {
 }
 
 impl Authority {
-    /// A new one.
+    /// Generates a new certificate authority.
     pub(super) fn new() -> Result<Authority, Failure> {
         let (key, parameters) = (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?, Self::parameters()?);
         let certificate = parameters.self_signed(&key).map_err(failed)?.pem();
         Ok(Authority { issuer: Issuer::new(parameters, key), certificate })
     }
 
-    /// The one whose files are in `dir`.
+    /// Loads the certificate authority from `dir`.
     pub(super) fn load(dir: &Path) -> Result<Authority, Failure> {
         let read = |name: &str| {
             let path = dir.join(name);
@@ -57,17 +57,18 @@ impl Authority {
         Ok(parameters)
     }
 
-    /// Its certificate in PEM.
+    /// Returns the CA certificate in PEM format.
     pub(super) fn certificate(&self) -> String {
         self.certificate.clone()
     }
 
-    /// Its key in PEM.
+    /// Returns the CA private key in PEM format.
     pub(super) fn key(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
-    /// A key with its certificate and the authority's, in PEM. A node's is for the host that others reach it by.
+    /// Issues a certificate, and returns its key, the certificate and the CA certificate in PEM format. For a node,
+    /// `host` is the name that others connect to.
     pub(super) fn issue(&self, name: &str, host: Option<&str>) -> Result<String, Failure> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let mut hosts: Vec<String> = host.map(str::to_owned).into_iter().collect();
@@ -79,7 +80,7 @@ impl Authority {
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if host.is_some() {
-            // A node is a client of the others, too.
+            // A node is both a server and a client of other nodes.
             parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         let certificate = parameters.signed_by(&key, &self.issuer).map_err(failed)?;

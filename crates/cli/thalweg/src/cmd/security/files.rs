@@ -1,4 +1,4 @@
-//! The files that `thalweg security` writes: configurations in Kafka's own words, which its Java clients read as well.
+//! The files that `thalweg security` writes. They use Kafka's config names, so Java clients can read them too.
 
 use super::authority;
 use cli_common::output::Failure;
@@ -6,15 +6,15 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// The file with the addresses of the nodes, for users that are made later.
+/// File that stores the node addresses, for users created later.
 pub(super) const BOOTSTRAP: &str = "bootstrap";
 
-/// The port of clients and other brokers.
+/// Port for clients and other brokers.
 const PORT: u16 = 9092;
-/// The port of controllers, where there are several nodes.
+/// Controller port in a multi-node cluster.
 const CONTROLLER_PORT: u16 = 9093;
 
-/// Where clients begin.
+/// Returns the `bootstrap.servers` value.
 pub(super) fn bootstrap(hosts: &[String]) -> String {
     hosts.iter().map(|host| address(host, PORT)).collect::<Vec<_>>().join(",")
 }
@@ -23,7 +23,7 @@ fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// The configuration of node `id`, counted from 1.
+/// Returns the configuration of node `id` (1-based).
 pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &str) -> String {
     let own = &hosts[id - 1];
     let stores = stores(dir, &format!("node-{id}"));
@@ -55,7 +55,7 @@ pub(super) fn node_properties(dir: &Path, hosts: &[String], id: usize, admin: &s
     )
 }
 
-/// The configuration of a user's clients.
+/// Returns a user's client configuration.
 pub(super) fn user_properties(dir: &Path, name: &str, bootstrap: &str) -> String {
     format!("bootstrap.servers={bootstrap}\nsecurity.protocol=SSL\n{}", stores(dir, name))
 }
@@ -68,7 +68,7 @@ fn stores(dir: &Path, name: &str) -> String {
     )
 }
 
-/// Writes a file that everybody may read.
+/// Writes a world-readable file.
 pub(super) fn write(path: &Path, text: &str) -> Result<(), Failure> {
     write_as(path, text, 0o644)
 }
@@ -78,7 +78,7 @@ pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), Failure> {
     write_as(path, text, 0o600)
 }
 
-/// Never over a file that is there: a key that is lost cannot be made again.
+/// Writes a new file. Never overwrites, because a lost key cannot be recreated.
 fn write_as(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));

@@ -16,7 +16,7 @@ fn sentence(result: Result<(), Failure>) -> String {
 }
 
 #[test]
-fn every_node_gets_a_configuration_that_starts() {
+fn every_node_gets_a_valid_config() {
     for hosts in [&["localhost"][..], &["one.example", "10.0.0.2", "::1"]] {
         let scratch = Scratch::new(&format!("security-{}", hosts.len()));
         run_init(&init(&scratch, hosts)).expect("the folder is empty");
@@ -28,9 +28,9 @@ fn every_node_gets_a_configuration_that_starts() {
     }
 }
 
-/// S45: keys are nobody else's to read.
+/// S45: private keys are readable only by their owner.
 #[test]
-fn s45_keys_are_for_their_owner_alone() {
+fn s45_keys_are_readable_only_by_owner() {
     let scratch = Scratch::new("security-modes");
     run_init(&init(&scratch, &["localhost"])).expect("the folder is empty");
     run(&Security::User { name: "alice".to_owned(), dir: scratch.to_path_buf() }).expect("there is an authority");
@@ -45,7 +45,7 @@ fn s45_keys_are_for_their_owner_alone() {
 }
 
 #[test]
-fn nothing_is_written_over() {
+fn existing_files_are_not_overwritten() {
     let scratch = Scratch::new("security-twice");
     run_init(&init(&scratch, &["localhost"])).expect("the folder is empty");
     assert!(sentence(run_init(&init(&scratch, &["localhost"]))).contains("has a certificate authority already"));
@@ -54,7 +54,7 @@ fn nothing_is_written_over() {
 }
 
 #[test]
-fn names_that_mean_something_else_are_refused() {
+fn reserved_and_invalid_user_names_are_rejected() {
     for name in ["alice", "app-1", "a@b.c", "cat"] {
         assert_eq!(user_name(name), Ok(name.to_owned()));
     }

@@ -1,7 +1,7 @@
 //! The child processes of a node: one for the schema registry, the REST proxy and the console, and one for SQL.
 //!
-//! Everything that can be checked here is: a wrong setting or a port in use stops the node from starting. Any later
-//! failure of a child leaves the node running.
+//! As much as possible is validated up front: an invalid setting or a port in use prevents the node from starting. Any
+//! later failure of a child leaves the node running.
 
 use crate::cmd::services::console_settings;
 use auth::{Mechanism, ScramCredential, ScramHash};
@@ -26,7 +26,8 @@ use telemetry::LogLevels;
 const BIND_ATTEMPTS: usize = 50;
 const BIND_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Kafka refuses a log directory that contains anything but partitions. It ignores directories inside this one.
+/// Default SQL state directory. Kafka rejects a log directory that contains anything but partitions, but ignores
+/// subdirectories of the metadata partition.
 const DEFAULT_SQL_STATE_DIR: &str = "__cluster_metadata-0/sql";
 
 /// A kind of child process.
@@ -34,7 +35,7 @@ struct Process {
     name: &'static str,
     subcommand: &'static str,
     memory_config: &'static str,
-    /// Its ports, each with its config and its name in the log.
+    /// The process's ports, each with its config name and its name in the log.
     ports: &'static [(Port, &'static str, &'static str)],
 }
 

@@ -15,7 +15,7 @@ use tokio::process::{ChildStdout, Command};
 
 /// The maximum number of statements that run concurrently.
 const STATEMENTS_MAX: usize = 16;
-/// The maximum for one user, or for one address without login.
+/// The maximum number of concurrent statements per user, or per address if unauthenticated.
 const STATEMENTS_PER_USER_MAX: usize = 4;
 /// The memory limit of one statement.
 const MEMORY_BYTES_MAX: usize = 512 << 20;

@@ -13,7 +13,7 @@ use record::{BatchView, Codec, RecordView};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// A batch that unpacks to more is refused.
+/// Batches that decompress to more than this are rejected.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 pub(super) fn run(files: &[PathBuf], records: bool, decode_as: Option<Content>, format: Format) -> Result<(), Failure> {
@@ -47,7 +47,7 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(on(path))
 }
 
-/// The lines of a text file, each as a terminal may show it, or as a JSON object.
+/// Formats each line of a text file as terminal-safe text or as a JSON object.
 fn text_lines(bytes: &[u8], format: Format) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
     let shown = |(at, line): (usize, &str)| match format {
@@ -57,8 +57,8 @@ fn text_lines(bytes: &[u8], format: Format) -> Vec<String> {
     text.lines().enumerate().map(shown).collect()
 }
 
-/// The fields in line `at` of a checkpoint, of `meta.properties` or `partition.metadata`, or of a file in JSON. `None`
-/// for a comment or a damaged line, which the caller then shows as it is.
+/// Parses line `at` of a checkpoint, `meta.properties`, `partition.metadata` or a JSON file. Returns `None` for a
+/// comment or a corrupt line, which the caller prints verbatim.
 fn fields_of(at: usize, line: &str) -> Option<Value> {
     if line.starts_with(['{', '#']) {
         return serde_json::from_str(line).ok();
@@ -79,7 +79,7 @@ fn fields_of(at: usize, line: &str) -> Option<Value> {
     }
 }
 
-/// Fails when a file ends in no whole entry, as one that was cut does.
+/// Fails if the file ends with a partial entry, as a truncated file does.
 fn check_whole(path: &Path, bytes: &[u8], entry_bytes: usize) -> Result<(), Failure> {
     match bytes.len() % entry_bytes {
         0 => Ok(()),
@@ -166,7 +166,7 @@ fn time(millis: i64) -> String {
     if millis < 0 { "none".to_owned() } else { format_millis(millis) }
 }
 
-/// How the records of a file are shown.
+/// Formats the records of a file.
 struct Records<'a> {
     content: Content,
     schemas: &'a Schemas,
@@ -174,7 +174,7 @@ struct Records<'a> {
 }
 
 impl Records<'_> {
-    /// The line of a record.
+    /// Formats a record as one line.
     fn shown(&self, record: &RecordView<'_>, is_control: bool) -> String {
         let decoded = self.decoded(record, is_control);
         if self.format == Format::Json {
@@ -189,7 +189,7 @@ impl Records<'_> {
         format!("  {} {}: {content}", record.offset, time(record.timestamp.0))
     }
 
-    /// Key and value of a record that Kafka writes for itself; `None` for one of a client.
+    /// Decodes the key and value of a Kafka-internal record. Returns `None` for a client record.
     fn decoded(&self, record: &RecordView<'_>, is_control: bool) -> Result<Option<(Value, Value)>, DecodeError> {
         let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
         if is_control {
@@ -204,7 +204,7 @@ impl Records<'_> {
     }
 }
 
-/// A record's fields. One that should be Kafka's own and cannot be decoded is shown as bytes, beside the reason.
+/// Converts a record to JSON. An internal record that cannot be decoded is shown as bytes, with the error.
 fn as_json(record: &RecordView<'_>, decoded: Result<Option<(Value, Value)>, DecodeError>) -> Value {
     let (decoded, why) = match decoded {
         Ok(decoded) => (decoded, None),
@@ -227,7 +227,7 @@ fn headers(record: &RecordView<'_>) -> String {
     if headers.is_empty() { String::new() } else { format!(" headers [{}]", headers.join(", ")) }
 }
 
-/// Bytes as text where they are text, with everything that a terminal would act on escaped.
+/// Formats bytes as escaped, terminal-safe text if they are UTF-8, and as hex otherwise.
 fn text(bytes: Option<&[u8]>) -> String {
     match bytes {
         None => "null".to_owned(),
@@ -310,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_line_of_a_text_file_is_an_object_of_json() {
+    fn text_file_lines_become_json_objects() {
         let lines = |bytes: &[u8]| text_lines(bytes, Format::Json);
         assert_eq!(
             lines(b"0\n1\nrides 0 17\n"),
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_was_cut_says_so() {
+    fn truncated_index_is_reported() {
         let check = |len: usize| check_whole(Path::new("0.index"), &vec![0; len], OffsetEntry::BYTES);
         assert!(check(0).is_ok() && check(16).is_ok());
         assert!(

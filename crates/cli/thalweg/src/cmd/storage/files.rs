@@ -1,24 +1,24 @@
-//! Tells the kind of a file in a log dir by its name.
+//! Determines the type of a file in a log directory from its name.
 
 use clap::ValueEnum;
 use std::path::Path;
 
-/// The kinds of files that Kafka keeps.
+/// The file types in a Kafka log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Record batches.
     Segment,
-    /// Record batches of metadata: a snapshot of the metadata log.
+    /// A snapshot of the metadata log, stored as record batches.
     MetadataSnapshot,
     OffsetIndex,
     TimeIndex,
     TxnIndex,
     ProducerSnapshot,
-    /// Text or JSON in lines.
+    /// Line-based text or JSON.
     Text,
 }
 
-/// The kind, also of a file that is marked as deleted, swapped or not finished.
+/// Returns the file's type, ignoring `.deleted`, `.swap`, `.cleaned` and `.part` suffixes.
 pub(super) fn kind_of(path: &Path) -> Option<Kind> {
     let mut name = path.file_name()?.to_str()?;
     for suffix in [".deleted", ".swap", ".cleaned", ".part"] {
@@ -39,7 +39,7 @@ pub(super) fn kind_of(path: &Path) -> Option<Kind> {
     }
 }
 
-/// The base offset in a segment file's name; 0 when there is none.
+/// Returns the base offset in a segment's file name, or 0 if there is none.
 pub(super) fn base_offset(path: &Path) -> i64 {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let digits: String = name.chars().take_while(char::is_ascii_digit).collect();
@@ -49,19 +49,19 @@ pub(super) fn base_offset(path: &Path) -> i64 {
 /// The kind of records in a file's batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Content {
-    /// Keys and values of clients
+    /// Client keys and values
     Plain,
-    /// Records of the controller, as in `__cluster_metadata`
+    /// Controller records, as in `__cluster_metadata`
     Metadata,
     /// Groups and committed offsets, as in `__consumer_offsets`
     Offsets,
     /// Transactions, as in `__transaction_state`
     Transactions,
-    /// The state of share groups, as in `__share_group_state`
+    /// Share group state, as in `__share_group_state`
     ShareState,
 }
 
-/// The kind of a file's records, by the folder that it stands in.
+/// Infers the type of a file's records from its directory name.
 pub(super) fn content_of(path: &Path) -> Content {
     if kind_of(path) == Some(Kind::MetadataSnapshot) {
         return Content::Metadata;
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_tell_what_a_file_is() {
+    fn file_type_is_inferred_from_name() {
         let kind = |name: &str| kind_of(Path::new(name));
         assert_eq!(kind("a-0/00000000000000000042.log"), Some(Kind::Segment));
         assert_eq!(kind("00000000000000000042.log.deleted"), Some(Kind::Segment));

@@ -1,4 +1,4 @@
-//! `thalweg storage format`: Kafka's `kafka-storage format`, with its options.
+//! `thalweg storage format`: the equivalent of `kafka-storage format`, with the same options.
 
 mod scram;
 
@@ -20,7 +20,7 @@ use types::{SeededRng, Timestamp, Uuid};
 
 #[derive(Args)]
 pub(crate) struct FormatArgs {
-    /// The cluster's id: 22 characters, as `storage random-uuid` prints them
+    /// The cluster ID: 22 characters, as printed by `storage random-uuid`
     #[arg(long, short = 't')]
     cluster_id: String,
     /// The node's server.properties
@@ -29,13 +29,13 @@ pub(crate) struct FormatArgs {
     /// Set a config; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = cli_common::options::name_and_value)]
     set: Vec<(String, String)>,
-    /// Leave log dirs that are formatted already as they are, instead of failing
+    /// Skip log directories that are already formatted instead of failing
     #[arg(long, short = 'g')]
     ignore_formatted: bool,
-    /// The release whose features the cluster begins with [default: 4.4]
+    /// The release that sets the initial feature levels [default: 4.4]
     #[arg(long, short)]
     release_version: Option<String>,
-    /// The level of a feature; may be repeated
+    /// Set a feature level; may be repeated
     #[arg(long, short, value_name = "NAME=LEVEL", value_parser = feature)]
     feature: Vec<(String, i16)>,
     /// Make this controller the only voter of a dynamic quorum
@@ -44,13 +44,13 @@ pub(crate) struct FormatArgs {
     /// The voters of a dynamic quorum, ID@HOST:PORT:DIRECTORY-ID,...
     #[arg(long, short = 'I', group = "quorum", value_name = "VOTERS")]
     initial_controllers: Option<String>,
-    /// Do not name voters: this node joins a dynamic quorum later
+    /// Set no initial voters; this node joins a dynamic quorum later
     #[arg(long, short = 'N', group = "quorum")]
     no_initial_controllers: bool,
-    /// A user that can log in from the start, SCRAM-SHA-512=[name=NAME,password=PASSWORD]; may be repeated
+    /// An initial user, SCRAM-SHA-512=[name=NAME,password=PASSWORD]; may be repeated
     #[arg(long, short = 'S', value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
-    /// How to print results
+    /// Output format
     #[arg(long, value_enum, default_value_t = Format::Text)]
     output: Format,
 }
@@ -61,7 +61,7 @@ pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let mut rng = seeded_by_the_system()?;
     let voters = initial_voters(args, &config, &mut rng)?;
     let levels = feature_levels(args, &config)?;
-    // Not clap's to read: it would print the password when something is wrong.
+    // Parsed here because clap would print the password in its error message.
     let users: Result<Vec<NewUser>, String> = args.add_scram.iter().map(|text| scram::parse(text)).collect();
     let users = users.map_err(|why| Failure::said(format!("--add-scram: {why}")))?;
     let empty = unformatted(&all_dirs(&config), args, &config, cluster_id)?;
@@ -73,18 +73,18 @@ pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     say(args, "formatted", &empty, &levels)
 }
 
-/// Formats the log dirs of a node that has none yet, as its own cluster: what `thalweg server` does without a
-/// configuration. Returns whether it did.
+/// Formats an unformatted node's log directories as a new cluster, as `thalweg server` does without a config file.
+/// Returns whether it formatted them. Fails if a directory is neither empty nor formatted.
 pub(crate) fn format_empty(config: &NodeConfig) -> Result<bool, Failure> {
     format_for(config, new_cluster_id()?)
 }
 
-/// An id that no other cluster has.
+/// Generates a random cluster ID.
 pub(crate) fn new_cluster_id() -> Result<Uuid, Failure> {
     Ok(Uuid::random(&mut seeded_by_the_system()?))
 }
 
-/// As [`format_empty`], for a node of this cluster.
+/// Formats like [`format_empty`], but with the given cluster ID.
 pub(crate) fn format_for(config: &NodeConfig, cluster_id: Uuid) -> Result<bool, Failure> {
     let dirs = all_dirs(config);
     let mut formatted = 0;
@@ -115,7 +115,7 @@ fn all_dirs(config: &NodeConfig) -> Vec<PathBuf> {
     dirs
 }
 
-/// The values that are written into each dir.
+/// The values written to each log directory.
 struct Formatting<'a> {
     config: &'a NodeConfig,
     cluster_id: Uuid,
@@ -138,7 +138,7 @@ impl Formatting<'_> {
             if self.config.roles.controller && is_metadata_dir {
                 write_bootstrap(dir, self.levels, self.voters, self.users)?;
             }
-            // Last, because it is what makes the dir count as formatted.
+            // Written last, because `meta.properties` marks the directory as formatted.
             let cluster_id = self.cluster_id.to_string();
             let meta = MetaProperties { cluster_id, node_id, directory_id: Some(directory_id) };
             meta.store(&RealDisk::new(), dir).map_err(Failure::said)?;
@@ -159,7 +159,7 @@ fn say(args: &FormatArgs, verb: &str, dirs: &[PathBuf], levels: &BTreeMap<String
     dirs.iter().try_for_each(|dir| line(format_args!("{verb} {} with {METADATA_VERSION} {name}", dir.display())))
 }
 
-/// The dirs that have no `meta.properties`; dirs of another cluster or node are an error in any case.
+/// Returns the directories that have no `meta.properties`. A directory of another cluster or node is always an error.
 fn unformatted(
     dirs: &[PathBuf],
     args: &FormatArgs,
@@ -197,8 +197,7 @@ fn unformatted(
     Ok(empty)
 }
 
-/// The voters to be written into the bootstrap snapshot; `None` for a static quorum, or when they are to be found
-/// later.
+/// Returns the voters for the bootstrap snapshot, or `None` for a static quorum or if the voters are discovered later.
 fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -> Result<Option<Voters>, Failure> {
     let is_static = !config.quorum_voters.is_empty();
     if is_static && (args.standalone || args.initial_controllers.is_some()) {
@@ -226,7 +225,7 @@ fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -
     if args.standalone { standalone(config, rng).map(Some) } else { Ok(None) }
 }
 
-/// This controller as the only voter.
+/// Returns a voter set that contains only this controller.
 fn standalone(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters, Failure> {
     if !config.roles.controller {
         return Err(Failure::said("--standalone requires the controller role, which this node does not have"));
@@ -237,7 +236,7 @@ fn standalone(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters, Failur
             let host = if listener.advertised.host.is_empty() { "localhost" } else { &listener.advertised.host };
             voter(config.node_id, id, &listener.name, host, listener.advertised.port)
         }
-        // A voter needs an endpoint, also one that nobody connects to: this is what Kafka's own configuration has.
+        // A voter needs an endpoint even if nothing connects to it. Use the one from Kafka's default configuration.
         None => voter(config.node_id, id, "CONTROLLER", "localhost", 9093),
     };
     Ok(Voters { voters: vec![voter] })
@@ -253,7 +252,7 @@ fn voter(node_id: i32, directory_id: Uuid, listener: &str, host: &str, port: u16
     }
 }
 
-/// Reads `ID@HOST:PORT:DIRECTORY-ID`.
+/// Parses `ID@HOST:PORT:DIRECTORY-ID`.
 fn parse_voter(text: &str, listener: &str) -> Result<Voter, Failure> {
     let parse = || {
         let (id, rest) = text.split_once('@')?;
@@ -265,14 +264,14 @@ fn parse_voter(text: &str, listener: &str) -> Result<Voter, Failure> {
     parse().ok_or_else(|| Failure::said(format!("`{}` is not ID@HOST:PORT:DIRECTORY-ID", text.escape_debug())))
 }
 
-/// The feature levels that a cluster of this release begins with.
+/// Returns the default feature levels of a release.
 fn levels_of(release: MetadataVersion, config: &NodeConfig) -> BTreeMap<String, i16> {
     let kraft = i16::from(config.quorum_voters.is_empty());
     let own = [(METADATA_VERSION, release.level()), (KRAFT_VERSION, kraft)];
     own.into_iter().chain(release.first_features()).map(|(name, level)| (name.to_owned(), level)).collect()
 }
 
-/// The level of every feature that the cluster begins with.
+/// Returns the initial level of every feature.
 fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<String, i16>, Failure> {
     let asked: BTreeMap<String, i16> = args.feature.iter().cloned().collect();
     if asked.contains_key(METADATA_VERSION) && args.release_version.is_some() {
@@ -313,7 +312,8 @@ fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<Str
     Ok(levels)
 }
 
-/// The snapshot that an empty metadata log begins with: the feature levels, and the voters of a dynamic quorum.
+/// Writes the bootstrap snapshot of an empty metadata log: feature levels, initial users and the voters of a dynamic
+/// quorum.
 fn write_bootstrap(
     dir: &Path,
     levels: &BTreeMap<String, i16>,
@@ -321,7 +321,7 @@ fn write_bootstrap(
     users: &[NewUser],
 ) -> Result<(), Failure> {
     let version = levels.get(METADATA_VERSION).copied().unwrap_or(MetadataVersion::LATEST.level());
-    // kraft.version is told by control records.
+    // kraft.version is stored in control records.
     let others =
         levels.iter().filter(|(name, level)| **level > 0 && *name != METADATA_VERSION && *name != KRAFT_VERSION);
     let others = others.map(|(name, level)| raft_runtime::feature_level(name, *level));
@@ -334,7 +334,7 @@ fn write_bootstrap(
     written.map_err(Failure::said)
 }
 
-/// Randomness for ids that no two clusters may share.
+/// Returns an RNG seeded by the OS, for IDs that must be unique across clusters.
 pub(crate) fn seeded_by_the_system() -> Result<SeededRng, Failure> {
     let mut seed = [0; 8];
     let source = Path::new("/dev/urandom");

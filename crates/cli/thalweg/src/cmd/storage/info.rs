@@ -8,13 +8,13 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The content of one log dir.
+/// The contents of one log directory.
 struct Dir {
     path: PathBuf,
     meta: Option<MetaProperties>,
-    /// Partitions and their bytes, by folder name.
+    /// Partition sizes in bytes, by directory name.
     partitions: BTreeMap<String, u64>,
-    /// Folders that wait to be deleted, moved or looked at.
+    /// Number of partition directories marked for deletion, a move or inspection.
     marked: usize,
     clean: bool,
 }
@@ -89,7 +89,7 @@ fn folder_bytes(path: &Path) -> Result<u64, Failure> {
     Ok(bytes)
 }
 
-/// The reasons why log dirs are unfit for one node.
+/// Returns the reasons why these log directories cannot belong to one node.
 fn disagreements(dirs: &[Dir]) -> Vec<String> {
     let mut problems = Vec::new();
     let mut first: Option<(&Path, &MetaProperties)> = None;

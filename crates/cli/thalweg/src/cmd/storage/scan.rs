@@ -1,22 +1,23 @@
-//! Walking the batches of a file, one at a time, in memory bounded by the largest batch.
+//! Iterates over the batches of a file, using memory bounded by the largest batch.
 
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-/// Bytes that a batch's first fields take, and which Kafka writes before it knows the format: offset and length.
+/// Size of the read buffer in bytes.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Why a walk ended before the end of its file.
+/// The reason a scan stopped before the end of the file.
 #[derive(Debug)]
 pub(super) struct Broken {
-    /// Where the batch begins.
+    /// Byte position of the invalid batch.
     pub(super) position: u64,
     pub(super) reason: String,
 }
 
-/// Visits each batch with its position. `Ok(Some(broken))` says that the file does not end after its last whole batch.
+/// Calls `visit` with each batch and its position. Returns `Some(broken)` if the file has trailing bytes that are not a
+/// complete batch.
 pub(super) fn batches<E>(
     path: &Path,
     mut visit: impl FnMut(u64, &BatchView<'_>) -> Result<(), E>,

@@ -1,8 +1,8 @@
-//! Records that Kafka writes for itself, as JSON with Kafka's field names. They are read by the schemas that the codec
-//! is generated from.
+//! Decodes Kafka's internal records to JSON with Kafka's field names, by interpreting the schemas that the codec is
+//! generated from.
 //!
-//! A generated type would know its fields only by what its `Debug` prints. The schemas are text in this repository, so
-//! reading them cannot fail at run time; a test reads them all.
+//! The generated types expose their field names only through `Debug`. The schemas are text files in this repository, so
+//! parsing them cannot fail at run time; a test parses all of them.
 
 use super::files::Content;
 use cli_common::output::hex_as_json;
@@ -21,7 +21,7 @@ struct Versions(i16, i16);
 impl Versions {
     const NONE: Versions = Versions(1, 0);
 
-    /// Reads `3+`, `0-12`, `5` or `-`.
+    /// Parses `3+`, `0-12`, `5` or `-`.
     fn parse(text: &str) -> Versions {
         let number = |text: &str| text.parse().expect("built-in schemas have numeric versions");
         match (text.strip_suffix('+'), text.split_once('-')) {
@@ -69,12 +69,12 @@ impl Field {
     }
 }
 
-/// A message of the schemas.
+/// A message definition from the schemas.
 struct Message {
     kind: &'static str,
-    /// Kafka's name of it.
+    /// Kafka's name for the message.
     name: &'static str,
-    /// The number that its records begin with.
+    /// The record type ID that prefixes the message's records.
     id: Option<i16>,
     versions: Versions,
     flexible: Versions,
@@ -96,7 +96,7 @@ impl Message {
     }
 }
 
-/// Reads a message in one of its versions.
+/// Decodes one version of a message.
 struct Decoder<'a> {
     schemas: &'a Schemas,
     message: &'a Message,
@@ -158,7 +158,7 @@ impl Decoder<'_> {
         })
     }
 
-    /// Reads whether a structure is there, which only a nullable field says. An element of an array always is.
+    /// Reads the null marker of a structure. Only nullable fields have one; array elements are never null.
     fn is_null(&self, field: &Field, reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
         if field.kind.starts_with("[]") || !field.nullable.contains(self.version) {
             return Ok(false);
@@ -166,7 +166,8 @@ impl Decoder<'_> {
         if field.tag(self.version).is_some() { Ok(reader.uvarint()? == 0) } else { Ok(reader.i8()? < 0) }
     }
 
-    /// Bytes that the members of a classic group gave the coordinator to keep. Those of consumers are messages too.
+    /// Decodes opaque bytes that classic group members store with the coordinator. For consumers, these are consumer
+    /// protocol messages; anything else is shown as hex.
     fn kept_for_clients(&self, field: &Field, bytes: &[u8]) -> Value {
         let name = match field.name.as_str() {
             "subscription" | "metadata" => "ConsumerProtocolSubscription",
@@ -176,7 +177,7 @@ impl Decoder<'_> {
         let mut reader = Reader::new(bytes);
         let value = reader.i16().and_then(|version| self.schemas.named(name, version).decode(&mut reader));
         match value {
-            // The bytes of another protocol do not end where a consumer's would.
+            // Leftover bytes indicate a protocol other than the consumer protocol.
             Ok(value) if reader.remaining() == 0 => value,
             _ => hex_as_json(bytes),
         }
@@ -185,7 +186,7 @@ impl Decoder<'_> {
 
 fn messages(text: &'static str) -> Vec<Message> {
     let mut messages: Vec<Message> = Vec::new();
-    // The structures that the lines above belong to, by how far they are indented.
+    // The enclosing structures, indexed by indentation depth.
     let mut owners: Vec<&'static str> = Vec::new();
     for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
         let depth = (line.len() - line.trim_start().len()) / 2;
@@ -214,7 +215,7 @@ fn messages(text: &'static str) -> Vec<Message> {
     messages
 }
 
-/// The topic that a coordinator's message is kept in. Each coordinator counts its types from 0.
+/// Returns the topic that stores a coordinator message. Each coordinator numbers its record types from 0.
 fn topic_of(message: &Message) -> Content {
     match message.name {
         name if name.starts_with("TransactionLog") => Content::Transactions,
@@ -223,7 +224,7 @@ fn topic_of(message: &Message) -> Content {
     }
 }
 
-/// The messages that stand in logs and snapshots.
+/// The schemas of messages stored in logs and snapshots.
 pub(super) struct Schemas(Vec<Message>);
 
 impl Schemas {
@@ -241,7 +242,7 @@ impl Schemas {
             .expect("the built-in schemas have every message named here")
     }
 
-    /// A record of `__cluster_metadata` (KIP-631) as `{"type", "version", "data"}`.
+    /// Decodes a `__cluster_metadata` record (KIP-631) as `{"type", "version", "data"}`.
     pub(super) fn metadata_record(&self, value: &[u8]) -> Result<Value, DecodeError> {
         let reader = &mut Reader::new(value);
         let (frame, id, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
@@ -257,7 +258,8 @@ impl Schemas {
         Ok(json!({"type": upper(decoder.message.name), "version": version, "data": decoder.decode(reader)?}))
     }
 
-    /// Key and value of a record in a coordinator's `topic`, as `{"type", "name", "data"}` and `{"version", "data"}`.
+    /// Decodes the key and value of a record in a coordinator's `topic` as `{"type", "name", "data"}` and
+    /// `{"version", "data"}`.
     pub(super) fn coordinator_record(
         &self,
         topic: Content,
@@ -281,7 +283,7 @@ impl Schemas {
         Ok((key, json!({"version": version, "data": data})))
     }
 
-    /// The value of a control record as `{"type", "version", "data"}`.
+    /// Decodes the value of a control record as `{"type", "version", "data"}`.
     pub(super) fn control_record(&self, kind: ControlType, value: &[u8]) -> Result<Value, DecodeError> {
         let (shown, name) = match kind {
             ControlType::Abort => ("ABORT", "EndTxnMarker"),
@@ -294,7 +296,7 @@ impl Schemas {
         };
         let mut reader = Reader::new(value);
         let version = reader.i16()?;
-        // A marker's version stands before its fields; of the others it is the first field.
+        // A transaction marker's version is a prefix; in other control records it is the first field.
         if name != "EndTxnMarker" {
             reader = Reader::new(value);
         }
@@ -303,7 +305,7 @@ impl Schemas {
     }
 }
 
-/// `TopicRecord` as Kafka's tools say it: `TOPIC_RECORD`.
+/// Converts `TopicRecord` to `TOPIC_RECORD`, as Kafka's tools print it.
 fn upper(name: &str) -> String {
     let mut out = String::new();
     for c in name.chars() {

@@ -1,4 +1,4 @@
-//! `thalweg storage verify`: every batch, record and index entry of a log dir, read and checked. Changes nothing.
+//! `thalweg storage verify`: checks every batch, record and index entry in a log directory. Read-only.
 
 use super::files::{Content, base_offset, content_of};
 use super::{on, scan};
@@ -11,7 +11,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// A batch that unpacks to more is refused.
+/// Batches that decompress to more than this are rejected.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ pub(super) fn run(path: &Path, format: Format) -> Result<(), Failure> {
     }
 }
 
-/// The folders with segments: the path itself, or those in it.
+/// Returns the directories to check: the subdirectories of `path`, and `path` itself if it contains segments.
 fn folders(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if path.is_file() {
         return Ok(Vec::new());
@@ -100,7 +100,7 @@ fn verify_folder(folder: &Path, found: &mut Found) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks a segment and the indexes beside it; returns the offset after it.
+/// Checks a segment and its indexes. Returns the next offset after the segment.
 fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut Found) -> Result<Option<i64>, Failure> {
     let metadata = content_of(path) == Content::Metadata;
     let snapshot = path.extension().is_some_and(|extension| extension == "checkpoint");
@@ -182,7 +182,7 @@ fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut Foun
     times.iter().for_each(|(path, bytes)| cut(path, bytes, TimeEntry::BYTES));
     if let Some((path, bytes)) = offsets {
         for entry in OffsetEntry::all(&bytes) {
-            // An index that was allocated ahead and never filled begins with zeros.
+            // A preallocated index that was never filled contains zeros.
             let empty = entry.relative_offset == 0 && entry.position == 0;
             let at = u64::try_from(entry.position).unwrap_or(u64::MAX);
             let offset = base + i64::from(entry.relative_offset);

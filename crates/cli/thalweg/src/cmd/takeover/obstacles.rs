@@ -1,10 +1,10 @@
-//! All that keeps a cluster from being taken over without its clients noticing, each with the command that mends it.
-//! Pure.
+//! Preflight checks for a migration without client disruption. Each failure comes with the command that fixes it. This
+//! module does no I/O.
 
 use super::survey::{Member, Program, Survey, Topic};
 use config::{NodeConfig, Properties};
 
-/// A reason not to begin.
+/// A failed preflight check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Obstacle {
     pub(super) about: String,
@@ -18,7 +18,7 @@ impl Obstacle {
     }
 }
 
-/// Finds all of them. `with_pauses` leaves out what only makes clients wait for the restart of a node.
+/// Runs all checks. `with_pauses` skips those that would only make clients wait while a node restarts.
 pub(super) fn find(survey: &Survey, wanted: Program, with_pauses: bool) -> Vec<Obstacle> {
     let faults = survey.faults.iter().map(|fault| Obstacle::new(&*fault.about, &*fault.why, &*fault.cure));
     let mut found: Vec<Obstacle> = faults.collect();
@@ -51,7 +51,7 @@ fn of_release(member: &Member) -> Option<Obstacle> {
     member.is_older.then(|| Obstacle::new(format!("node {}", member.id), why, cure))
 }
 
-/// The sentences that a start of ours with the node's file would end with.
+/// Returns the errors that Thalweg would report when started with the node's config file.
 fn of_file(member: &Member) -> Vec<Obstacle> {
     let mut properties = Properties::default();
     member.set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_cluster_begins_with_a_voter_that_does_not_lead() {
+    fn healthy_cluster_migrates_active_controller_last() {
         let mut survey = survey();
         assert_eq!(find(&survey, Program::Thalweg, false), []);
         let mut order = Vec::new();
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_in_the_way_is_told_at_once_with_its_cure() {
+    fn all_failed_checks_are_reported_together_with_fixes() {
         let mut survey = survey();
         survey.moves = 2;
         survey.faults.push(Fault { about: "broker 9".into(), why: "is stopped".into(), cure: "start it".into() });

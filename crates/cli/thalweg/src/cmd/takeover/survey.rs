@@ -1,18 +1,19 @@
-//! A cluster's nodes with the program that each runs, and its topics as far as a restart of a node concerns them.
+//! Inventory for a migration: which implementation each node runs, and the topic settings that matter when a node
+//! restarts.
 
 use client::{Admin, ConfigEntry, ConfigResource, Error, Fault, QuorumDescription};
 use protocol::ApiKey;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Kafka lacks this config.
+/// A config that only Thalweg has.
 const OURS: &str = "log.durability";
-/// Apache Kafka 4.4 was the first to serve this API.
+/// An API that was added in Apache Kafka 4.4.
 const NEWEST: ApiKey = ApiKey::StreamsGroupTopologyDescriptionUpdate;
-/// `STATIC_BROKER_CONFIG`: set in the node's file.
+/// Config source `STATIC_BROKER_CONFIG`: set in the node's config file.
 const OF_THE_FILE: i8 = 4;
 
-/// The program that a node runs.
+/// The implementation that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Program {
     Kafka,
@@ -41,42 +42,42 @@ impl fmt::Display for Program {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) id: i32,
-    /// Where it is reached, for people.
+    /// The node's address, for display.
     pub(super) address: String,
-    /// `None` when it does not answer.
+    /// The implementation that the node runs, or `None` if it does not respond.
     pub(super) program: Option<Program>,
-    /// It is a voter of the metadata quorum.
+    /// Whether the node is a voter in the metadata quorum.
     pub(super) votes: bool,
-    /// It is the active controller.
+    /// Whether the node is the active controller.
     pub(super) leads: bool,
-    /// It is of a release before 4.4.
+    /// Whether the node runs a release before 4.4.
     pub(super) is_older: bool,
-    /// The configs in its file, without secrets.
+    /// The configs in the node's file, excluding secrets.
     pub(super) set: BTreeMap<String, String>,
 }
 
-/// A topic, as far as a restart of one of its nodes is concerned.
+/// The settings of a topic that determine its availability during a node restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Topic {
     pub(super) name: String,
-    /// Of the partition with the fewest.
+    /// The lowest replica count of any partition.
     pub(super) replicas: usize,
-    /// min.insync.replicas.
+    /// The topic's `min.insync.replicas`.
     pub(super) in_sync_min: usize,
 }
 
-/// The cluster.
+/// A snapshot of the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Survey {
     pub(super) members: Vec<Member>,
     pub(super) topics: Vec<Topic>,
     pub(super) faults: Vec<Fault>,
-    /// Partitions that are being moved.
+    /// Number of partitions being reassigned.
     pub(super) moves: usize,
 }
 
 impl Survey {
-    /// Asks every node.
+    /// Queries every node.
     pub(super) async fn take(admin: &Admin) -> Result<Survey, Error> {
         let quorum = admin.describe_quorum().await?;
         let mut members = Vec::new();
@@ -104,13 +105,13 @@ impl Survey {
         Ok(Survey { members, topics, faults, moves })
     }
 
-    /// The node to replace next. The active controller comes last, so that it is elected anew only once.
+    /// Returns the node to replace next. The active controller comes last, so that only one election is needed.
     pub(super) fn next(&self, wanted: Program) -> Option<&Member> {
         let left = self.members.iter().filter(|member| member.program != Some(wanted));
         left.min_by_key(|member| (member.leads, member.votes, member.id))
     }
 
-    /// Whether a node runs this program.
+    /// Returns whether `node` runs `program`.
     pub(super) fn has(&self, node: i32, program: Program) -> bool {
         self.members.iter().any(|member| member.id == node && member.program == Some(program))
     }

@@ -11,25 +11,25 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Rates are those of the records of the last minute.
+/// Window over which rates are computed (ms).
 const RECENT_MS: i64 = 60_000;
-/// Kafka's special times of ListOffsets.
+/// Special ListOffsets timestamps.
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
-/// The config of a tiered topic.
+/// The config that enables tiered storage for a topic.
 const TIERED: &str = "remote.storage.enable";
 
 /// Topic and partition.
 type Place<'t> = (&'t str, i32);
 
-/// Prices of a GB, 10^9 bytes, for a month.
+/// Storage prices per GB (10^9 bytes) per month.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Prices {
-    /// Tell what the topic costs, at this price of a GB a month in tiered storage
+    /// Show the topic's cost at this tiered storage price per GB per month
     #[arg(long, value_name = "PRICE", value_parser = price)]
     store_price: Option<f64>,
-    /// Tell what the topic costs, at this price of a GB a month on the brokers' disks
+    /// Show the topic's cost at this broker disk price per GB per month
     #[arg(long, value_name = "PRICE", value_parser = price)]
     disk_price: Option<f64>,
 }
@@ -40,35 +40,35 @@ fn price(text: &str) -> Result<f64, String> {
 }
 
 impl Prices {
-    /// The price of so many bytes for a month, in tiered storage and on all disks.
+    /// Returns the monthly cost of the bytes in tiered storage and of those on broker disks.
     fn of(self, stored: u64, on_disks: u64) -> [Option<f64>; 2] {
         let cost = |price: Option<f64>, bytes: u64| price.map(|price| price * bytes as f64 / 1e9);
         [cost(self.store_price, stored), cost(self.disk_price, on_disks)]
     }
 }
 
-/// The figures of all partitions that are described.
+/// Statistics for all described partitions.
 #[derive(Default)]
 struct Figures<'t> {
     starts: BTreeMap<Place<'t>, i64>,
     ends: BTreeMap<Place<'t>, i64>,
-    /// The first offset of the last minute; -1 where there is none.
+    /// The first offset of the last minute, or -1 if there is none.
     recent: BTreeMap<Place<'t>, i64>,
-    /// Bytes of each replica, by broker.
+    /// Size of each replica in bytes, by partition and broker.
     sizes: BTreeMap<(Place<'t>, i32), i64>,
-    /// Replicas of compacted topics that are too damaged to be compacted, with their brokers.
+    /// Replicas of compacted topics that cannot be compacted because they are corrupt, by partition and broker.
     damaged: BTreeSet<(Place<'t>, i32)>,
-    /// Bytes in tiered storage, of tiered topics.
+    /// Bytes in tiered storage, for topics that use it.
     remote: BTreeMap<Place<'t>, u64>,
 }
 
-/// The figures of one partition, where they are known.
+/// Statistics for one partition. Unknown values are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Numbers {
     start: Option<i64>,
     end: Option<i64>,
     bytes: Option<i64>,
-    /// Records of the last minute.
+    /// Number of records in the last minute.
     recent: Option<i64>,
 }
 
@@ -85,7 +85,7 @@ impl Numbers {
 impl<'t> Figures<'t> {
     async fn of(admin: &Admin, topics: &'t [TopicMetadata]) -> Result<Figures<'t>, Failure> {
         let places = topics.iter().flat_map(|topic| {
-            // Only a leader knows the offsets.
+            // Offsets are available only for partitions that have a leader.
             let led = topic.partitions.iter().filter(|partition| partition.leader >= 0);
             led.map(|partition| (topic.name.as_str(), partition.partition))
         });
@@ -126,14 +126,14 @@ impl<'t> Figures<'t> {
         }
     }
 
-    /// Bytes of a topic in tiered storage, and on the disks of all its replicas.
+    /// Returns a topic's bytes in tiered storage and on the disks of all its replicas.
     fn bytes_of(&self, topic: &str) -> [u64; 2] {
         let stored = self.remote.iter().filter(|((name, _), _)| *name == topic).map(|(_, bytes)| *bytes);
         let on_disks = self.sizes.iter().filter(|(((name, _), _), _)| *name == topic);
         [stored.sum(), on_disks.map(|(_, bytes)| bytes.unsigned_abs()).sum()]
     }
 
-    /// The brokers on which a partition is not compacted.
+    /// Returns the brokers on which a partition cannot be compacted.
     fn not_compacted(&self, topic: &'t str, partition: i32) -> Vec<i32> {
         let of = self.damaged.range(((topic, partition), i32::MIN)..=((topic, partition), i32::MAX));
         of.map(|(_, node)| *node).collect()
@@ -147,7 +147,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: Prices, format:
     }
     let mut figures = Figures::of(admin, &topics).await?;
     let schemas = schema_registry::load(admin.client()).await.unwrap_or_else(|error| {
-        // A user who may not read them may know the topic all the same.
+        // A user who may not read the schemas can still describe the topic.
         tracing::debug!(%error, "failed to load schemas; omitting them");
         State::default()
     });
@@ -197,10 +197,10 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: Prices, format:
     Ok(())
 }
 
-/// The newest schemas of a topic's keys and values, where they have any.
+/// Returns the latest key and value schemas of a topic, if any.
 fn schemas_of<'s>(state: &'s State, topic: &str) -> impl Iterator<Item = (&'static str, &'s Arc<Version>)> {
     let newest = |purpose| {
-        // The only error is that there is no such schema.
+        // The only possible error is that the schema does not exist.
         let found = state.version(&state.subject_of(topic, purpose), WhichVersion::Latest, false).ok();
         found.map(|version| (purpose, version))
     };
@@ -272,7 +272,8 @@ fn print<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], figures: &F
     Ok(())
 }
 
-/// The line of the whole topic. Kafka has no rate of bytes, so that is the rate of records in mean sizes.
+/// Formats the topic's summary line. The Kafka protocol exposes no byte rate, so it is estimated from the record rate
+/// and the mean record size.
 fn total(numbers: &[Numbers]) -> String {
     let sum = |of: fn(&Numbers) -> Option<i64>| numbers.iter().filter_map(of).sum::<i64>();
     let (records, bytes) = (sum(Numbers::records), sum(|numbers| numbers.bytes));
@@ -310,14 +311,14 @@ mod tests {
     use super::{Numbers, Prices, price, total};
 
     #[test]
-    fn a_topic_costs_what_its_bytes_do() {
+    fn cost_is_proportional_to_bytes() {
         let prices = Prices { store_price: price("0.02").ok(), disk_price: None };
         assert_eq!(prices.of(50_000_000_000, 7), [Some(1.0), None]);
         assert!(price("cheap").is_err() && price("-1").is_err() && price("nan").is_err());
     }
 
     #[test]
-    fn a_topic_is_the_sum_of_the_partitions_that_answer() {
+    fn total_sums_only_available_partitions() {
         let known = Numbers { start: Some(100), end: Some(1_300), bytes: Some(120_000), recent: Some(600) };
         let told = total(&[known, Numbers::default(), known]);
         assert_eq!(told, "2,400 offsets, 234.4 KiB; 20.0 records/s, about 2.0 KiB/s in the last minute");

@@ -1,4 +1,4 @@
-//! `thalweg topic offsets`: Kafka's `kafka-get-offsets`.
+//! `thalweg topic offsets`: the equivalent of `kafka-get-offsets`.
 
 use super::{chosen, wanted};
 use crate::position::{FORMS, Position, position};
@@ -7,25 +7,25 @@ use cli_common::output::{self, Failure};
 use client::{Admin, Isolation, Start};
 use serde_json::json;
 
-/// Kafka's special time for the record with the newest one (KIP-734).
+/// Special ListOffsets timestamp that selects the record with the largest timestamp (KIP-734).
 const NEWEST_TIME: i64 = -3;
 
-/// The place that is looked up.
+/// The position to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum At {
     Position(Position),
-    /// The record with the newest time.
+    /// The record with the largest timestamp.
     NewestTime,
 }
 
-/// Reads a place, or one of the special times of Kafka's tool.
+/// Parses a position, or one of the special timestamps of Kafka's tool.
 pub(super) fn at(text: &str) -> Result<At, String> {
     match text {
         "newest-time" | "max-timestamp" | "-3" => Ok(At::NewestTime),
         "-1" => Ok(At::Position(Position::At(Start::Latest))),
         "-2" => Ok(At::Position(Position::At(Start::Earliest))),
         _ => match position(text)? {
-            // Kafka's tool takes plain milliseconds.
+            // Kafka's tool interprets a plain number as milliseconds.
             Position::At(Start::Offset(millis)) => Ok(At::Position(Position::At(Start::Timestamp(millis)))),
             Position::Last(_) => Err(format!("expected one of: newest-time, {FORMS}")),
             place => Ok(At::Position(place)),
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_times_of_kafkas_tool_are_known() {
+    fn parses_kafka_get_offsets_special_timestamps() {
         let position = |start| Ok(At::Position(Position::At(start)));
         assert_eq!((at("-1"), at("latest")), (position(Start::Latest), position(Start::Latest)));
         assert_eq!((at("-2"), at("-3")), (position(Start::Earliest), Ok(At::NewestTime)));

@@ -1,4 +1,4 @@
-//! The bytes that a tiered topic has in its store, as `__remote_log_metadata` tells: the same on Apache Kafka.
+//! Computes a topic's size in tiered storage from `__remote_log_metadata`. This also works on Apache Kafka.
 
 use cli_common::output::Failure;
 use client::{Client, Isolation, TopicMetadata, read_to_end};
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use types::Uuid;
 
-/// Bytes of the copies of each partition.
+/// Returns the total size of each partition's remote segments in bytes.
 pub(super) async fn sizes(client: &Client, topic: &TopicMetadata) -> Result<BTreeMap<i32, u64>, Failure> {
     let count = metadata_partitions(client).await?;
     if count == 0 {
@@ -34,7 +34,7 @@ async fn fold(
 ) -> Result<(), Failure> {
     read_to_end(client, (METADATA_TOPIC, partition), Isolation::ReadUncommitted, &mut |records| {
         records.for_each(&mut |record| {
-            // A record that cannot be read is the node's to tell of.
+            // Skip undecodable records; reporting them is the broker's job.
             if let Some(Ok((place, event))) = record.value.map(remote_log::decode)
                 && place.topic_id == topic.id
             {
@@ -47,14 +47,15 @@ async fn fold(
     Ok(())
 }
 
-/// The copies of a topic, which may be deleted.
+/// The remote segments of a topic, which may have been deleted.
 #[derive(Default)]
 pub(super) struct Copies {
-    /// Its name.
+    /// The topic name.
     pub(super) topic: String,
-    /// The copies of each partition that has some.
+    /// The remote log of each partition that has remote segments.
     pub(super) logs: BTreeMap<i32, RemoteLog>,
-    /// Its shape and configs; nothing where only Apache Kafka has copied.
+    /// The topic's partition count, replication factor and configs. `None` if only Apache Kafka has uploaded its
+    /// segments.
     pub(super) blueprint: Option<Blueprint>,
 }
 
@@ -64,7 +65,7 @@ impl Copies {
     }
 }
 
-/// All topics that have copies, by their ids.
+/// Returns all topics that have remote segments, by topic ID.
 pub(super) async fn all(client: &Client) -> Result<BTreeMap<Uuid, Copies>, Failure> {
     let mut topics: BTreeMap<Uuid, Copies> = BTreeMap::new();
     for partition in 0..metadata_partitions(client).await? {
@@ -90,7 +91,7 @@ pub(super) async fn all(client: &Client) -> Result<BTreeMap<Uuid, Copies>, Failu
     Ok(topics)
 }
 
-/// How many partitions the metadata have; none when nothing was ever copied.
+/// Returns the partition count of the remote log metadata topic, or 0 if it does not exist.
 async fn metadata_partitions(client: &Client) -> Result<i32, Failure> {
     match client.refresh_topic(METADATA_TOPIC, false).await {
         Ok(metadata) => Ok(i32::try_from(metadata.partitions.len()).unwrap_or(i32::MAX)),

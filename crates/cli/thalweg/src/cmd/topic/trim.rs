@@ -1,4 +1,4 @@
-//! `thalweg topic trim`: Kafka's `kafka-delete-records`.
+//! `thalweg topic trim`: the equivalent of `kafka-delete-records`.
 
 use super::chosen;
 use crate::names;
@@ -20,7 +20,7 @@ pub(super) async fn run(
     for topic in names::topics(admin, names).await? {
         for partition in chosen(&topic, partitions)? {
             let (start, end) = client.offset_range(&topic.name, partition, Isolation::ReadUncommitted).await?;
-            // An offset that was meant for another partition would empty this one.
+            // An offset meant for another partition would empty this one.
             if matches!(before, Position::At(Start::Offset(offset)) if offset > end) {
                 return Err(Failure::said(format!(
                     "nothing was deleted: the end offset of {}-{partition} is only {end}; select a partition with \

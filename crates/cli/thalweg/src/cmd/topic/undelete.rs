@@ -1,7 +1,8 @@
-//! `thalweg topic list --deleted` and `thalweg topic undelete`: topics whose records are still in tiered storage.
+//! `thalweg topic list --deleted` and `thalweg topic undelete`: restore deleted topics whose records are still in
+//! tiered storage.
 //!
-//! A topic comes back as a new one, which names the old one in a config. Its nodes do the rest, so that this command
-//! may be ended and run again.
+//! A topic is restored as a new topic with a config that references the old one. The brokers do the rest, so this
+//! command can safely be interrupted and run again.
 
 use super::remote::{self, Copies};
 use cli_common::options::Format;
@@ -14,14 +15,14 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, LeaderEpoch, Uuid};
 
-/// How long deleted topics stay, by a config of the nodes.
+/// The broker config for how long deleted topics are retained.
 const KEPT: &str = "thalweg.tiers.deleted.retention.ms";
 
-/// A deleted topic, some of whose records are still there.
+/// A deleted topic that still has records in tiered storage.
 struct Deleted {
     id: Uuid,
     copies: Copies,
-    /// When its deletion was noticed, and until when it can be brought back, in milliseconds since 1970.
+    /// When the deletion was detected, in milliseconds since the Unix epoch. The topic can be restored up to `until`.
     at: i64,
     until: i64,
 }
@@ -37,14 +38,14 @@ impl Deleted {
         finished.map(|segment| u64::from(segment.bytes)).sum()
     }
 
-    /// The first leader epoch of the topic's next life: above all that its records have.
+    /// Returns the first leader epoch of the restored topic, which is higher than any epoch in its records.
     fn next_epoch(&self) -> LeaderEpoch {
         let epochs = self.copies.segments().flat_map(|segment| &segment.epochs);
         LeaderEpoch(epochs.map(|(epoch, _)| epoch.0).max().unwrap_or(0).saturating_add(1))
     }
 }
 
-/// The deleted topics that can still be brought back, in order of their names.
+/// Returns the deleted topics that can still be restored, sorted by name.
 async fn deleted(admin: &Admin) -> Result<Vec<Deleted>, Failure> {
     let there: BTreeSet<Uuid> = admin.list_topics().await?.iter().map(|topic| topic.id).collect();
     let kept_ms = kept_ms(admin).await?;
@@ -61,7 +62,7 @@ async fn deleted(admin: &Admin) -> Result<Vec<Deleted>, Failure> {
     Ok(found)
 }
 
-/// How long the nodes keep what was deleted; 0 on Apache Kafka's, which have no such config.
+/// Returns how long brokers retain deleted topics (ms), or 0 for Apache Kafka, which has no such config.
 async fn kept_ms(admin: &Admin) -> Result<i64, Failure> {
     let Some(broker) = admin.client().metadata().brokers.keys().next().copied() else { return Ok(0) };
     let configs = admin.describe_configs(&ConfigResource::Broker(Some(broker))).await?;
@@ -69,7 +70,7 @@ async fn kept_ms(admin: &Admin) -> Result<i64, Failure> {
     Ok(kept.and_then(|kept| kept.parse().ok()).unwrap_or(0))
 }
 
-/// Lists them.
+/// Lists the deleted topics that can be restored.
 pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Result<(), Failure> {
     let matches = crate::names::filter(names)?;
     let mut topics = deleted(admin).await?;
@@ -104,7 +105,7 @@ pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Res
     output::table(&["TOPIC", "ID", "PARTITIONS", "SIZE", "DELETED", "UNTIL"], &rows)
 }
 
-/// Brings one back: the one that was deleted last, unless `id` names another.
+/// Restores a deleted topic: the one with `id`, or else the most recently deleted one of that name.
 pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: Format) -> Result<(), Failure> {
     if !is_coming_back(admin, name).await? {
         make(admin, name, id).await?;
@@ -124,7 +125,8 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: For
     }
 }
 
-/// Whether a topic of this name is bringing a deleted one back already: an earlier run of this command was ended.
+/// Returns whether an interrupted run of this command has already started restoring this topic. Fails if an ordinary
+/// topic has the name.
 async fn is_coming_back(admin: &Admin, name: &str) -> Result<bool, Failure> {
     let configs = match admin.describe_configs(&ConfigResource::Topic(name.to_owned())).await {
         Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => return Ok(false),
@@ -139,7 +141,7 @@ async fn is_coming_back(admin: &Admin, name: &str) -> Result<bool, Failure> {
     Ok(true)
 }
 
-/// Makes the topic that the old one comes back as.
+/// Creates the topic that the deleted one is restored into.
 async fn make(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure> {
     let is_meant = |topic: &Deleted| topic.copies.topic == name && id.is_none_or(|id| topic.id == id);
     let topic = deleted(admin).await?.into_iter().rfind(is_meant).ok_or_else(|| {
@@ -174,7 +176,7 @@ async fn make(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure
     Ok(())
 }
 
-/// Waits until each partition of the new topic serves: that is when it has what was the old one's.
+/// Waits until every partition of the new topic is online, which means it has adopted the old topic's segments.
 async fn wait(admin: &Admin, name: &str) -> Result<(), Failure> {
     for partition in admin.describe_topic(name).await?.partitions {
         let ready = admin.client().offset_range(name, partition.partition, Isolation::ReadUncommitted).await;

@@ -1,4 +1,4 @@
-//! `thalweg topic verify`: Kafka's `kafka-replica-verification`, once and to the end.
+//! `thalweg topic verify`: the equivalent of `kafka-replica-verification`, as a single complete pass.
 
 use super::wanted;
 use cli_common::options::Format;

@@ -1,4 +1,4 @@
-//! Describes a group with its members. Each type of group has an API of its own, so one after the other is asked.
+//! Describes a group and its members. Each group type has its own API, so the APIs are tried in turn.
 
 mod share;
 mod streams;
@@ -17,72 +17,73 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
-/// From this version on DescribeGroups has tagged fields.
+/// First DescribeGroups version with tagged fields.
 const CLASSIC_FLEXIBLE_FROM: i16 = 5;
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member ID.
     pub id: String,
-    /// `group.instance.id`, of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// `client.id`.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Its address, as the broker writes it: `/127.0.0.1`.
+    /// The member's address in the broker's format, such as `/127.0.0.1`.
     pub client_host: String,
-    /// Its epoch, unless its group is a classic one.
+    /// The member epoch. `None` in a classic group.
     pub epoch: Option<i32>,
-    /// Its partitions, by topic; none when they cannot be read, as of members that are no consumers.
+    /// The assigned partitions by topic. `None` if the assignment cannot be decoded, as for members that are not
+    /// consumers.
     pub assignment: Option<BTreeMap<String, Vec<i32>>>,
 }
 
-/// A group.
+/// A group's state and members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Its id.
+    /// The group ID.
     pub id: String,
-    /// `classic`, `consumer`, `streams` or `share`.
+    /// The group type: `classic`, `consumer`, `streams` or `share`.
     pub group_type: &'static str,
-    /// Such as `Stable`.
+    /// The group state, such as `Stable`.
     pub state: String,
-    /// The assignor that shares the partitions out: `range`, `uniform`; empty while none has been chosen.
+    /// The partition assignor, such as `range` or `uniform`. Empty until one is selected.
     pub assignor: String,
-    /// The group's epoch, unless it is a classic one.
+    /// The group epoch. `None` for a classic group.
     pub epoch: Option<i32>,
-    /// The broker that coordinates it.
+    /// The node ID of the group coordinator.
     pub coordinator: i32,
-    /// Its members, by id.
+    /// The members, sorted by ID.
     pub members: Vec<GroupMember>,
-    /// The last rebalances as JSON, oldest first, when they were asked for and the coordinator keeps them.
+    /// Recent rebalances as JSON, oldest first, if requested and the coordinator keeps them.
     pub journal: Option<String>,
-    /// How far it is behind as JSON, when that was asked for and the coordinator counts it.
+    /// The group's lag as JSON, if requested and the coordinator measures it.
     pub lag: Option<String>,
 }
 
-/// The parts of a description that only Thalweg has, as far as they are wanted.
+/// Selects the Thalweg-only parts of a group description.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupExtras {
-    /// The last rebalances.
+    /// Whether to include the rebalance history.
     pub journal: bool,
-    /// How far it is behind: options as JSON, which docs/internals/groups.md has. Empty for its partitions as they are
-    /// now.
+    /// Requests a lag report. The value is JSON options, as described in docs/internals/groups.md, or empty for the
+    /// current lag of each partition.
     pub lag: Option<String>,
 }
 
 impl Admin {
-    /// Describes a group; `with_journal` asks for the last rebalances, which only Thalweg keeps.
+    /// Describes a group. `with_journal` also requests the rebalance history, which only Thalweg keeps.
     ///
     /// # Errors
-    /// GROUP_ID_NOT_FOUND when there is none.
+    /// Returns GROUP_ID_NOT_FOUND if the group does not exist.
     pub async fn describe_group(&self, group: &str, with_journal: bool) -> Result<GroupDescription, Error> {
         self.describe_group_with(group, &GroupExtras { journal: with_journal, lag: None }).await
     }
 
-    /// Describes a group, with more than Kafka tells of it.
+    /// Describes a group, including the Thalweg-only details that `extras` selects.
     ///
     /// # Errors
-    /// GROUP_ID_NOT_FOUND when there is none.
+    /// Returns GROUP_ID_NOT_FOUND if the group does not exist.
     pub async fn describe_group_with(&self, group: &str, extras: &GroupExtras) -> Result<GroupDescription, Error> {
         let what = format!("cannot describe group {group}");
         let attempt = async || {
@@ -109,12 +110,12 @@ impl Admin {
     }
 }
 
-/// The question for one group, which goes to one API after the other.
+/// A describe request for one group, tried against each group API in turn.
 struct Question<'a> {
     channel: &'a Channel,
-    /// The broker that is asked.
+    /// The coordinator's node ID.
     node: i32,
-    /// How an error begins.
+    /// Prefix for error messages.
     what: &'a str,
     group: &'a str,
     extras: &'a GroupExtras,
@@ -132,13 +133,13 @@ impl Question<'_> {
         tags
     }
 
-    /// The only group of an answer.
+    /// Returns the single group in a response.
     fn only<G>(&self, mut groups: Vec<G>) -> Result<G, Error> {
         groups.pop().ok_or_else(|| Error::Invalid(format!("{}: empty response", self.what)))
     }
 
-    /// Whether the group is one of the API that was asked. The group without a name may have offsets, and is a classic
-    /// one.
+    /// Returns whether the group has the type that the queried API serves. INVALID_GROUP_ID counts as no, because the
+    /// group with the empty ID may have offsets and is a classic group.
     fn is_of_this_type(&self, error_code: i16, message: Option<&str>) -> Result<bool, Error> {
         match ErrorCode::from_code(error_code) {
             Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion | ErrorCode::InvalidGroupId) => Ok(false),
@@ -146,9 +147,9 @@ impl Question<'_> {
         }
     }
 
-    /// The description that the others are made from: without epoch, assignor and members.
+    /// Returns the common part of a description, without epoch, assignor or members.
     fn description(&self, group_type: &'static str, state: Cow<'_, str>, tags: &UnknownTags) -> GroupDescription {
-        // Only Thalweg sends these, and as UTF-8.
+        // Only Thalweg sends these tags, always as UTF-8.
         let text = |tag: u32| tags.get(tag).and_then(|json| String::from_utf8(json.to_vec()).ok());
         GroupDescription {
             id: self.group.to_owned(),
@@ -170,7 +171,7 @@ fn by_id(members: impl Iterator<Item = GroupMember>) -> Vec<GroupMember> {
     members
 }
 
-/// `None` when the group is not of KIP-848.
+/// Describes a KIP-848 consumer group. Returns `None` if the group has another type.
 async fn describe_modern(question: &Question<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
@@ -214,7 +215,7 @@ async fn describe_classic(question: &Question<'_>) -> Result<GroupDescription, E
     let frame = question.channel.send(&request, version).await?;
     let found = question.only(frame.decode()?.groups)?;
     Error::check(question.what, found.error_code, found.error_message.as_deref())?;
-    // Before version 6 a group that does not exist is a dead one.
+    // Before version 6, a nonexistent group is reported as Dead.
     if found.group_state == "Dead" {
         return Err(Error::broker(question.what, ErrorCode::GroupIdNotFound.code(), None));
     }
@@ -239,7 +240,7 @@ fn classic_member(member: classic::DescribedGroupMember<'_>, is_consumer: bool) 
     }
 }
 
-/// The assignment that the leader of a classic group wrote.
+/// Decodes the assignment written by the leader of a classic group.
 fn assignment(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
     group_coordinator::embedded::assigned_partitions(bytes).ok().map(|topics| topics.into_iter().collect())
 }

@@ -1,6 +1,6 @@
-//! How far a group is behind, in records and by the clock.
+//! Consumer group lag, in records and in time.
 //!
-//! By the clock it is exact: the timestamp of the first record that the group has not read is read from that record.
+//! Time lag is exact: it is based on the timestamp of the first unread record, which is fetched for this purpose.
 
 use super::super::Admin;
 use super::Place;
@@ -11,31 +11,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use types::ErrorCode;
 
-/// One record of each partition is wanted: room for a usual batch. A larger one comes all the same.
+/// Fetch size per partition. Only one record is needed, so this fits a typical batch. A larger batch is still returned.
 const BATCH_BYTES: i32 = 64 << 10;
 
 /// The record that a group reads next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextRecord {
-    /// There is none: it has read everything.
+    /// The group has read all records.
     None,
-    /// This one.
+    /// The next record exists.
     At {
-        /// Its offset: that of the commit, or a later one where a record was compacted away.
+        /// The record's offset: the committed offset, or a later one if that record was removed by compaction.
         offset: i64,
-        /// Milliseconds since 1970.
+        /// The record's timestamp in milliseconds since the Unix epoch.
         timestamp_ms: i64,
     },
-    /// It was deleted, so nobody can tell how old it was; this is the first that is left.
+    /// The next record was deleted, so its age is unknown.
     Deleted {
-        /// Where the log begins.
+        /// The log start offset.
         first_kept: i64,
     },
-    /// The partition has no leader, so there is nobody to ask.
+    /// The partition has no leader.
     Unreachable,
 }
 
-/// Whether a partition can be asked.
+/// The availability of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Found {
     Led,
@@ -43,29 +43,30 @@ enum Found {
     Gone,
 }
 
-/// Where a group stands in a partition.
+/// A group's position and lag in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupLag {
-    /// The offset that it has committed.
+    /// The committed offset.
     pub committed: Option<i64>,
-    /// The log start; -1 when the partition does not exist any more, or has no leader.
+    /// The log start offset, or -1 if the partition no longer exists or has no leader.
     pub log_start: i64,
-    /// The high watermark; -1 when the partition does not exist any more, or has no leader.
+    /// The high watermark, or -1 if the partition no longer exists or has no leader.
     pub log_end: i64,
-    /// The record that it reads next; [`NextRecord::None`] also when it has committed nothing.
+    /// The next record to consume. Also [`NextRecord::None`] if there is no committed offset.
     pub next: NextRecord,
 }
 
 impl GroupLag {
-    /// How many offsets it has not read, but for those that were deleted; none when it has committed nothing or the
-    /// partition cannot be asked. Only a broker can tell how many of them are records: see [`super::GroupExtras`].
+    /// Returns the lag in offsets, excluding deleted records, or `None` if there is no committed offset or the
+    /// partition is unavailable. Only a broker can count how many of those offsets are records; see
+    /// [`super::GroupExtras`].
     #[must_use]
     pub fn records(&self) -> Option<i64> {
         (self.log_end >= 0).then_some(())?;
         Some((self.log_end - self.committed?.max(self.log_start)).max(0))
     }
 
-    /// With the record that comes next called deleted when the log begins after it.
+    /// Marks the next record as deleted if the committed offset is before `log_start`.
     fn from(self, log_start: i64) -> GroupLag {
         match self.committed {
             Some(offset) if offset < log_start => {
@@ -77,10 +78,10 @@ impl GroupLag {
 }
 
 impl Admin {
-    /// Where a group that has committed these offsets stands; `None` for a partition without a commit.
+    /// Returns the lag of a group with the given committed offsets. Pass `None` for a partition without a commit.
     ///
     /// # Errors
-    /// When a partition cannot be read.
+    /// Fails if a partition cannot be read.
     pub async fn group_lag(
         &self,
         committed: &BTreeMap<Place, Option<i64>>,
@@ -111,7 +112,7 @@ impl Admin {
             Err(Error::Deadline { what, millis: within.as_millis(), last: "no answer".to_owned() })
         })?;
         for ((topic, partition), lag) in &mut lags {
-            // Compacted away, or deleted since the look at the log's range?
+            // Check whether the record was compacted away, or deleted after the offsets were listed.
             if matches!(lag.next, NextRecord::At { offset, .. } if Some(offset) != lag.committed) {
                 let log_start =
                     self.client.list_offset(topic, *partition, EARLIEST, Isolation::ReadUncommitted).await?.0;
@@ -121,8 +122,8 @@ impl Admin {
         Ok(lags)
     }
 
-    /// Does not wait for a leader: while a part of its topics is offline, a group's other partitions are still to be
-    /// shown.
+    /// Looks up a partition without waiting for a leader, so that offline partitions do not hide a group's other
+    /// partitions.
     async fn find(&self, place: &Place) -> Result<Found, Error> {
         if self.client.metadata().partition(&place.0, place.1).is_some_and(|known| known.leader >= 0) {
             return Ok(Found::Led);
@@ -138,7 +139,7 @@ impl Admin {
         }
     }
 
-    /// Reads one record of each partition that has one for the group.
+    /// Fetches the next record of each partition that has lag.
     async fn read_next(&self, lags: &mut BTreeMap<Place, GroupLag>) -> Result<(), Error> {
         let options = ConsumerOptions {
             partition_bytes: BATCH_BYTES,
@@ -159,7 +160,7 @@ impl Admin {
                     lag.next = NextRecord::At { offset: record.offset.0, timestamp_ms: record.timestamp.0 };
                     ControlFlow::Break(())
                 })?;
-                // Between the look at the log's range and the read the log may have begun anew.
+                // The log may have been reset between listing the offsets and fetching.
                 let position = consumer.position(&place.0, place.1).unwrap_or(i64::MAX);
                 if lag.next != NextRecord::None || position >= lag.log_end {
                     consumer.unassign(&place.0, place.1);

@@ -1,4 +1,4 @@
-//! Where share groups are, which their own requests tell and change (KIP-932).
+//! Describes, alters and deletes share group offsets (KIP-932).
 
 use super::{Admin, Place};
 use crate::error::Error;
@@ -14,20 +14,20 @@ use protocol::messages::describe_share_group_offsets_request::{
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where a share group is in a partition.
+/// A share group's position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareOffset {
-    /// The first offset that it is not done with; none before its first member has read there.
+    /// The share-partition start offset. `None` until a member has fetched from the partition.
     pub start: Option<i64>,
-    /// How many records it has left; none from a broker that does not know.
+    /// The lag in records. `None` if the broker does not report it.
     pub lag: Option<i64>,
 }
 
 impl Admin {
-    /// Where a share group is in all partitions that it reads.
+    /// Returns a share group's position in all its partitions.
     ///
     /// # Errors
-    /// When the coordinator refuses.
+    /// Fails if the coordinator rejects the request.
     pub async fn share_offsets(&self, group: &str) -> Result<BTreeMap<Place, ShareOffset>, Error> {
         let what = format!("cannot fetch the offsets of group {group}");
         let asked = DescribeShareGroupOffsetsRequestGroup {
@@ -58,10 +58,10 @@ impl Admin {
         self.client.with_retries(&what, attempt).await
     }
 
-    /// Sets where a share group without members goes on.
+    /// Sets the start offsets of an empty share group.
     ///
     /// # Errors
-    /// NON_EMPTY_GROUP.
+    /// Returns NON_EMPTY_GROUP if the group has members.
     pub async fn alter_share_offsets(&self, group: &str, offsets: &BTreeMap<Place, i64>) -> Result<(), Error> {
         let what = format!("cannot alter the offsets of group {group}");
         let mut topics: BTreeMap<&str, Vec<AlterShareGroupOffsetsRequestPartition>> = BTreeMap::new();
@@ -98,10 +98,10 @@ impl Admin {
         self.client.with_retries(&what, attempt).await
     }
 
-    /// Forgets where a share group without members is in these topics.
+    /// Deletes an empty share group's offsets for these topics.
     ///
     /// # Errors
-    /// NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND.
+    /// Returns NON_EMPTY_GROUP if the group has members, or GROUP_ID_NOT_FOUND.
     pub async fn delete_share_offsets(&self, group: &str, topics: &BTreeSet<String>) -> Result<(), Error> {
         let what = format!("cannot delete offsets of group {group}");
         let topic = |name: &String| DeleteShareGroupOffsetsRequestTopic {

@@ -8,7 +8,7 @@ use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 use types::{ErrorCode, Timestamp};
 
-/// Batches of two records; the record at offset n has the timestamp 1000 n.
+/// Fills each partition with batches of two records. The record at offset n has timestamp 1000 * n.
 fn fill(state: &mut State) {
     for partition in &mut state.partitions {
         for first in [0, 2, 4] {
@@ -25,7 +25,7 @@ fn fill(state: &mut State) {
 }
 
 #[tokio::test]
-async fn lag_by_the_clock_is_that_of_the_next_record() {
+async fn time_lag_uses_timestamp_of_next_record() {
     with_broker(6, fill, async |client, _| {
         let at = |partition: i32, offset: Option<i64>| ((TOPIC.to_owned(), partition), offset);
         let committed: BTreeMap<Place, Option<i64>> = [
@@ -56,7 +56,7 @@ async fn lag_by_the_clock_is_that_of_the_next_record() {
 }
 
 #[test]
-fn offsets_are_read_from_responses_of_every_version() {
+fn offset_fetch_response_is_parsed_in_every_version() {
     let one = |partition_index, committed_offset| OffsetFetchResponsePartition {
         partition_index,
         committed_offset,

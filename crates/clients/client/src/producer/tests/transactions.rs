@@ -1,5 +1,5 @@
-//! Transactions by both protocols: what the coordinators are asked, and which epoch and sequence numbers the batches
-//! carry.
+//! Tests both transaction protocols: the requests sent to the coordinators, and the epochs and sequence numbers of the
+//! batches.
 
 use super::*;
 use crate::{CommittedOffset, GroupMetadata, Transactional};
@@ -10,7 +10,7 @@ fn transactional() -> ProducerOptions {
     ProducerOptions { transactional: Some(transactional), ..one_record_batches() }
 }
 
-/// Epoch and sequence number of each batch; all are transactional.
+/// Returns the epoch and base sequence of each batch, and asserts that all are transactional.
 fn batches(broker: &Rc<Broker>, partition: usize) -> Vec<(i16, i32)> {
     let state = broker.state.borrow();
     let seen = Batches::new(&state.partitions[partition].log).map(|batch| {
@@ -37,7 +37,7 @@ async fn run_three(producer: &Producer) {
 }
 
 #[tokio::test]
-async fn partitions_join_with_their_records_and_each_end_gives_another_epoch() {
+async fn v2_adds_partitions_implicitly_and_bumps_epoch_per_transaction() {
     let prepare = |state: &mut crate::testing::State| state.transaction_version = 2;
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, transactional()).await.expect("a producer");
@@ -49,13 +49,13 @@ async fn partitions_join_with_their_records_and_each_end_gives_another_epoch() {
 }
 
 #[tokio::test]
-async fn an_older_cluster_is_told_of_each_partition_first() {
+async fn v1_sends_add_partitions_to_txn_before_producing() {
     let prepare = |state: &mut crate::testing::State| state.transaction_version = 1;
     with_broker(1, prepare, async |client, broker| {
         let producer = Producer::new(client, transactional()).await.expect("a producer");
         run_three(&producer).await;
         let mut asked = broker.state.borrow().asked.clone();
-        // The partition's leader is not waited for before the group is added.
+        // Adding the group does not wait for the partition's leader, so the order varies.
         asked[1..4].sort_unstable();
         let wanted = ["init", "add readers", "add t-0", "readers has in-3 up to 7", "commit", "add t-0", "abort"];
         assert_eq!(asked, wanted);
@@ -65,9 +65,9 @@ async fn an_older_cluster_is_told_of_each_partition_first() {
     .await;
 }
 
-/// A record that was never appended leaves a hole in the sequence numbers, so that the old epoch is of no use.
+/// A record that was never appended leaves a sequence gap, so the old epoch cannot be reused.
 #[tokio::test]
-async fn a_producer_goes_on_after_a_transaction_that_failed() {
+async fn producer_continues_after_failed_transaction() {
     for transaction_version in [1, 2] {
         let prepare = |state: &mut crate::testing::State| {
             state.transaction_version = transaction_version;
@@ -92,7 +92,7 @@ async fn a_producer_goes_on_after_a_transaction_that_failed() {
 }
 
 #[tokio::test]
-async fn nothing_is_sent_outside_of_a_transaction() {
+async fn send_outside_transaction_is_rejected() {
     with_broker(
         1,
         |state| state.transaction_version = 2,

@@ -1,4 +1,5 @@
-//! Sessions: a record joins all of its key's sessions that are within the gap. They go, and the merged one comes.
+//! Session windows: a record connects all sessions of its key within the gap. They are deleted and replaced by the
+//! merged session.
 
 use crate::datum::{Datum, Key, Value};
 use crate::operators::windowed::Parts;
@@ -9,7 +10,7 @@ use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
 
-/// How the aggregate of a session is put to what was merged so far.
+/// Merges a session's aggregate into the result so far.
 pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Option<A> + Send + Sync>;
 
 pub(crate) fn merge<K, A: Datum, R: Value<Some = A>>(
@@ -26,7 +27,7 @@ pub(crate) struct Sessions<K, V, A> {
     pub(crate) next: Arc<NextChange<Windowed<K>, A>>,
 }
 
-/// A session that a record joins.
+/// An existing session that a record falls into or extends.
 struct Session<A> {
     start: i64,
     end: i64,
@@ -71,7 +72,7 @@ impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Sessions<K, V, A> {
 }
 
 impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
-    /// The sessions of a key that are within the gap around a time, by their ends.
+    /// Returns a key's sessions within the gap around `at`, ordered by end time.
     fn find(&self, context: &Context<'_>, key: &[u8], at: i64) -> Result<Vec<Session<A>>, crate::Fault> {
         let rows = self.parts.rows.fetch(context, key, at - self.windows.gap_ms, i64::MAX);
         let sessions = rows.iter().map(|(row, value)| {
@@ -84,7 +85,7 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
             .collect()
     }
 
-    /// A session's changes have the time of its end, and no headers.
+    /// Emits a session change, with the session's end as its timestamp and no headers.
     fn tell(
         &self,
         context: &mut Context<'_>,
@@ -100,7 +101,7 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
         self.parts.tell(context, &self.next, (row, end, &start.to_be_bytes()), logged_at, change)
     }
 
-    /// Tells of the sessions that have closed, if they are told of once, and forgets what no one needs any more.
+    /// Emits the closed sessions if results are emitted on close, and removes expired rows.
     fn close(&self, context: &mut Context<'_>, closed: i64) -> Outcome {
         let Parts { rows, emit, told, .. } = &self.parts;
         if *emit == EmitStrategy::OnWindowUpdate {

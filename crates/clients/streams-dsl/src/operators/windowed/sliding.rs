@@ -1,8 +1,8 @@
-//! Sliding windows: for each record there is one that ends at it, and one that begins right after it if others follow
-//! within the size.
+//! Sliding windows: each record has one window that ends at it, and one that starts just after it if later records fall
+//! within the window size.
 //!
-//! So a record changes the windows that have it, and makes up to three: its own, the one after it, and the one after
-//! the record before it, which was empty until now.
+//! A record therefore updates the windows that contain it and creates up to three: its own, the one after it, and the
+//! previously empty one after the preceding record.
 
 use crate::datum::{Datum, Key, Value};
 use crate::fault::Fault;
@@ -20,15 +20,15 @@ pub(crate) struct Sliding<K, V, A> {
     pub(crate) next: Arc<NextChange<Windowed<K>, A>>,
 }
 
-/// An aggregate with the time of its last record.
+/// An aggregate and the timestamp of its latest record.
 type Timed<A> = (A, Timestamp);
 
-/// An event on its way into its windows.
+/// An event being added to its windows.
 struct Event<'a, K, V> {
     record: Record<'a, K, V>,
     key: &'a K,
     row: &'a [u8],
-    /// Windows that end before this time take no more events.
+    /// Windows that end before this time are closed.
     closed: i64,
 }
 
@@ -47,7 +47,7 @@ impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Sliding<K, V, A> {
         }
         let event = Event { record, key, row: &self.parts.key(key), closed };
         if at < difference_ms {
-            // The first window begins at 0 and not before it; such an event closes nothing.
+            // No window starts before 0, and such an early event closes no window.
             return self.put_early(context, &event);
         }
         self.put(context, &event)?;
@@ -83,7 +83,7 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
             }
             has_own = true;
             if window.1.0 >= at {
-                // Another event has the same time, and all windows are there.
+                // Another event has the same timestamp, so all windows already exist.
                 return Ok(());
             }
             previous = Some(window.1.0);
@@ -126,7 +126,7 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
         self.update(context, event, 0, first.cloned())
     }
 
-    /// Begins the window right after the event, if later ones are there: it has what they have.
+    /// Creates the window that starts just after the event if there are later events, using their aggregate.
     fn begin_after(&self, context: &mut Context<'_>, event: &Event<'_, K, V>, later: Option<&Timed<A>>) -> Outcome {
         let start = event.record.timestamp.0 + 1;
         let Some((value, last)) = later.filter(|(_, last)| last.0 >= start) else { return Ok(()) };
@@ -148,7 +148,7 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
         self.parts.update(context, event.record, event.key, event.row, &self.next, update)
     }
 
-    /// Tells of the windows that have closed, if they are told of once, and forgets what no one needs any more.
+    /// Emits the closed windows if results are emitted on close, and removes expired rows.
     fn close(&self, context: &mut Context<'_>, closed: i64) -> Outcome {
         let (parts, size) = (&self.parts, self.windows.difference_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {

@@ -1,4 +1,4 @@
-//! Tumbling and hopping windows: they begin at fixed times.
+//! Tumbling and hopping windows, which start at fixed times.
 
 use crate::datum::{Datum, Key, Value};
 use crate::operators::windowed::{NUMBER, Parts, Update};
@@ -38,7 +38,7 @@ impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Aligned<K, V, A> {
 }
 
 impl<K: Key, V: Value, A: Datum> Aligned<K, V, A> {
-    /// Tells of the windows that have closed, if they are told of once, and forgets what no one needs any more.
+    /// Emits the closed windows if results are emitted on close, and removes expired rows.
     fn close(&self, context: &mut Context<'_>, closed: i64) -> Outcome {
         let (parts, size_ms) = (&self.parts, self.windows.size_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {

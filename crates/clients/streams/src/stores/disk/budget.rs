@@ -1,4 +1,4 @@
-//! The memory for rows that all stores of a database share. A busy store may use what the others leave.
+//! The row memory budget shared by all stores of a database. A busy store may use what the others leave free.
 
 use super::store::DiskStore;
 use crate::stores::shared::WeakShared;
@@ -16,14 +16,14 @@ impl Budget {
         Budget { bytes_max, bytes: AtomicUsize::new(0), stores: Mutex::default() }
     }
 
-    /// Takes a store in, and forgets those that were closed.
+    /// Registers a store and drops the closed ones.
     pub(super) fn add(&self, store: WeakShared<DiskStore>) {
         let mut stores = self.stores.lock();
         stores.retain(WeakShared::is_open);
         stores.push(store);
     }
 
-    /// Notes that a store which took `before` bytes takes `now` bytes.
+    /// Records that a store's memory use changed from `before` to `now` bytes.
     pub(super) fn note(&self, before: usize, now: usize) {
         self.bytes.fetch_add(now, Ordering::Relaxed);
         self.bytes.fetch_sub(before, Ordering::Relaxed);
@@ -33,7 +33,7 @@ impl Budget {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Has the largest stores give memory back until all fit. The caller must not hold the lock of a store.
+    /// Shrinks the largest stores until the total fits the budget. The caller must not hold any store's lock.
     pub(super) fn enforce(&self) {
         while self.bytes() > self.bytes_max {
             let open: Vec<_> = self.stores.lock().iter().filter_map(WeakShared::upgrade).collect();

@@ -1,7 +1,7 @@
-//! A state store on disk. It keeps its newest rows in memory.
+//! An on-disk state store that keeps its most recent rows in memory.
 //!
-//! Changes are written out as sorted files, which fjall takes over whole or not at all. They bypass its journal, which
-//! a start would have to read back. The offsets that the rows are as of stand among them, in a row of their own.
+//! Changes are flushed as sorted files, which fjall ingests atomically. This bypasses fjall's journal, which would have
+//! to be replayed at startup. The offsets that the rows correspond to are stored among them in a dedicated row.
 
 use super::budget::Budget;
 use crate::stores::Fault;
@@ -12,28 +12,28 @@ use std::sync::Arc;
 use streams_dsl::{Bytes, Changes, RowMap, Scan, StateStore, overlay};
 use types::{Offset, Uuid};
 
-/// A store that holds changes back is this far behind its changelog at most, so that a start reads the rest quickly.
+/// Limits on how far the disk may lag behind the changelog, so that replaying the rest at startup is fast.
 const HELD_BACK_RECORDS: i64 = 300_000;
 const HELD_BACK_BYTES: usize = 64 * 1024 * 1024;
-/// With so many files that wait for compaction, the writer compacts them itself.
+/// Number of uncompacted files at which the writer compacts them itself.
 const UNCOMPACTED_FILES_MAX: usize = 64;
-/// Stands before the key of each row. fjall takes no empty key, and Kafka does.
+/// Prefix of every row key. Kafka allows empty keys, but fjall does not.
 const ROW: u8 = 0;
-/// The key of the [`Progress`], after those of all rows.
+/// The key of the [`Progress`] row, which sorts after all other rows.
 const PROGRESS: &[u8] = &[1];
-/// fjall counts the bytes of a key in 16 bits, and [`ROW`] is one of them.
+/// Maximum key length: fjall stores it in 16 bits, and [`ROW`] takes one byte.
 const KEY_BYTES_MAX: usize = u16::MAX as usize - 1;
 
 /// How far a store has read the topic that fills it.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Progress {
     pub(super) topic: Uuid,
-    /// For each partition, the offset from which on the store lacks records.
+    /// For each partition, the offset of the first record not yet in the store.
     pub(super) offsets: Vec<Offset>,
 }
 
 impl Progress {
-    /// `None` where nothing was written out yet.
+    /// Reads the stored progress, or returns `None` if nothing has been flushed yet.
     pub(super) fn read(rows: &Keyspace) -> fjall::Result<Option<Progress>> {
         let bytes = rows.get(PROGRESS)?;
         Ok(bytes.as_ref().and_then(|bytes| bytes.split_first_chunk()).map(|(topic, offsets)| Progress {
@@ -47,7 +47,7 @@ impl Progress {
         self.topic.to_bytes().into_iter().chain(offsets).collect()
     }
 
-    /// Whether it is of this topic, and the topic still has all that was read.
+    /// Returns whether this progress belongs to `topic` and is not ahead of its end offsets.
     pub(super) fn fits(&self, topic: Uuid, ends: &[Offset]) -> bool {
         self.topic == topic
             && (0..).zip(&self.offsets).all(|(at, offset)| ends.get(at).is_some_and(|end| offset <= end))
@@ -60,19 +60,19 @@ impl Progress {
 
 pub(super) struct DiskStore {
     rows: Keyspace,
-    /// The progress of all rows, and that of those that are written out.
+    /// The progress of all rows, and of the flushed rows.
     progress: Progress,
     written: Progress,
-    /// No key below it is there; of the rows that are written out none below the other.
+    /// All keys below `floor` are deleted. `written_floor` is the floor of the flushed rows.
     floor: Vec<u8>,
     written_floor: Vec<u8>,
-    /// Committed changes that are not written out.
+    /// Committed changes that have not been flushed.
     recent: RowMap,
-    /// The bytes of those changes, also of the ones that later changes have replaced.
+    /// Total size of the unflushed changes in bytes, including overwritten ones.
     applied_bytes: usize,
-    /// The changes that were written out last, kept to be read.
+    /// The most recently flushed changes, kept as a read cache.
     known: RowMap,
-    /// The memory that the budget knows of.
+    /// The memory use last reported to the budget, in bytes.
     memory_bytes: usize,
     budget: Arc<Budget>,
     fault: Fault,
@@ -103,7 +103,7 @@ impl DiskStore {
         self.memory_bytes
     }
 
-    /// Takes over changes that bring a partition up to `offset`.
+    /// Applies changes that advance a partition to `offset`.
     pub(super) fn apply_from(&mut self, partition: usize, changes: Changes, offset: Offset) {
         let Changes { floor, rows } = changes;
         if floor > self.floor {
@@ -121,7 +121,7 @@ impl DiskStore {
         self.count_memory();
     }
 
-    /// Gives memory back, that of rows which are on disk already first. False when it has none to give.
+    /// Frees memory, starting with rows that are already on disk. Returns `false` if there is nothing to free.
     pub(super) fn shrink(&mut self) -> bool {
         if self.known.is_empty() {
             self.write_out();
@@ -131,7 +131,7 @@ impl DiskStore {
         !known.is_empty()
     }
 
-    /// Writes the changes out as one piece, with the progress. After a fault they stay in memory.
+    /// Flushes the changes and the progress atomically. After a disk error they stay in memory.
     pub(super) fn write_out(&mut self) {
         if (self.recent.is_empty() && self.progress == self.written) || self.fault.get().is_some() {
             return;
@@ -146,7 +146,7 @@ impl DiskStore {
     }
 
     fn ingest(&self) -> fjall::Result<()> {
-        // The disk cannot have a key that is too long for it, so there is nothing to delete.
+        // An oversized key cannot be on disk, so it needs no tombstone.
         let counts = |(key, value): &(&[u8], Option<_>)| {
             *key >= &self.floor[..] && (value.is_some() || key.len() <= KEY_BYTES_MAX)
         };
@@ -175,7 +175,7 @@ impl DiskStore {
         self.budget.note(std::mem::replace(&mut self.memory_bytes, now), now);
     }
 
-    /// The value, unless there was a fault.
+    /// Returns the value, or records the disk error and returns `None`.
     fn checked<T>(&self, outcome: fjall::Result<T>) -> Option<T> {
         let why = match outcome {
             Ok(value) => return Some(value),
@@ -187,7 +187,7 @@ impl DiskStore {
     }
 }
 
-/// A key as it stands on disk.
+/// Encodes a key for storage on disk.
 fn stored(key: &[u8]) -> fjall::Result<Bytes> {
     if key.len() > KEY_BYTES_MAX {
         let why = format!("a key has {} bytes, and the disk takes {KEY_BYTES_MAX}; use StateOn::Memory", key.len());
@@ -198,7 +198,7 @@ fn stored(key: &[u8]) -> fjall::Result<Bytes> {
     Ok(stored)
 }
 
-/// The store as that of a task, which has one partition.
+/// The store of a task, which has a single partition.
 impl StateStore for DiskStore {
     fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
         if key < &self.floor[..] {

@@ -40,7 +40,7 @@ async fn s01_s03_memory_grows_only_with_bytes_received() {
     }
 }
 
-/// Receives a response of `size` bytes, which is sent in pieces. Returns the sizes that its buffer has had.
+/// Receives a response of `size` bytes that is sent in chunks. Returns the successive capacities of its buffer.
 async fn response(size: usize) -> Vec<usize> {
     let (mut near, mut far) = pair().await;
     let mut input = Input::new(crate::pool::NoPool, Share::default(), 100 << 20);
@@ -65,14 +65,14 @@ async fn response(size: usize) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn s01_a_response_gets_its_room_at_once_as_far_as_its_size_is_believed() {
+async fn s01_response_buffer_is_preallocated_up_to_a_limit() {
     assert_eq!(response(300_000).await, [BUFFER_BYTES + 1, 300_005]);
     let believed = RESPONSE_BYTES_BELIEVED + 1;
     assert_eq!(response(5_000_000).await, [BUFFER_BYTES + 1, believed, 2 * believed + 1, 5_000_005]);
 }
 
 #[tokio::test]
-async fn s13_an_idle_connection_holds_no_buffer() {
+async fn s13_idle_connection_holds_no_buffer() {
     let (mut near, mut far) = pair().await;
     let pool = Rc::new(BufferPool::default());
     let mut input = Input::new(Rc::clone(&pool), Share::default(), 1 << 20);
@@ -97,7 +97,7 @@ async fn s13_an_idle_connection_holds_no_buffer() {
 }
 
 #[tokio::test]
-async fn a_read_takes_several_frames_once_they_come_faster_than_they_are_read() {
+async fn read_size_adapts_to_frame_arrival_rate() {
     let (mut near, mut far) = pair().await;
     let mut input = Input::new(Rc::new(BufferPool::default()), Share::default(), 1 << 20);
     let frame = [&4_000_i32.to_be_bytes()[..], &[7; 4_000]].concat();
@@ -121,7 +121,7 @@ async fn a_read_takes_several_frames_once_they_come_faster_than_they_are_read() 
         }
     }
     assert!(largest > 2 * BUFFER_BYTES, "at most {largest} bytes at once");
-    // One that says little again soon needs no large buffer.
+    // Once traffic drops, the connection soon stops using a large buffer.
     for _ in 0..8 {
         near.write_all(&frame[..]).await.expect("writes");
         while receive(&mut input, &mut far).await == Received::Nothing {
@@ -133,9 +133,9 @@ async fn a_read_takes_several_frames_once_they_come_faster_than_they_are_read() 
     assert_eq!(input.read_bytes, BUFFER_BYTES);
 }
 
-/// The first bytes of the next frame come after a large one: the buffer that is kept for them is small.
+/// When the first bytes of the next frame follow a large frame, only a small buffer is kept for them.
 #[tokio::test]
-async fn s03_a_few_bytes_behind_a_large_frame_hold_no_large_buffer() {
+async fn s03_partial_frame_after_large_frame_releases_large_buffer() {
     let (mut near, mut far) = pair().await;
     let mut input = Input::new(Rc::new(BufferPool::default()), Share::default(), 100 << 20);
     let bytes = [&3_000_000_i32.to_be_bytes()[..], &vec![1; 3_000_000], &[0, 0, 0, 9, 7]].concat();

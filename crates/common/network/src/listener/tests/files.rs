@@ -1,4 +1,4 @@
-//! File ranges inside replies.
+//! Tests of file ranges in responses.
 
 use super::*;
 use std::os::unix::fs::FileExt;
@@ -17,7 +17,7 @@ impl SendFile for OsFile {
     }
 }
 
-/// A file that only memory holds, as in simulation.
+/// An in-memory file, as used in simulation.
 #[derive(Debug)]
 struct MemFile(Vec<u8>);
 
@@ -34,7 +34,7 @@ impl SendFile for MemFile {
     }
 }
 
-/// Bytes that the process holds, in pieces of 1 MiB, as those of tiered storage.
+/// Bytes held by the process in 1 MiB chunks, like tiered storage data.
 #[derive(Debug)]
 struct Held(MemFile);
 
@@ -57,14 +57,14 @@ fn held(content: &[u8]) -> Arc<dyn SendFile> {
     Arc::new(Held(MemFile(content.to_vec())))
 }
 
-/// Header bytes around the ranges, and the ranges.
+/// The lengths of the header bytes around the file ranges, and the ranges.
 type Case = (&'static [usize], &'static [(u64, usize)]);
 
 pub(super) fn content(len: usize) -> Vec<u8> {
     (0..len).map(|i| (i * 7 % 253) as u8).collect()
 }
 
-/// A file that has lost its name when this returns, so that nothing is left of it when the test has ended.
+/// Creates a temporary file and unlinks it, so that nothing remains after the test.
 pub(super) fn os_file(content: &[u8]) -> Arc<dyn SendFile> {
     let folder = Scratch::new("send-file");
     let options = std::fs::OpenOptions::new().read(true).write(true).create_new(true).clone();
@@ -73,7 +73,7 @@ pub(super) fn os_file(content: &[u8]) -> Arc<dyn SendFile> {
     Arc::new(OsFile(file))
 }
 
-/// Sets up an answer: `gaps[i]` header bytes, then piece i; the last gap is the tail.
+/// Sets up a response: `gaps[i]` header bytes, then file range `i`. The last gap is the tail.
 pub(super) fn answer(
     service: &Script,
     gaps: &[usize],
@@ -98,7 +98,7 @@ pub(super) fn answer(
 }
 
 #[tokio::test]
-async fn file_ranges_arrive_where_they_belong() {
+async fn file_ranges_are_sent_at_correct_positions() {
     let content = content(3_000_000);
     let service = Rc::new(Script::default());
     serving(options(), Rc::clone(&service), async |running: Running| {
@@ -132,7 +132,7 @@ async fn file_ranges_arrive_where_they_belong() {
 }
 
 #[tokio::test]
-async fn a_file_that_ends_too_early_closes_the_connection_instead_of_lying() {
+async fn truncated_file_closes_connection() {
     let content = content(400_000);
     let short = &content[..300_000];
     for file in [os_file(short), Arc::new(MemFile(short.to_vec())), held(short)] {
@@ -151,7 +151,7 @@ async fn a_file_that_ends_too_early_closes_the_connection_instead_of_lying() {
 }
 
 #[tokio::test]
-async fn kafka_7504_a_cold_slice_waits_for_its_warming_and_stalls_nobody_else() {
+async fn kafka_7504_cold_file_read_does_not_block_other_connections() {
     let content = content(2_300_000);
     let gate = Rc::new(Gate::default());
     let service = Rc::new(Script { warming_gate: Some(Rc::clone(&gate)), ..Script::default() });
@@ -173,7 +173,7 @@ async fn kafka_7504_a_cold_slice_waits_for_its_warming_and_stalls_nobody_else() 
 }
 
 #[tokio::test]
-async fn a_send_that_was_handed_over_holds_up_later_replies_and_no_other_connection() {
+async fn offloaded_send_blocks_only_its_own_connection() {
     let content = content(300_000);
     let service = Rc::new(Script::default());
     let expected = answer(&service, &[4, 4], &[(held(&content), 0, content.len())], &content);
@@ -197,7 +197,7 @@ async fn a_send_that_was_handed_over_holds_up_later_replies_and_no_other_connect
     .await;
 }
 
-/// The sizes of all sends, in their order.
+/// Records the sizes of all sends, in order.
 #[derive(Default)]
 struct Sends(std::sync::Mutex<Vec<usize>>);
 
@@ -207,7 +207,7 @@ impl Observer for Sends {
     }
 }
 
-/// The sizes of the sends that answer two connections at once, with `gaps` around ranges of 10,000 bytes.
+/// Returns the send sizes for concurrent responses to two connections, with `gaps` around file ranges of 10,000 bytes.
 async fn sends_to_two_readers(gaps: &[usize]) -> Vec<usize> {
     let (content, gate, sends) = (content(10_000), Rc::new(Gate::default()), Arc::new(Sends::default()));
     let service = Rc::new(Script { warming_gate: Some(Rc::clone(&gate)), ..Script::default() });
@@ -231,11 +231,11 @@ async fn sends_to_two_readers(gaps: &[usize]) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn the_last_bytes_of_a_reply_leave_before_the_next_reader_gets_its_slice() {
+async fn response_tail_is_sent_before_next_connection_slice() {
     assert_eq!(sends_to_two_readers(&[4, 3]).await, [8, 8, 10_000, 3, 10_000, 3]);
 }
 
 #[tokio::test]
-async fn readers_of_several_slices_take_turns() {
+async fn connections_alternate_between_file_slices() {
     assert_eq!(sends_to_two_readers(&[4, 5, 3]).await, [8, 8, 10_000, 10_000, 5, 10_000, 3, 5, 10_000, 3]);
 }

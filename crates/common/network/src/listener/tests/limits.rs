@@ -1,4 +1,5 @@
-//! Limits that protect the node: idleness, counts, peers that do not read or do not finish.
+//! Tests of the limits that protect the node: idle timeouts, connection counts, and peers that do not read or do not
+//! finish their requests.
 
 use super::memory::Counts;
 use super::*;
@@ -6,7 +7,7 @@ use crate::reply_memory::ReplyMemory;
 use std::collections::BTreeMap;
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_connection_is_closed_and_one_that_waits_for_a_reply_is_not() {
+async fn idle_connection_is_closed_unless_response_is_pending() {
     let service = Rc::new(Script::default());
     let gate = Rc::clone(&service.gate);
     let options = ListenerOptions { idle_max: Some(Duration::from_secs(600)), ..options() };
@@ -24,7 +25,7 @@ async fn an_idle_connection_is_closed_and_one_that_waits_for_a_reply_is_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn activity_puts_the_idle_deadline_off() {
+async fn activity_extends_idle_deadline() {
     serving(options(), Rc::new(Script::default()), async |running: Running| {
         let mut stream = running.connect().await;
         let begun = tokio::time::Instant::now();
@@ -38,7 +39,7 @@ async fn activity_puts_the_idle_deadline_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s03_a_frame_that_trickles_in_is_not_waited_for_for_ever() {
+async fn s03_trickling_frame_times_out() {
     serving(options(), Rc::new(Script::default()), async |running: Running| {
         let mut stream = running.connect().await;
         let begun = tokio::time::Instant::now();
@@ -59,7 +60,7 @@ async fn s03_a_frame_that_trickles_in_is_not_waited_for_for_ever() {
 }
 
 #[tokio::test]
-async fn s12_a_peer_that_sends_and_never_reads_is_stopped() {
+async fn s12_peer_that_never_reads_gets_backpressure() {
     let service = Rc::new(Script::default());
     let options = ListenerOptions { reply_bytes_max: 200_000, ..options() };
     serving(options, Rc::clone(&service), async |running: Running| {
@@ -81,7 +82,7 @@ async fn s12_a_peer_that_sends_and_never_reads_is_stopped() {
 }
 
 #[tokio::test]
-async fn s12_replies_that_wait_are_bounded_in_number() {
+async fn s12_pending_response_count_is_bounded() {
     let service = Rc::new(Script::default());
     let gate = Rc::clone(&service.gate);
     let options = ListenerOptions { pipeline_max: 10, ..options() };
@@ -102,9 +103,9 @@ async fn s12_replies_that_wait_are_bounded_in_number() {
     .await;
 }
 
-/// Answers that are ready wait for an earlier one that is not: their bytes count all the same.
+/// Ready responses count toward the byte limit even while they are blocked behind one that is not ready.
 #[tokio::test]
-async fn s12_replies_behind_one_that_waits_are_bounded_in_bytes() {
+async fn s12_responses_behind_pending_one_are_bounded_in_bytes() {
     let service = Rc::new(Script::default());
     let gate = Rc::clone(&service.gate);
     let options = ListenerOptions { reply_bytes_max: 250_000, ..options() };
@@ -126,14 +127,15 @@ async fn s12_replies_behind_one_that_waits_are_bounded_in_bytes() {
     .await;
 }
 
-/// Memory for 30 of the large answers over all connections, and sockets that take little of them.
+/// Returns options with memory for 30 large responses across all connections, and small socket buffers.
 fn little_reply_memory() -> (ListenerOptions, Arc<ReplyMemory>) {
     let memory = ReplyMemory::new(30 * LARGE);
     let reply_memory = Arc::clone(&memory);
     (ListenerOptions { reply_memory, send_buffer_bytes: Some(4096), ..options() }, memory)
 }
 
-/// The size of an answer to `b`, and how many connections ask for how many of them and read none.
+/// The size of the response to `b`, the number of connections that never read, and the number of requests that each
+/// sends.
 const LARGE: usize = 100_000;
 const DEAF: usize = 60;
 const ASKED: usize = 20;
@@ -148,9 +150,9 @@ async fn deaf(running: &Running) -> Vec<TcpStream> {
     streams
 }
 
-/// The answers that each connection holds add up: there is a limit to the sum, which all connections share.
+/// The total size of unsent responses across all connections is limited.
 #[tokio::test]
-async fn s12_answers_that_nobody_reads_have_a_bound_over_all_connections() {
+async fn s12_unread_responses_are_bounded_across_connections() {
     let (options, memory) = little_reply_memory();
     serving(options, Rc::new(Script::default()), async |running: Running| {
         let mut streams = deaf(&running).await;
@@ -159,7 +161,7 @@ async fn s12_answers_that_nobody_reads_have_a_bound_over_all_connections() {
             other.write_all(&framed(b"b")).await.expect("writes");
             assert_eq!(read_frame(&mut other).await.expect("others are served").len(), LARGE);
         }
-        // Beyond the limit one answer a connection, and what one connection makes in a turn.
+        // The limit may be exceeded by one response per connection, plus what one connection generates in a turn.
         let bound = (30 + DEAF + 12) * (LARGE + 4);
         assert!(memory.used() <= bound, "{} bytes are held, {bound} are the bound", memory.used());
         for stream in &mut streams {
@@ -175,9 +177,9 @@ async fn s12_answers_that_nobody_reads_have_a_bound_over_all_connections() {
     .await;
 }
 
-/// While answers take all the memory that they may, who reads none of them is closed soon; before that nobody is.
+/// A peer that reads nothing is closed soon once response memory is exhausted, but not before.
 #[tokio::test(start_paused = true)]
-async fn s12_who_reads_no_answers_is_closed_when_their_memory_is_used_up() {
+async fn s12_non_reading_peer_is_closed_when_memory_is_exhausted() {
     let (options, memory) = little_reply_memory();
     let closed = Arc::new(Counts::default());
     let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
@@ -202,9 +204,10 @@ async fn s12_who_reads_no_answers_is_closed_when_their_memory_is_used_up() {
     .await;
 }
 
-/// A client cannot take the answers that wait for an earlier one, so its connection is not closed for them.
+/// A client cannot read responses that are blocked behind an earlier one, so they do not cause its connection to be
+/// closed.
 #[tokio::test(start_paused = true)]
-async fn s12_who_waits_for_an_answer_is_not_closed_for_those_behind_it() {
+async fn s12_peer_is_not_closed_for_responses_behind_pending_one() {
     let (options, _) = little_reply_memory();
     let closed = Arc::new(Counts::default());
     let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
@@ -227,9 +230,9 @@ async fn s12_who_waits_for_an_answer_is_not_closed_for_those_behind_it() {
     .await;
 }
 
-/// Few bytes may ask for much work; the loop's other connections have their turn in between.
+/// A few bytes may request a lot of work. The loop's other connections must run in between.
 #[tokio::test]
-async fn s16_work_that_was_pipelined_lets_others_run() {
+async fn s16_pipelined_work_yields_to_other_connections() {
     const PIPELINED: usize = 200;
     let service = Rc::new(Script::default());
     serving(options(), Rc::clone(&service), async |running: Running| {
@@ -255,7 +258,7 @@ async fn s16_work_that_was_pipelined_lets_others_run() {
 }
 
 #[tokio::test]
-async fn s13_an_address_with_too_many_connections_gets_no_more_until_one_closes() {
+async fn s13_per_ip_connection_limit_is_enforced() {
     let limits = QuotaLimits { connections_per_ip_max: 2, per_ip_overrides: BTreeMap::new(), ..QuotaLimits::default() };
     let quotas = ConnectionQuotas::new(limits);
     let options = ListenerOptions::new("TEST", Arc::clone(&quotas));
@@ -276,9 +279,9 @@ async fn s13_an_address_with_too_many_connections_gets_no_more_until_one_closes(
     .await;
 }
 
-/// The memory of a connection while it waits: its task's future, which holds everything that lives across an await.
+/// An idle connection's memory is its task's future, which holds everything that lives across an await.
 #[test]
-fn s13_a_connection_is_made_of_little() {
+fn s13_connection_future_is_small() {
     fn bytes<F>(_: impl Fn(Transport, Peer, Wiring<Script>) -> F) -> usize {
         size_of::<F>()
     }

@@ -1,10 +1,10 @@
-//! Memory for requests that are still arriving: it has a limit over all connections, and everybody gets on (S03).
+//! Memory for partially received requests is limited across all connections, and every connection makes progress (S03).
 
 use super::*;
 use std::sync::atomic::AtomicUsize;
 
 const MIB: usize = 1 << 20;
-/// Connections whose halves are more than that memory.
+/// Number of connections whose half-sent frames together exceed the request memory.
 const HALVES: usize = 8;
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ impl Observer for Counts {
     }
 }
 
-/// Frames of up to a MiB, and memory for one.
+/// Returns options with frames of up to 1 MiB and request memory for one such frame.
 fn tight() -> (ListenerOptions, Arc<RequestMemory>, Arc<Counts>) {
     let (memory, counts) = (RequestMemory::new(MIB), Arc::new(Counts::default()));
     let request_memory = Arc::clone(&memory);
@@ -30,7 +30,7 @@ fn tight() -> (ListenerOptions, Arc<RequestMemory>, Arc<Counts>) {
     (ListenerOptions { request_bytes_max: MIB, request_memory, observer, ..options() }, memory, counts)
 }
 
-/// The beginning of a frame of 900,000 bytes.
+/// Sends the start of a 900,000-byte frame.
 async fn half_send(stream: &mut TcpStream, bytes: usize) {
     stream.write_all(&900_000_i32.to_be_bytes()).await.expect("writes");
     stream.write_all(&vec![b'e'; bytes]).await.expect("small enough for the socket buffers");
@@ -58,7 +58,7 @@ async fn echo(stream: &mut TcpStream, bytes: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s03_half_sent_frames_leave_room_for_others() {
+async fn s03_partial_frames_do_not_starve_other_connections() {
     let (options, memory, counts) = tight();
     serving(options, Rc::new(Script::default()), async |running: Running| {
         let mut silent = Vec::new();
@@ -89,7 +89,7 @@ async fn s03_half_sent_frames_leave_room_for_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s03_who_drips_is_closed_only_while_others_wait() {
+async fn s03_slow_sender_is_closed_only_while_others_wait() {
     let (options, memory, counts) = tight();
     serving(options, Rc::new(Script::default()), async |running: Running| {
         let mut slow = running.connect().await;
@@ -112,9 +112,9 @@ async fn s03_who_drips_is_closed_only_while_others_wait() {
     .await;
 }
 
-/// No client is slow, and the halves of all frames do not fit.
+/// No client is slow, but the partial frames together exceed the memory limit.
 #[tokio::test]
-async fn s03_many_large_frames_at_once_all_get_whole() {
+async fn s03_concurrent_large_frames_all_complete() {
     let (options, memory, counts) = tight();
     serving(options, Rc::new(Script::default()), async |running: Running| {
         let mut streams = Vec::new();
@@ -155,7 +155,7 @@ async fn s03_many_large_frames_at_once_all_get_whole() {
 }
 
 #[tokio::test]
-async fn a_connection_that_may_not_be_read_from_holds_no_empty_buffer() {
+async fn backpressured_connection_releases_empty_buffer() {
     let (options, memory, _) = tight();
     let options = ListenerOptions { pipeline_max: 1, ..options };
     let service = Rc::new(Script::default());

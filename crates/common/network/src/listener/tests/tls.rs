@@ -1,4 +1,4 @@
-//! The same over TLS, with certificates of an authority of our own.
+//! Listener tests over TLS, with certificates from a test CA.
 
 mod kernel;
 
@@ -15,7 +15,7 @@ use std::path::Path;
 use test_util::Scratch;
 use tokio_rustls::TlsStream;
 
-/// Makes certificates into a folder.
+/// A test CA that writes certificates to a directory.
 struct Authority(Issuer<'static, KeyPair>, String);
 
 fn named(name: &str, hosts: &[&str]) -> CertificateParams {
@@ -46,7 +46,7 @@ impl Authority {
     }
 }
 
-/// The settings of a side that shows `own`, if it has one, and trusts the authority.
+/// Returns settings that trust the CA and present the certificate `own`, if given.
 fn settings(folder: &Path, own: Option<&str>, further: &[(&str, &str)]) -> TlsSettings {
     let path = |name: &str| folder.join(name).display().to_string();
     let value = |name: &str| match name {
@@ -67,8 +67,8 @@ fn client(folder: &Path, own: Option<&str>) -> TlsClient {
     TlsClient::new(settings(folder, own, &[])).expect("the files are in order")
 }
 
-/// The answer to an `e` frame, or why there is none. With TLS 1.3 a client learns with the first answer that its
-/// certificate was refused.
+/// Sends an `e` frame and returns the response. With TLS 1.3, a client learns only on its first read that its
+/// certificate was rejected.
 async fn ask(running: &Running, client: &TlsClient, host: &str) -> io::Result<Vec<u8>> {
     let mut stream = client.connect(host, running.connect().await).await?;
     stream.write_all(&framed(b"e!")).await?;
@@ -82,9 +82,10 @@ async fn read(stream: &mut TlsStream<Below>) -> io::Result<Vec<u8>> {
     Ok(body)
 }
 
-/// A client that has P-384, too, was asked for a second hello, and its handshake took the node ten times as long.
+/// Regression test: a client that also offered P-384 was asked for a second ClientHello, which made the handshake ten
+/// times as expensive for the node.
 #[tokio::test]
-async fn a_handshake_takes_one_hello_and_a_quick_curve() {
+async fn handshake_uses_x25519_without_hello_retry() {
     let folder = Scratch::new("tls-curve");
     Authority::new().write(&folder);
     serving(secured(&folder, &[]), Rc::new(Script::default()), async |running: Running| {
@@ -97,9 +98,9 @@ async fn a_handshake_takes_one_hello_and_a_quick_curve() {
     .await;
 }
 
-/// Java's clients and OpenSSL's name AES-256 first, which takes longer for each byte.
+/// Java and OpenSSL clients list AES-256 first, which is slower per byte.
 #[tokio::test]
-async fn the_listener_chooses_the_cipher() {
+async fn server_cipher_preference_wins() {
     let folder = Scratch::new("tls-cipher");
     Authority::new().write(&folder);
     let both = ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,TLS_AES_128_GCM_SHA256");
@@ -123,9 +124,9 @@ fn with_one_curve(folder: &Path, version: &'static SupportedProtocolVersion) -> 
     Arc::new(config.expect("a version").with_root_certificates(roots).with_no_client_auth())
 }
 
-/// Clients that follow some authorities' rules have no curve but P-384. They were refused.
+/// Regression test: clients that offer only P-384, as some security policies require, were rejected.
 #[tokio::test]
-async fn a_client_with_nothing_but_p_384_is_served() {
+async fn client_with_only_p_384_can_connect() {
     let folder = Scratch::new("tls-p-384");
     Authority::new().write(&folder);
     serving(secured(&folder, &[]), Rc::new(Script::default()), async |running: Running| {
@@ -166,9 +167,9 @@ async fn tls_carries_frames_and_files() {
     }
 }
 
-/// S34: a listener that wants certificates gets them, and a client knows whom it talks to.
+/// S34: a listener that requires client certificates enforces them, and a client verifies the server's identity.
 #[tokio::test]
-async fn s34_certificates_that_do_not_fit_are_refused() {
+async fn s34_invalid_certificates_are_rejected() {
     let (folder, foreign) = (Scratch::new("tls-own"), Scratch::new("tls-foreign"));
     Authority::new().write(&folder);
     Authority::new().write(&foreign);
@@ -187,7 +188,7 @@ async fn s34_certificates_that_do_not_fit_are_refused() {
         let any_host = TlsClient::new(settings(&folder, Some("alice.pem"), &[]).without_host_check());
         let any_host = any_host.expect("the files are in order");
         assert_eq!(ask(&running, &any_host, "other.example").await.expect("it does not look"), b"e!");
-        // Frames in clear text.
+        // Send plaintext frames to the TLS port.
         let mut stream = running.connect().await;
         stream.write_all(&framed(b"e")).await.expect("writes");
         while !is_closed(&mut stream).await {}
@@ -196,9 +197,9 @@ async fn s34_certificates_that_do_not_fit_are_refused() {
     assert_eq!(service.calls.get(), 2, "nobody else was heard");
 }
 
-/// Certificates without an authority: each side has the other's in its trust store, as in many Kafka clusters.
+/// Self-signed certificates without a CA: each side has the other's in its truststore, as in many Kafka clusters.
 #[tokio::test]
-async fn a_certificate_that_is_itself_trusted_counts() {
+async fn self_signed_certificate_in_truststore_is_accepted() {
     let folder = Scratch::new("tls-pinned");
     let key = KeyPair::generate().expect("a key");
     let mut parameters = named("node", &["localhost"]);
@@ -216,7 +217,7 @@ async fn a_certificate_that_is_itself_trusted_counts() {
 }
 
 #[tokio::test]
-async fn files_that_are_replaced_hold_for_new_connections() {
+async fn replaced_certificate_files_apply_to_new_connections() {
     let folder = Scratch::new("tls-replaced");
     Authority::new().write(&folder);
     let options = secured(&folder, &[]);
@@ -232,7 +233,7 @@ async fn files_that_are_replaced_hold_for_new_connections() {
         assert!(ask(&running, &before, "localhost").await.is_err());
         open.write_all(&framed(b"e")).await.expect("writes");
         assert_eq!(read(&mut open).await.expect("it stays open"), b"e");
-        // A certificate that cannot be read changes nothing.
+        // An unreadable certificate leaves the previous one in use.
         std::fs::write(folder.join("node.pem"), "half a file").expect("writes");
         tls.refresh();
         assert_eq!(ask(&running, &after, "localhost").await.expect("the last good one"), b"e!");
@@ -240,9 +241,9 @@ async fn files_that_are_replaced_hold_for_new_connections() {
     .await;
 }
 
-/// S13: a client that does not go on with its handshake holds no socket for long.
+/// S13: a client that stalls its handshake cannot hold a socket for long.
 #[tokio::test(start_paused = true)]
-async fn s13_a_silent_handshake_ends() {
+async fn s13_stalled_handshake_times_out() {
     let folder = Scratch::new("tls-silent");
     Authority::new().write(&folder);
     serving(secured(&folder, &[]), Rc::default(), async |running: Running| {

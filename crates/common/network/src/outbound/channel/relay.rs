@@ -1,4 +1,4 @@
-//! A channel whose requests go by [`Peers`] instead of a socket, so that a client can live in a simulation.
+//! A channel that sends through [`Peers`] instead of a socket, so that a client can run in the simulator.
 
 use super::task::{Command, Notify, SIZE_BYTES, State};
 use crate::outbound::channel::Encoded;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::Duration;
 
-/// Hands requests over until the channel's last owner has gone.
+/// Relays requests until the last clone of the channel is dropped.
 pub(super) async fn run(
     mut commands: mpsc::Receiver<Command>,
     peers: Arc<dyn Peers>,
@@ -30,12 +30,12 @@ pub(super) async fn run(
                 let mut writer = Writer::default();
                 let written = frame::encode_response(correlation_id, key, version, &Encoded(&body), &mut writer);
                 written.expect("a received response fits in a frame");
-                // Its reader may have given up.
+                // The caller may have timed out.
                 let _ = reply.send(writer.buf);
             }
             (Ok(_), Notify::Written(written)) => drop(written.send(())),
             (Err(error), _) => {
-                // The first reason stays.
+                // Keep the first close reason.
                 let _ = state.ended.set(Arc::from(error.to_string()));
             }
         };

@@ -15,11 +15,11 @@ use std::task::{Context, Poll};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant, Sleep};
 
-/// The size before every frame.
+/// Length of the size prefix before every frame.
 pub(super) const SIZE_BYTES: usize = 4;
-/// Request bytes that wait for the socket; beyond it no further request is taken.
+/// Maximum unsent request bytes. No further requests are accepted beyond this.
 const OUT_BYTES_MAX: usize = 1024 * 1024;
-/// Frames gathered into one send.
+/// Maximum number of frames in one vectored send.
 const GATHER_MAX: usize = 32;
 
 /// A request for the socket.
@@ -29,28 +29,28 @@ pub(super) struct Command {
     pub(super) notify: Notify,
 }
 
-/// The sender of a request, who waits for its answer or only for its last byte to leave.
+/// How the caller is notified: with the response, or once the request is written.
 pub(super) enum Notify {
-    /// The response goes here, its size included.
+    /// Receives the response, including its size prefix.
     Answered(oneshot::Sender<Vec<u8>>),
-    /// There is no response; the system has taken the last byte.
+    /// Signaled when the kernel has accepted the last byte of a request that has no response.
     Written(oneshot::Sender<()>),
 }
 
-/// A request on its way to the socket.
+/// A request waiting to be written to the socket.
 struct Outbound {
     frame: Vec<u8>,
     written: Option<oneshot::Sender<()>>,
 }
 
-/// State that the connection's task and its handles both see.
+/// State shared by the connection's task and its handles.
 #[derive(Default)]
 pub(super) struct State {
     pub(super) ended: OnceLock<Arc<str>>,
     pub(super) give_up: tokio::sync::Notify,
 }
 
-/// Ends a connection that is not used (`connections.max.idle.ms`).
+/// The idle timer of a connection (`connections.max.idle.ms`).
 struct Idle {
     max: Duration,
     used_at: Instant,
@@ -62,8 +62,8 @@ impl Idle {
         Idle { max, used_at: Instant::now(), timer: Box::pin(tokio::time::sleep(max)) }
     }
 
-    /// Whether the last request or answer was so long ago. The timer is set again when it has run out, not with each
-    /// request.
+    /// Returns whether the idle timeout has passed since the last request or response. The timer is reset when it
+    /// fires, not on each request.
     fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
         while self.timer.as_mut().poll(cx).is_ready() {
             let end = self.used_at + self.max;
@@ -83,13 +83,13 @@ pub(super) struct Task {
     in_flight_max: usize,
     input: Input<NoPool>,
     out: VecDeque<Outbound>,
-    /// Of the front frame.
+    /// Bytes of the front frame that have been sent.
     out_sent: usize,
     out_bytes: usize,
-    /// A broker answers in the order of the requests.
+    /// The requests awaiting responses. A broker responds in request order.
     in_flight: VecDeque<(i32, oneshot::Sender<Vec<u8>>)>,
     idle: Option<Idle>,
-    /// No request comes any more.
+    /// Set once no more requests can arrive.
     closing: bool,
 }
 
@@ -125,7 +125,7 @@ impl Task {
             self.poll(cx)
         })
         .await;
-        // Before the reply senders are dropped, so that a caller who waits for a reply finds the reason.
+        // Set this before the reply senders are dropped, so that waiting callers see the reason.
         let _ = state.ended.set(Arc::from(reason));
     }
 
@@ -148,7 +148,7 @@ impl Task {
                 if self.closing || !self.is_unused(cx) {
                     return Poll::Pending;
                 }
-                // Requests that were handed over before are still sent.
+                // Requests that were already enqueued are still sent.
                 self.commands.close();
             }
         }
@@ -223,7 +223,7 @@ impl Task {
             }
             sent -= left;
             self.out_sent = 0;
-            // The receiver is gone when the caller was cancelled.
+            // The receiver is dropped if the caller was canceled.
             let _ = front.written.take().map(|written| written.send(()));
             self.out.pop_front();
         }
@@ -231,7 +231,7 @@ impl Task {
 
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, ProtocolError> {
         match self.input.receive(&mut self.transport, cx) {
-            // A client's own connections share no memory that could be used up.
+            // Client connections have no shared memory budget, so they are never starved.
             Ok(Received::Nothing | Received::Starved) => return Ok(false),
             Ok(Received::Bytes(_)) => {}
             Ok(Received::End) => return Err("the broker closed it".into()),
@@ -242,7 +242,7 @@ impl Task {
             let id =
                 bytes.get(SIZE_BYTES..2 * SIZE_BYTES).and_then(|id| id.first_chunk()).copied().map(i32::from_be_bytes);
             match self.in_flight.pop_front() {
-                // The receiver is gone when the caller was cancelled.
+                // The receiver is dropped if the caller was canceled.
                 Some((expected, reply)) if Some(expected) == id => drop(reply.send(bytes)),
                 Some((expected, _)) => {
                     return Err(format!("received correlation ID {id:?} where {expected} was expected").into());

@@ -36,7 +36,7 @@ fn versions(error: i16, metadata_max: i16) -> ApiVersionsResponse<'static> {
     }
 }
 
-/// Accepts one connection and answers its ApiVersions.
+/// Accepts one connection and responds to its ApiVersions request.
 async fn accept(listener: &TcpListener) -> TcpStream {
     let (mut stream, _) = listener.accept().await.expect("accepts");
     let (key, version, id) = read_request(&mut stream).await;
@@ -50,7 +50,7 @@ fn cluster(name: &str) -> MetadataResponse<'static> {
 }
 
 #[tokio::test]
-async fn kip511_an_older_broker_is_asked_again_in_a_version_it_knows() {
+async fn kip511_api_versions_is_retried_with_older_version() {
     let (listener, address) = listen().await;
     let broker = async {
         let (mut stream, _) = listener.accept().await.expect("accepts");
@@ -72,7 +72,7 @@ async fn kip511_an_older_broker_is_asked_again_in_a_version_it_knows() {
 }
 
 #[tokio::test]
-async fn responses_find_their_requests_with_many_in_flight() {
+async fn responses_match_requests_with_many_in_flight() {
     let (listener, address) = listen().await;
     let (mut stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, ChannelOptions::default()));
     let channel = channel.expect("connects");
@@ -105,7 +105,7 @@ async fn responses_find_their_requests_with_many_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_without_an_answer_times_out_and_ends_the_channel() {
+async fn request_timeout_closes_channel() {
     let (listener, address) = listen().await;
     let (_stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, ChannelOptions::default()));
     let channel = channel.expect("connects");
@@ -117,7 +117,7 @@ async fn a_request_without_an_answer_times_out_and_ends_the_channel() {
 }
 
 #[tokio::test]
-async fn a_broker_that_answers_something_else_ends_the_channel() {
+async fn wrong_correlation_id_closes_channel() {
     let (listener, address) = listen().await;
     let (mut stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, ChannelOptions::default()));
     let channel = channel.expect("connects");
@@ -132,7 +132,7 @@ async fn a_broker_that_answers_something_else_ends_the_channel() {
 }
 
 #[tokio::test]
-async fn a_size_over_the_limit_ends_the_channel_before_it_is_allocated() {
+async fn oversized_response_closes_channel_before_allocation() {
     let (listener, address) = listen().await;
     let options = ChannelOptions { response_bytes_max: 1 << 20, ..ChannelOptions::default() };
     let (mut stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, options));
@@ -148,7 +148,7 @@ async fn a_size_over_the_limit_ends_the_channel_before_it_is_allocated() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_one_clear_sentence() {
+async fn refused_connection_error_names_the_address() {
     let (listener, address) = listen().await;
     drop(listener);
     let error = Channel::connect(&address, ChannelOptions::default()).await.map(drop).expect_err("nobody");
@@ -156,7 +156,7 @@ async fn nobody_there_is_one_clear_sentence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_channel_that_is_not_used_ends() {
+async fn idle_channel_closes() {
     let (listener, address) = listen().await;
     let options = ChannelOptions { idle_max: Some(Duration::from_secs(10)), ..ChannelOptions::default() };
     let (mut stream, channel) = tokio::join!(accept(&listener), Channel::connect(&address, options));
@@ -165,7 +165,7 @@ async fn a_channel_that_is_not_used_ends() {
     let request = MetadataRequest::default();
     let answer = async {
         let (_, version, id) = read_request(&mut stream).await;
-        // A request that waits keeps it open.
+        // An in-flight request keeps the channel open.
         tokio::time::advance(Duration::from_secs(20)).await;
         stream.write_all(&response(ApiKey::Metadata, version, id, &cluster("c"))).await.expect("writes");
     };

@@ -1,4 +1,4 @@
-//! Asking a broker which versions it serves (KIP-35), also one that does not know the version we ask in (KIP-511).
+//! API version discovery (KIP-35), including brokers that do not support the ApiVersions version used (KIP-511).
 
 use super::{Channel, ChannelError};
 use protocol::ApiKey;
@@ -9,20 +9,20 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::ErrorCode;
 
-/// The versions of one API that a broker serves.
+/// The versions of one API that a broker supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
-    /// The oldest.
+    /// The lowest supported version.
     pub min: i16,
-    /// The newest.
+    /// The highest supported version.
     pub max: i16,
 }
 
-/// A broker's first answer on a connection, about itself and its cluster.
+/// The content of a broker's ApiVersions response.
 pub(super) struct Served {
-    /// The versions of each API, by its key.
+    /// The supported versions by API key.
     pub(super) apis: Vec<(i16, VersionRange)>,
-    /// The feature levels that the cluster has agreed on.
+    /// The cluster's finalized feature levels.
     pub(super) features: Vec<(Box<str>, i16)>,
 }
 
@@ -45,7 +45,8 @@ pub(super) async fn ask(channel: &Channel) -> Result<Served, ChannelError> {
     served(channel, &decode(frame.body(), version)?)
 }
 
-/// The error comes first in every version; when it says that the version is unknown, the rest is in version 0.
+/// Decodes an ApiVersions response. The error code comes first in every version; with UNSUPPORTED_VERSION, the response
+/// uses version 0.
 fn decode(body: &[u8], version: i16) -> Result<ApiVersionsResponse<'_>, ChannelError> {
     let failed = |error| ChannelError::Decode { api: ApiKey::ApiVersions.name(), error };
     let error_code = Reader::new(body).i16().map_err(failed)?;

@@ -16,7 +16,7 @@ async fn listen() -> (TcpListener, Address) {
     (listener, Address { host: "127.0.0.1".to_owned(), port })
 }
 
-/// Answers so many ApiVersions requests.
+/// Responds to `times` ApiVersions requests.
 async fn answer(stream: &mut TcpStream, times: usize) {
     for _ in 0..times {
         let size = stream.read_i32().await.expect("a request") as usize;
@@ -39,13 +39,13 @@ async fn ask(peers: &Arc<SocketPeers>, to: &Address) -> Result<usize, PeerError>
 }
 
 #[tokio::test]
-async fn a_node_that_has_gone_is_told_from_one_that_closes_a_connection() {
+async fn exited_peer_is_distinguished_from_closed_connection() {
     let (listener, address) = listen().await;
     let peers = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
     let server = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.expect("a connection");
         answer(&mut stream, 2).await;
-        // The second request is read, and then its connection ends.
+        // Read the second request, and then close the connection.
         let size = stream.read_i32().await.expect("another request") as usize;
         stream.read_exact(&mut vec![0; size]).await.expect("a whole request");
         drop(stream);
@@ -62,7 +62,7 @@ async fn a_node_that_has_gone_is_told_from_one_that_closes_a_connection() {
 }
 
 #[tokio::test]
-async fn a_watched_node_is_missed_when_it_goes() {
+async fn watch_reports_exited_peer() {
     let (listener, address) = listen().await;
     let peers = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
     let (told, mut heard) = mpsc::channel(64);
@@ -74,16 +74,16 @@ async fn a_watched_node_is_missed_when_it_goes() {
     drop((listener, stream));
     assert_eq!(heard.recv().await, Some(true));
     drop(watch);
-    // The watch ends with what it holds.
+    // Dropping the watch drops its callback, which closes the channel.
     while heard.recv().await.is_some() {}
     let (told, mut heard) = mpsc::channel(64);
     let _watch = peers.watch(&address, Box::new(move |has_listened| told.try_send(has_listened).unwrap_or_default()));
     assert_eq!(heard.recv().await, Some(false), "it may be about to listen");
 }
 
-/// A second watch, which is refused once in each pause, stands in for a clock.
+/// A second watch, which is refused once per backoff period, serves as the clock.
 #[tokio::test]
-async fn a_watch_does_not_spin_on_a_listener_that_closes_every_connection() {
+async fn watch_does_not_spin_if_listener_closes_every_connection() {
     let (listener, closing) = listen().await;
     let (_, refusing) = listen().await;
     let peers = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
@@ -100,9 +100,10 @@ async fn a_watch_does_not_spin_on_a_listener_that_closes_every_connection() {
     assert!((1..100).contains(&connections), "{connections} connections");
 }
 
-/// The kernel of a frozen process accepts connections. Requests used to wait for the handshake, whatever their timeout.
+/// Regression test: the kernel of a frozen process accepts connections, and requests waited for the handshake
+/// regardless of their timeout.
 #[tokio::test]
-async fn a_request_times_out_while_the_handshake_goes_on_for_others() {
+async fn request_times_out_during_handshake_without_failing_others() {
     let (listener, address) = listen().await;
     let peers: Arc<dyn Peers> = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
     let begin = |timeout| peers.begin(&address, &ApiVersionsRequest::default(), 3, timeout).expect("it fits");

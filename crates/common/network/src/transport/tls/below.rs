@@ -1,8 +1,8 @@
-//! The socket below TLS. rustls asks for 4 KiB at a time, and with a call of the system for each a node would spend
-//! more on those than on the cipher. So the kernel is asked for more, into memory that all connections of a thread
-//! share.
+//! The read-ahead socket under TLS. rustls reads 4 KiB at a time, and a system call for each read would cost more than
+//! the cipher. This socket therefore reads more, into a buffer shared by all connections of a thread.
 //!
-//! Bytes that rustls has not taken are the connection's own until it does, which is at once: an idle one holds nothing.
+//! Bytes that rustls has not consumed are held per connection until it does, which happens right away, so an idle
+//! connection holds no buffer.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -11,11 +11,11 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Bytes of one call: two records of TLS. More would save little, and a connection that is not read from holds them.
+/// Size of one read: two TLS records. More would save little, and a paused connection would have to hold it.
 const READ_BYTES: usize = 32 * 1024;
 
 thread_local! {
-    /// Of one connection at a time, and only within a call.
+    /// Scratch buffer, used by one connection at a time and only within one call.
     static READ: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -23,17 +23,17 @@ thread_local! {
 #[derive(Debug)]
 pub struct Below {
     stream: TcpStream,
-    /// Bytes that were read and not taken yet: `ahead[from..]`.
+    /// Read-ahead buffer. `ahead[from..]` has not been consumed yet.
     ahead: Vec<u8>,
     from: usize,
-    /// During a handshake after which the kernel may take over.
+    /// The position in the current record. Set only during a handshake that may be followed by kernel TLS.
     record: Option<RecordCursor>,
 }
 
-/// Bytes of a record's header. The last two are the length of the rest.
+/// Length of a TLS record header. Its last two bytes are the length of the body.
 const HEADER_BYTES: usize = 5;
 
-/// How far a record of TLS has been read.
+/// The read position within a TLS record.
 #[derive(Debug, Default)]
 struct RecordCursor {
     header: [u8; HEADER_BYTES],
@@ -41,7 +41,7 @@ struct RecordCursor {
 }
 
 impl RecordCursor {
-    /// Bytes up to the end of the header, or else of the record.
+    /// Returns the bytes left in the header, or in the record once the header is complete.
     fn left(&self) -> usize {
         let body = usize::from(u16::from_be_bytes([self.header[3], self.header[4]]));
         HEADER_BYTES + if self.read < HEADER_BYTES { 0 } else { body } - self.read
@@ -54,7 +54,8 @@ impl RecordCursor {
         to: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.left() == 0 {
-            // rustls reads for as long as there are bytes. The pause lets it see that the handshake is over.
+            // rustls keeps reading as long as data is available. Yielding lets it notice that the handshake is
+            // complete.
             self.read = 0;
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -76,12 +77,12 @@ impl Below {
         Below { stream, ahead: Vec::new(), from: 0, record: None }
     }
 
-    /// A socket that reads one record at a time, so that the requests after a handshake stay in the kernel.
+    /// Creates a socket that reads one record at a time, so that requests after the handshake stay in the kernel.
     pub(crate) fn by_records(stream: TcpStream) -> Below {
         Below { record: Some(RecordCursor::default()), ..Below::new(stream) }
     }
 
-    /// Reads ahead from now on. Returns whether only whole records were read so far.
+    /// Switches to reading ahead. Returns whether only complete records have been read so far.
     pub(crate) fn end_by_records(&mut self) -> bool {
         self.record.take().is_some_and(|record| record.read == 0 || record.left() == 0)
     }

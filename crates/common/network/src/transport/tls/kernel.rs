@@ -1,7 +1,7 @@
-//! TLS in the kernel (kTLS): after the handshake Linux encrypts and decrypts, so segments can be sent by sendfile.
+//! Kernel TLS (kTLS): after the handshake, Linux encrypts and decrypts, so segments can be sent with sendfile.
 //!
-//! The keys cannot be changed afterwards. A connection therefore ends when its client asks for new keys, and before
-//! the old ones have encrypted more than is safe. Kafka's clients connect again.
+//! The keys cannot be changed afterwards. A connection is therefore closed when its client requests a key update, and
+//! before a key has encrypted more than is safe. Kafka clients then reconnect.
 #![expect(unsafe_code, reason = "socket options and a control message that rustix lacks")]
 
 use super::Below;
@@ -13,28 +13,28 @@ use tokio::net::TcpStream;
 
 /// Bytes that one key may encrypt: 2^24 full records of AES-GCM (RFC 8446, section 5.5).
 const KEY_BYTES_MAX: u64 = 1 << 38;
-/// A send counts as so many bytes more, for the tag and the padding of its last record.
+/// Bytes added to each send's count, for the tag and padding of its last record.
 const SEND_OVERHEAD: u64 = 32;
 
-/// The type of records that are alerts, and the alert `close_notify` (RFC 8446, sections 5.1 and 6.1).
+/// The record type for alerts, and the `close_notify` alert (RFC 8446, sections 5.1 and 6.1).
 const ALERT: u8 = 21;
 const CLOSE_NOTIFY: [u8; 2] = [1, 0];
 
-/// A socket whose records the kernel makes and opens.
+/// A socket whose TLS records are encrypted and decrypted by the kernel.
 #[derive(Debug)]
 pub(crate) struct KernelTls {
     pub(crate) socket: TcpStream,
-    /// The certificate that the client has shown.
+    /// The certificate that the client presented.
     pub(crate) certificate: Option<Arc<[u8]>>,
     key_bytes_left: u64,
 }
 
-/// Prepares a socket for [`KernelTls::take_over`]. Where the kernel has no TLS, the socket stays as it is, and the log
-/// says so once.
+/// Prepares a socket for [`KernelTls::take_over`]. If the kernel lacks TLS support, leaves the socket unchanged, logs a
+/// warning once and returns `false`.
 pub(super) fn prepare(socket: &TcpStream) -> bool {
     static TOLD: Once = Once::new();
     let prepared = set_option(socket, libc::SOL_TCP, libc::TCP_ULP, b"tls");
-    // A client that is gone already says nothing about the kernel.
+    // A client that has already disconnected does not indicate missing kernel support.
     if let Err(error) = &prepared
         && error.kind() != io::ErrorKind::NotConnected
     {
@@ -46,7 +46,8 @@ pub(super) fn prepare(socket: &TcpStream) -> bool {
 }
 
 impl KernelTls {
-    /// Hands the keys of a finished handshake to the kernel. rustls must hold no byte of a later record.
+    /// Passes the keys of a completed handshake to the kernel. rustls must not have buffered any part of a later
+    /// record.
     pub(super) fn take_over(below: Below, connection: ServerConnection) -> io::Result<KernelTls> {
         let socket = below.into_socket();
         let certificate = super::certificate_of(&connection);
@@ -66,10 +67,11 @@ impl KernelTls {
         Ok(KernelTls { socket, certificate, key_bytes_left: KEY_BYTES_MAX })
     }
 
-    /// Counts bytes that were sent.
+    /// Counts sent bytes toward the key's usage limit.
     ///
     /// # Errors
-    /// When the connection must end, because its key has encrypted enough.
+    ///
+    /// Fails if the limit is reached. The connection must then be closed.
     pub(crate) fn count(&mut self, sent: usize) -> Result<(), String> {
         let left = self.key_bytes_left.checked_sub(sent as u64 + SEND_OVERHEAD);
         self.key_bytes_left =
@@ -77,20 +79,21 @@ impl KernelTls {
         Ok(())
     }
 
-    /// Whether a read failed because the next record is an alert or a request for new keys. Either ends the connection.
+    /// Returns whether a read failed because the next record is an alert or a key update. Either one closes the
+    /// connection.
     pub(crate) fn is_last_record(error: &io::Error) -> bool {
         error.raw_os_error() == Some(libc::EIO)
     }
 
-    /// Says that nothing more will be sent, if the socket takes it now. Otherwise the client sees the socket close.
+    /// Sends `close_notify` if the socket accepts it immediately. Otherwise the client just sees the socket close.
     pub(crate) fn say_goodbye(&self) {
         /// A control message with one byte.
         #[repr(C)]
         struct RecordType(libc::cmsghdr, u8);
         let mut alert = CLOSE_NOTIFY;
         let mut bytes = libc::iovec { iov_base: alert.as_mut_ptr().cast(), iov_len: alert.len() };
-        // SAFETY: zeroes are valid values of both headers. The message points to values that live until the call has
-        // returned, with their sizes; the kernel keeps nothing of them.
+        // SAFETY: all-zero bytes are valid for both header structs. The message points to values that outlive the call,
+        // with their correct sizes, and the kernel retains no pointers to them.
         unsafe {
             let mut record = RecordType(std::mem::zeroed(), ALERT);
             (record.0.cmsg_level, record.0.cmsg_type) = (libc::SOL_TLS, libc::TLS_SET_RECORD_TYPE);
@@ -103,7 +106,8 @@ impl KernelTls {
     }
 }
 
-/// The keys of one direction as a `tls12_crypto_info_*` of linux/tls.h. All its fields but the first two are bytes.
+/// Encodes one direction's keys as a `tls12_crypto_info_*` struct from linux/tls.h. All fields but the first two are
+/// byte arrays.
 fn crypto_info(version: u16, sequence: u64, secrets: &ConnectionTrafficSecrets) -> io::Result<Vec<u8>> {
     let (cipher, key, nonce, salt_bytes) = match secrets {
         ConnectionTrafficSecrets::Aes128Gcm { key, iv } => (libc::TLS_CIPHER_AES_GCM_128, key, iv, 4),
@@ -117,7 +121,7 @@ fn crypto_info(version: u16, sequence: u64, secrets: &ConnectionTrafficSecrets) 
 
 fn set_option(socket: &TcpStream, level: libc::c_int, name: libc::c_int, value: &[u8]) -> io::Result<()> {
     let len = value.len() as libc::socklen_t;
-    // SAFETY: the pointer is to so many live bytes, which the kernel copies.
+    // SAFETY: the pointer refers to `len` valid bytes, which the kernel copies.
     match unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, value.as_ptr().cast(), len) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
@@ -129,7 +133,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_key_encrypts_so_many_bytes_and_no_more() {
+    async fn key_usage_is_limited_to_256_gib() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let socket = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("a connection");
         let mut tls = KernelTls { socket, certificate: None, key_bytes_left: KEY_BYTES_MAX };

@@ -1,4 +1,4 @@
-//! Kafka's `ssl.*` configs, and what rustls makes of them.
+//! Kafka's `ssl.*` configs and their conversion to rustls configs.
 
 use super::trust::{ClientCheck, ServerCheck};
 use auth::{KeyEntry, KeyStore, Secret, StoreKind};
@@ -12,26 +12,26 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::ConfigError;
 
-/// Where systems keep the certificates that everybody trusts, for clients without a trust store.
+/// Paths of the system CA bundles, used by clients without a truststore.
 const SYSTEM_ROOTS: &[&str] =
     &["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// Curves that cost little, the one that is liked best first.
+/// The fast key exchange curves, in order of preference.
 const QUICK: &[&dyn SupportedKxGroup] = &[X25519, SECP256R1];
 
-/// `ssl.client.auth`: whether clients show a certificate.
+/// `ssl.client.auth`: whether clients must present a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They need not, and are not asked.
+    /// No certificate is requested.
     #[default]
     None,
-    /// They are asked, and those that have none are let in.
+    /// A certificate is requested but optional.
     Requested,
-    /// They have to.
+    /// A certificate is required.
     Required,
 }
 
-/// Where a store is.
+/// The location of a keystore or truststore.
 #[derive(Clone, Debug)]
 enum Source {
     File(PathBuf),
@@ -41,7 +41,7 @@ enum Source {
 
 #[derive(Clone, Debug)]
 struct Store {
-    /// The config that names it, for errors.
+    /// The name of the store's config, for error messages.
     config: &'static str,
     source: Source,
     kind: StoreKind,
@@ -81,10 +81,11 @@ pub struct TlsSettings {
 }
 
 impl TlsSettings {
-    /// Reads the configs; `value` gives a config's, `None` or nothing where it is not set.
+    /// Reads the configs. `value` returns a config's value; `None` and an empty string both mean unset.
     ///
     /// # Errors
-    /// The config that is wrong, and what would be right.
+    ///
+    /// Fails if a config is invalid. The message names it and the accepted values.
     pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<TlsSettings, ConfigError> {
         let value = |name: &str| value(name).filter(|value| !value.trim().is_empty());
         let client_auth = match value("ssl.client.auth").as_deref() {
@@ -109,14 +110,14 @@ impl TlsSettings {
         })
     }
 
-    /// Without this a client accepts any certificate that it trusts, whatever host it is for:
-    /// `ssl.endpoint.identification.algorithm` is empty.
+    /// Disables hostname verification, so that a client accepts a trusted certificate for any host. Corresponds to an
+    /// empty `ssl.endpoint.identification.algorithm`.
     #[must_use]
     pub fn without_host_check(self) -> Self {
         Self { checks_host: false, ..self }
     }
 
-    /// The files that it names.
+    /// Returns the paths of the keystore and truststore files.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
         self.keys.iter().chain(&self.trusted).filter_map(|store| match &store.source {
             Source::File(path) => Some(path),
@@ -127,7 +128,7 @@ impl TlsSettings {
     fn provider(&self) -> Result<Arc<CryptoProvider>, ConfigError> {
         let mut provider = crypto();
         if !self.cipher_suites.is_empty() {
-            // Java's names are the standard's; rustls says which version the newer ones belong to.
+            // Java uses the standard suite names, while rustls prefixes the TLS 1.3 suites with their version.
             let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
             let place =
                 |suite: &SupportedCipherSuite| self.cipher_suites.iter().position(|named| *named == name(suite));
@@ -156,12 +157,12 @@ impl TlsSettings {
         Ok(Some((chain.into_iter().map(CertificateDer::from).collect(), key)))
     }
 
-    /// The certificates that others' are checked against.
+    /// Loads the trusted certificates that peers' certificates are verified against.
     fn roots(&self) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>, ConfigError> {
         let Some(store) = &self.trusted else { return Ok(None) };
         let mut roots = RootCertStore::empty();
         let loaded = store.load()?;
-        // One file may serve as both stores; then the chain of its key is trusted, too.
+        // One file may serve as both keystore and truststore. Its key's certificate chain is then trusted too.
         let of_keys = loaded.keys.into_iter().flat_map(|entry| entry.chain);
         let trusted: Vec<CertificateDer<'static>> =
             loaded.certificates.into_iter().chain(of_keys).map(CertificateDer::from).collect();
@@ -183,9 +184,9 @@ impl TlsSettings {
 )]
 fn crypto() -> CryptoProvider {
     let mut provider = ring::default_provider();
-    // It begins with P-384, which costs ten times as much in a handshake.
+    // The default list starts with P-384, which makes a handshake ten times as expensive.
     provider.kx_groups = [QUICK, &[SECP384R1]].concat();
-    // AES-256 comes first there. AES-128 is as safe for decades, and takes less time for each byte.
+    // The default list starts with AES-256. AES-128 will be just as safe for decades and is faster per byte.
     provider.cipher_suites.sort_by_key(|suite| !format!("{:?}", suite.suite()).contains("AES_128"));
     provider
 }
@@ -243,25 +244,25 @@ fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, 
     if names.is_empty() { Ok(vec![&TLS13, &TLS12]) } else { names.iter().map(|name| Ok(known(name)?)).collect() }
 }
 
-/// The configurations of a listener, for two kinds of clients. A server of rustls takes P-384 from everybody who has
-/// it, whatever stands first, and asks for another hello before that. It costs ten times as much as the others.
+/// A listener's two rustls configs. A rustls server picks P-384 for any client that offers it, regardless of order, and
+/// first requests another ClientHello. P-384 costs ten times as much as the other curves, so it is offered separately.
 #[derive(Debug)]
 pub(super) struct Server {
-    /// Without P-384.
+    /// The config without P-384.
     quick: Arc<ServerConfig>,
-    /// With nothing else.
+    /// The config with only P-384.
     slow: Arc<ServerConfig>,
 }
 
 impl Server {
-    /// The configuration for a client that has these curves; `None` when it does not say.
+    /// Returns the config for a client that supports `curves`, which is `None` if the client lists none.
     pub(super) fn for_client(&self, curves: Option<&[NamedGroup]>) -> Arc<ServerConfig> {
         let is_slow = |curves: &[NamedGroup]| !QUICK.iter().any(|quick| curves.contains(&quick.name()));
         Arc::clone(if curves.is_some_and(is_slow) { &self.slow } else { &self.quick })
     }
 }
 
-/// Reads the files for both.
+/// Loads the files and builds both server configs.
 pub(super) fn server(settings: &TlsSettings) -> Result<Server, ConfigError> {
     Ok(Server { quick: Arc::new(with_curves(settings, QUICK)?), slow: Arc::new(with_curves(settings, &[SECP384R1])?) })
 }
@@ -287,13 +288,13 @@ fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup])
          them)",
     )?;
     let mut config = builder.with_single_cert(chain, key).map_err(|error| unusable(&error))?;
-    // The order of `ssl.cipher.suites` counts, as with Java's servers.
+    // Use the order of `ssl.cipher.suites`, as Java servers do.
     config.ignore_client_order = true;
     config.enable_secret_extraction = settings.prefers_kernel;
     Ok(config)
 }
 
-/// The configuration of a client.
+/// Builds a client's rustls config.
 pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, ConfigError> {
     let provider = settings.provider()?;
     let (roots, trusted) = match settings.roots()? {
@@ -315,9 +316,9 @@ pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, ConfigError
     }
 }
 
-/// Why a key and its certificate cannot be used.
+/// Formats the error for an unusable key and certificate.
 fn unusable(error: &rustls::Error) -> String {
-    // Many guides for Kafka make such certificates.
+    // Many Kafka guides generate such certificates.
     if format!("{error:?}").contains("UnsupportedCertVersion") {
         return "ssl.keystore.location: X.509 version 1 certificates (created by `openssl x509 -req` without -extfile) \
              are not supported: sign it again with a subjectAltName".into();
@@ -333,7 +334,7 @@ fn system_roots() -> Result<RootCertStore, ConfigError> {
     let store = KeyStore::read(&bytes, StoreKind::Pem, None, None);
     let store = store.map_err(|why| format!("{} cannot be read: {why}", path.display()))?;
     let mut roots = RootCertStore::empty();
-    // Such lists are long, and may have an odd one among them.
+    // System bundles are large and may include a certificate that cannot be parsed.
     let _counts = roots.add_parsable_certificates(store.certificates.into_iter().map(CertificateDer::from));
     Ok(roots)
 }

@@ -1,7 +1,7 @@
-//! Which certificate of the other side counts: one that a trusted one has signed, or one that is itself trusted.
+//! Peer certificate verification: a certificate is accepted if it is signed by a trusted one or is itself trusted.
 //!
-//! The second is Java's rule. Many Kafka clusters have certificates that nobody signed, and put them into each other's
-//! trust stores.
+//! The second rule comes from Java. Many Kafka clusters use self-signed certificates and add them to each other's
+//! truststores.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -12,12 +12,12 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use std::sync::Arc;
 
-/// A client's demands on a server's certificate.
+/// Verifies a server's certificate on the client side.
 #[derive(Debug)]
 pub(super) struct ServerCheck {
     pub(super) roots: RootCertStore,
     pub(super) trusted: Vec<CertificateDer<'static>>,
-    /// Whether it has to be for the host that was connected to.
+    /// Whether the certificate must match the host name.
     pub(super) checks_host: bool,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
@@ -65,7 +65,7 @@ impl ServerCertVerifier for ServerCheck {
     }
 }
 
-/// A listener's demands on a client's certificate.
+/// Verifies a client's certificate on the listener side.
 #[derive(Debug)]
 pub(super) struct ClientCheck {
     pub(super) inner: Arc<dyn ClientCertVerifier>,

@@ -1,5 +1,5 @@
-//! Batches that lose records to compaction. The others keep their offsets, their producer and their place in the batch,
-//! so that readers and retrying producers notice nothing (KIP-534 for the delete horizon).
+//! Rewrites batches during compaction. Retained records keep their offsets, producer and position in the batch, so
+//! consumers and retrying producers are unaffected. See KIP-534 for the delete horizon.
 
 use super::{RecordIter, RecordView};
 use crate::BatchView;
@@ -10,40 +10,41 @@ use crate::varint::{len_i64, put_i32, put_i64};
 use std::ops::ControlFlow;
 use types::Timestamp;
 
-/// The remains of a batch.
+/// The result of filtering a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
-    /// All of its records: its bytes are as they were.
+    /// All records were retained, and the bytes are unchanged.
     All,
-    /// So many of them, or a delete horizon is new: it was written anew.
+    /// The batch was rewritten with this many records, because some were removed or a delete horizon was added.
     Some(i32),
-    /// No record; nothing was written.
+    /// No record was retained, and nothing was written.
     None,
 }
 
-/// How a batch's header changes beside the loss of records.
+/// The delete horizon to set on a rewritten batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Horizon {
-    /// The time from which on tombstones and markers may go, for a batch that has no such time yet.
+    /// The time from which tombstones and markers may be removed. Applies only to a batch without a delete horizon.
     pub at: Timestamp,
-    /// It gets one even without tombstones: it is a marker that nothing needs any more.
+    /// Whether to set the horizon even without tombstones, for a transaction marker that is no longer needed.
     pub always: bool,
 }
 
-/// Decides which records of a batch stay. It is shown all of them before it is asked, and may so look up many at once.
+/// Decides which records of a batch to retain. It sees all records before deciding, so it can batch its lookups.
 pub trait Judge {
-    /// The next record.
+    /// Receives the next record.
     fn show(&mut self, record: &RecordView<'_>);
-    /// Whether each of the records stays, in the order in which they were shown.
+    /// Returns whether to retain each record, in the order received.
     fn verdicts(&mut self) -> Vec<bool>;
 }
 
 impl BatchView<'_> {
-    /// Appends the batch to `out` with those records only that `judge` keeps. Of a compressed batch one record at a
-    /// time is held, of at most `record_bytes_max` bytes, and what is written.
+    /// Appends the batch to `out` with only the records that `judge` retains. For a compressed batch, memory holds the
+    /// output plus one record of at most `record_bytes_max` bytes at a time.
     ///
     /// # Errors
-    /// As [`BatchView::for_each_record`].
+    ///
+    /// See [`BatchView::for_each_record`].
     pub fn retain(
         &self,
         scratch: &mut Scratch,
@@ -102,8 +103,8 @@ impl BatchView<'_> {
         Ok(Left::Some(count))
     }
 
-    /// Visits the records of a batch that is not compressed, and returns where each begins in the payload. Only those
-    /// that stay are read again, and most do not.
+    /// Visits the records of an uncompressed batch and returns their offsets in the payload. Only the retained records,
+    /// usually a minority, are then parsed again.
     fn visit_places(
         &self,
         mut visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
@@ -121,7 +122,7 @@ impl BatchView<'_> {
         }
     }
 
-    /// Appends the batch to `out` without any record: it only tells of its producer's last sequence.
+    /// Appends the batch to `out` without any records, to preserve its producer's last sequence number.
     pub fn retain_header(&self, out: &mut Vec<u8>) {
         let attributes = self.header.attributes & !(attribute::CODEC | attribute::DELETE_HORIZON);
         let header = BatchHeader {
@@ -194,7 +195,7 @@ impl Rewrite {
     }
 }
 
-/// Appends a batch whose size and checksum are worked out here.
+/// Appends a batch, computing its size and checksum.
 fn put_batch(mut header: BatchHeader, put_records: impl FnOnce(&mut Vec<u8>), out: &mut Vec<u8>) {
     let from = out.len();
     out.resize(from + BATCH_OVERHEAD, 0);

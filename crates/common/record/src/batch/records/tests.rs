@@ -3,7 +3,7 @@ use std::ops::ControlFlow;
 use types::{Offset, Timestamp};
 
 #[test]
-fn keys_values_headers_and_nulls_come_back() {
+fn keys_values_headers_and_nulls_round_trip() {
     let headers = [Header { key: "a", value: Some(b"1") }, Header { key: "a", value: None }];
     for &codec in Codec::ALL {
         let options =

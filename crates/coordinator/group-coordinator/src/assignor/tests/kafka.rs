@@ -1,5 +1,5 @@
-//! The same groups through Kafka's own assignors: testdata/AssignorVectors.java says how the file was made and what its
-//! lines mean.
+//! Compares results with Kafka's assignors. `testdata/AssignorVectors.java` explains how the vectors were generated and
+//! their format.
 
 use super::{Member, World};
 use crate::assignor::{AssignorKind, GroupAssignment, TopicPartitions};
@@ -8,11 +8,12 @@ use types::Uuid;
 
 const VECTORS: &str = include_str!("../../../testdata/kafka-assignors.txt");
 
-/// One step: the group as it is now, and what Kafka's assignor gives it.
+/// One step of a scenario: the current group and the assignment that Kafka computed.
 struct Step<'a> {
     at: String,
     kind: AssignorKind,
-    /// Kafka's result depends on the order of a hash set: only sizes and what was kept are determined.
+    /// Whether Kafka's result depends on hash set order, so that only assignment sizes and retained counts can be
+    /// compared.
     is_loose: bool,
     topics: Vec<(Uuid, i32)>,
     members: Vec<(&'a str, Option<&'a str>, Member)>,
@@ -77,7 +78,7 @@ fn member(step: &mut Step<'static>, words: &[&'static str]) {
     step.members.push((id, replaced, member));
 }
 
-/// Every member with how much it has, and how much of that it had before.
+/// Returns each member's number of partitions and how many of them it had before.
 fn sizes(world: &World, assignment: &GroupAssignment) -> BTreeMap<String, (usize, usize)> {
     let one = |(id, member): (&String, &Member)| {
         let none = TopicPartitions::new();
@@ -89,13 +90,13 @@ fn sizes(world: &World, assignment: &GroupAssignment) -> BTreeMap<String, (usize
     world.members.iter().map(one).collect()
 }
 
-/// Members without partitions may be left out or be there with none.
+/// Drops members without partitions, which an assignment may either list or omit.
 fn without_empty(assignment: &GroupAssignment) -> BTreeMap<&str, &TopicPartitions> {
     assignment.iter().filter(|(_, topics)| !topics.is_empty()).map(|(id, topics)| (id.as_str(), topics)).collect()
 }
 
 #[test]
-fn every_step_ends_as_with_kafkas_own_assignors() {
+fn assignments_match_kafka_assignors() {
     let (mut exact, mut loose) = (0, 0);
     for steps in steps() {
         let mut before = GroupAssignment::new();

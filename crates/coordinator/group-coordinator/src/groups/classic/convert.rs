@@ -1,5 +1,5 @@
-//! A consumer group becomes a classic one when its last member of the consumer protocol has gone (KIP-848, downgrade),
-//! and a classic one ends where a consumer group begins.
+//! Classic-side conversion for online migration (KIP-848). A consumer group is downgraded to a classic group when its
+//! last consumer-protocol member leaves, and a classic group is dissolved when it is upgraded.
 
 use super::rebalance::prepare_rebalance;
 use super::refused::{join_error, sync_error};
@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, Uuid};
 
-/// Why members' own data cannot be carried over.
+/// An error converting a member's embedded protocol data.
 #[derive(Debug)]
 pub(crate) enum Malformed {
     Read(DecodeError),
@@ -43,13 +43,17 @@ impl std::fmt::Display for Malformed {
 }
 
 impl ClassicGroup {
-    /// The classic group of a consumer group's members but those who leave; all who stay speak the classic protocol.
-    /// Every member has the partitions that it has now. Kafka writes down those that it was to have. But the
-    /// coordinator may move before the rebalance that follows has ended, and then the first member to ask would read
-    /// partitions that another one still has. In a group where all members have reached their target it is the same.
+    /// Builds a classic group from a consumer group's members, except those in `leaving`. All remaining members use the
+    /// classic protocol.
+    ///
+    /// Each member is given the partitions that it currently owns, whereas Kafka records its target assignment. With
+    /// the target, if the coordinator moved before the following rebalance completed, the first member to sync would
+    /// consume partitions that another member still owns. The two are identical once all members have reached their
+    /// target.
     ///
     /// # Errors
-    /// When a subscription does not say its version.
+    ///
+    /// Fails if a subscription has no valid version.
     pub(crate) fn of_consumers(
         consumers: &ConsumerGroup,
         leaving: &BTreeSet<String>,
@@ -95,7 +99,7 @@ impl ClassicGroup {
         Ok(group)
     }
 
-    /// Sessions begin, and a rebalance when there is a reason for one.
+    /// Starts the members' session timers, and a rebalance if `rebalance` gives a reason.
     pub(crate) fn begin(&mut self, step: &mut Step<'_>, rebalance: Option<String>) {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in &ids {
@@ -106,7 +110,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Members that wait for a join or an assignment are told to join again: the group goes on as one of consumers.
+    /// Tells members with a pending JoinGroup or SyncGroup to rejoin, because the group is becoming a consumer group.
     pub(crate) fn dissolve(&mut self, effects: &mut Effects<crate::Groups>) {
         for (id, member) in &mut self.members {
             if let Some(ticket) = member.awaiting_join.take() {
@@ -119,10 +123,11 @@ impl ClassicGroup {
     }
 }
 
-/// Partitions as a classic consumer reads them. Topics that are gone are left out.
+/// Encodes partitions as a classic consumer assignment, omitting deleted topics.
 ///
 /// # Errors
-/// When the version was never given.
+///
+/// Fails if the version is negative.
 pub(crate) fn assignment_bytes(
     topics: impl Iterator<Item = (Uuid, Vec<i32>)>,
     image: &MetadataImage,

@@ -1,4 +1,4 @@
-//! JoinGroup.
+//! Handles JoinGroup for classic groups.
 
 use super::member::{Member, protocols};
 use super::rebalance::{complete_join, prepare_rebalance, prepare_rebalance_or_complete_join, try_complete_join};
@@ -13,18 +13,18 @@ use std::borrow::Cow;
 use std::fmt::Write;
 use types::{ErrorCode, SeededRng};
 
-/// From this version on a member without an id is given one and has to come back with it (KIP-394).
+/// First JoinGroup version in which a member without an ID is assigned one and must rejoin with it (KIP-394).
 pub(crate) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
-/// From this version on a leader can be told not to assign anew (KIP-814).
+/// First JoinGroup version in which the leader can be told to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
-/// The longest text that a message or a record has a place for.
+/// Maximum length of a member ID in bytes, the string limit of messages and records.
 const MEMBER_ID_BYTES_MAX: usize = i16::MAX as usize;
 /// The length of a UUID as Java prints it.
 const UUID_BYTES: usize = 36;
-/// How long the first JoinGroup of a member may wait: it has no id to heartbeat with, ms.
+/// Timeout in ms for a member's first JoinGroup, during which it has no ID to heartbeat with.
 pub(super) const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1_000;
 
-/// A join as the group sees it.
+/// A parsed JoinGroup request.
 pub(super) struct Join<'a> {
     pub(super) cx: RequestContext<'a>,
     pub(super) member_id: &'a str,
@@ -46,7 +46,7 @@ impl Join<'_> {
     }
 }
 
-/// Answers a JoinGroup, now or when all members have joined.
+/// Handles a JoinGroup request. The response is sent immediately or when the join phase completes.
 pub(crate) fn join(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -72,7 +72,7 @@ pub(crate) fn join(
         }
         Some(Group::Classic(_)) | None => None,
     };
-    // A consumer or streams group without members gives way to a new member; its offsets stay.
+    // An empty consumer or streams group is replaced by a classic group. Its offsets are kept.
     if let Some(tombstones) = tombstones {
         if !request.member_id.is_empty() {
             effects.reply(cx.ticket, Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)));
@@ -94,7 +94,7 @@ pub(crate) fn join(
         return;
     };
     if is_new {
-        // The log knows of the group before anybody is told a member id of it.
+        // Persist the group before any of its member IDs is returned to a client.
         let record = group.first_record(&id);
         step.effects.append_applied(record);
     }
@@ -103,7 +103,7 @@ pub(crate) fn join(
         member_id: &request.member_id,
         instance_id: request.group_instance_id.as_deref(),
         session_timeout_ms: timeout_ms,
-        // Version 0 knows one timeout.
+        // Version 0 has no separate rebalance timeout.
         rebalance_timeout_ms: if cx.version == 0 { timeout_ms } else { request.rebalance_timeout_ms },
         protocol_type: &request.protocol_type,
         protocols: protocols(&request.protocols),
@@ -127,8 +127,8 @@ fn join_group(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
     if join.member_id.is_empty() { join_new(group, step, join) } else { join_known(group, step, join) }
 }
 
-/// Whether there is room. While members join, those who wait are counted: so the last to come are refused when the
-/// limit went down.
+/// Returns whether the group has capacity for the member. During the join phase only members that have joined are
+/// counted, so if the limit was lowered, the last to join are rejected.
 fn accepts(group: &ClassicGroup, step: &Step<'_>, member_id: &str) -> bool {
     let room = step.settings.classic_size_max;
     let member = group.members.get(member_id);
@@ -158,7 +158,8 @@ fn join_new(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
     }
 }
 
-/// `PREFIX-` and a random UUID as Java prints it, as much of the prefix as an id has room for.
+/// Generates a member ID: the prefix, a dash and a random UUID in Java's format. The prefix is truncated to fit the
+/// length limit.
 fn new_member_id(rng: &mut SeededRng, prefix: &str) -> String {
     let prefix = &prefix[..prefix.floor_char_boundary(MEMBER_ID_BYTES_MAX - UUID_BYTES - 1)];
     let mut id = format!("{prefix}-");
@@ -175,7 +176,7 @@ fn join_known(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
     let id = join.member_id;
     if group.pending_joins.contains_key(id) {
         if join.instance_id.is_some() {
-            // A static member is never asked to come back with an id.
+            // Static members never get MEMBER_ID_REQUIRED, so this pending ID cannot be theirs.
             return join.refuse(step, ErrorCode::UnknownMemberId, id);
         }
         let id = id.to_owned();
@@ -191,7 +192,7 @@ fn join_known(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
         State::Stable if group.is_leader(id) => "is the group leader and joined again".to_owned(),
         State::Stable if !has_same => "changed its supported protocols".to_owned(),
         State::CompletingRebalance | State::Stable => {
-            // It has missed the answer to its join, or joins without a change: what it would have been told.
+            // The member missed its JoinGroup response or rejoined unchanged. Respond with the current generation.
             let members = if group.state == State::CompletingRebalance && group.is_leader(id) {
                 group.members_for_leader()
             } else {
@@ -243,14 +244,14 @@ fn update_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: &Join<'_>,
         group.supported.add(member);
         member.rebalance_timeout_ms = join.rebalance_timeout_ms;
         member.session_timeout_ms = join.session_timeout_ms;
-        // A client that asks again has given the older request up.
+        // A client that resends the request has abandoned the earlier one.
         if let Some(older) = member.awaiting_join.replace(join.cx.ticket) {
             step.effects.reply(older, Ok(join_error(ErrorCode::RebalanceInProgress, id)));
         }
     }
 }
 
-/// A static member came back without its id: it gets a new one, and the older holder is fenced.
+/// Handles a static member that rejoins without a member ID: assigns a new ID and fences the previous one.
 fn replace_static_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>, old: &str, new: &str) {
     let was_leader = group.leader.clone().unwrap_or_default();
     group.rename(step, old, new);
@@ -275,7 +276,7 @@ fn replace_static_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: Jo
             prepare_rebalance_or_complete_join(group, step, reason);
         }
         State::CompletingRebalance => {
-            // The leader may be assigning to the old id right now.
+            // The leader may be computing an assignment for the old member ID.
             let reason = format!("static member {instance} came back as {new}; its reason: {}", join.reason);
             prepare_rebalance(group, step, reason);
         }
@@ -283,7 +284,7 @@ fn replace_static_member(group: &mut ClassicGroup, step: &mut Step<'_>, join: Jo
     }
 }
 
-/// The group goes on as it was: only the new id is written down.
+/// Responds to a replaced static member without a rebalance. Only the new member ID is persisted.
 fn answer_replaced(group: &mut ClassicGroup, step: &mut Step<'_>, join: &Join<'_>, id: &str, was_leader: &str) {
     let record = group.record(&step.id);
     step.effects.append_applied(record);
@@ -295,7 +296,8 @@ fn answer_replaced(group: &mut ClassicGroup, step: &mut Step<'_>, join: &Join<'_
             response.members = group.members_for_leader();
         }
     } else {
-        // The old leader's id: a leader that came back then takes itself for a follower, and does not assign anew.
+        // Return the old leader ID, so that a returning leader acts as a follower and does not compute a new
+        // assignment.
         response.leader = Cow::Owned(was_leader.to_owned());
     }
     if let Some(ticket) = group.members.get_mut(id).and_then(|member| member.awaiting_join.take()) {
@@ -320,7 +322,7 @@ impl ClassicGroup {
         }
     }
 
-    /// All members and their metadata, for the leader.
+    /// Returns all members and their metadata, for the leader's response.
     pub(super) fn members_for_leader(&self) -> Vec<JoinGroupResponseMember<'static>> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let members = self.members.iter().map(|(id, member)| JoinGroupResponseMember {
@@ -332,7 +334,7 @@ impl ClassicGroup {
         members.collect()
     }
 
-    /// Gives a static member a new id; requests of the old one that wait are fenced.
+    /// Assigns a new ID to a static member and fences the pending requests of the old ID.
     fn rename(&mut self, step: &mut Step<'_>, old: &str, new: &str) {
         let Some(mut member) = self.members.remove(old) else { return };
         if let Some(ticket) = member.awaiting_join.take() {
@@ -362,7 +364,7 @@ impl ClassicGroup {
     }
 }
 
-/// For the timer: the wait for joins is over.
+/// Completes the join phase when its timer expires.
 pub(super) fn end_wait(group: &mut ClassicGroup, step: &mut Step<'_>) {
     complete_join(group, step);
 }

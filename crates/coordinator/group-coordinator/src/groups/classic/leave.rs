@@ -1,4 +1,4 @@
-//! LeaveGroup.
+//! Handles LeaveGroup.
 
 use super::rebalance::{after_removal, remove_member};
 use super::{ClassicGroup, Step};
@@ -9,10 +9,10 @@ use protocol::messages::leave_group_response::{LeaveGroupResponse, MemberRespons
 use std::borrow::Cow;
 use types::ErrorCode;
 
-/// From this version on several members can leave at once (KIP-345); before, the one that asks does.
+/// First LeaveGroup version that can remove several members (KIP-345). Earlier versions remove only the sender.
 const SEVERAL_FROM: i16 = 3;
 
-/// Answers a LeaveGroup.
+/// Handles a LeaveGroup request.
 pub(crate) fn leave(
     groups: &mut Groups,
     cx: RequestContext<'_>,

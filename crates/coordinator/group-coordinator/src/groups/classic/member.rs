@@ -9,27 +9,27 @@ use types::Monotonic;
 /// A member of a classic group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    /// group.instance.id of a static member (KIP-345).
+    /// The `group.instance.id` of a static member (KIP-345).
     pub instance_id: Option<String>,
-    /// Its client id.
+    /// The member's client ID.
     pub client_id: String,
-    /// Its address as Kafka writes it, `/127.0.0.1`.
+    /// The member's address in Kafka's format, such as `/127.0.0.1`.
     pub client_host: String,
-    /// How long it may take to join, ms.
+    /// Rebalance timeout in ms: how long the member may take to rejoin.
     pub rebalance_timeout_ms: i32,
-    /// How long it may be silent, ms.
+    /// Session timeout in ms.
     pub session_timeout_ms: i32,
-    /// The protocols that it supports, best first, with what it tells the leader by each.
+    /// The supported protocols in order of preference, each with its metadata for the leader.
     pub protocols: Vec<(String, Vec<u8>)>,
-    /// The assignment that the leader gave it.
+    /// The assignment received from the leader.
     pub assignment: Vec<u8>,
-    /// Its JoinGroup that waits.
+    /// The member's pending JoinGroup request.
     pub(super) awaiting_join: Option<Ticket>,
-    /// Its SyncGroup that waits.
+    /// The member's pending SyncGroup request.
     pub(super) awaiting_sync: Option<Ticket>,
-    /// It has not seen an answer to its first join, so it cannot heartbeat.
+    /// Whether the member is still waiting for its first JoinGroup response and therefore cannot heartbeat.
     pub(super) is_new: bool,
-    /// When its session ends; none while a request of its waits and the end was already passed over.
+    /// When the session expires. `None` if the deadline passed while the member had a pending request.
     pub(super) deadline: Option<Monotonic>,
 }
 
@@ -54,7 +54,7 @@ impl Member {
         }
     }
 
-    /// Its metadata for the leader by `protocol`; empty when it does not support it.
+    /// Returns the member's metadata for `protocol`, or an empty slice if the member does not support it.
     #[must_use]
     pub fn metadata(&self, protocol: &str) -> &[u8] {
         self.protocols.iter().find(|(name, _)| name == protocol).map_or(&[], |(_, metadata)| metadata)
@@ -68,14 +68,15 @@ impl Member {
         self.protocols == protocols
     }
 
-    /// Whether silence is no sign of death: a request of its waits here. A new member cannot heartbeat, so its first
-    /// join may time out.
+    /// Returns whether a pending request keeps the member alive without heartbeats. This does not apply to a new
+    /// member, so that its first join can time out.
     pub(super) fn is_heard(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }
 
-/// How many members of a group support each protocol: a member may name a million, and every join asks.
+/// The number of members that support each protocol. Cached because every join checks it and a member can list a
+/// million protocols.
 #[derive(Debug, Default)]
 pub(super) struct Supported(BTreeMap<Box<str>, usize>);
 
@@ -103,7 +104,7 @@ impl Supported {
     }
 }
 
-/// The protocols of a request.
+/// Copies the protocols out of a JoinGroup request.
 pub(crate) fn protocols(of: &[JoinGroupRequestProtocol<'_>]) -> Vec<(String, Vec<u8>)> {
     of.iter().map(|protocol| (protocol.name.to_string(), protocol.metadata.to_vec())).collect()
 }

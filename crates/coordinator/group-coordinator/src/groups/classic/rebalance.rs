@@ -1,4 +1,4 @@
-//! From the first change to the next generation: waiting for members to join.
+//! The join phase of a classic rebalance, from the triggering change to the next generation.
 
 use super::refused::{join_error, sync_error};
 use super::{ClassicGroup, JoinWait, State, Step};
@@ -6,10 +6,10 @@ use crate::groups::Reply;
 use crate::journal::Owners;
 use types::ErrorCode;
 
-/// Between two looks at whether somebody has joined, ms: members may give themselves no time at all.
+/// Minimum interval in ms between checks for rejoined members. Members can specify a rebalance timeout of zero.
 const WAIT_AGAIN_MS_MIN: i32 = 1_000;
 
-/// A change came: begins a rebalance, or sees whether the running one can go on.
+/// Starts a rebalance, or tries to complete the join phase if one is in progress.
 pub(super) fn prepare_rebalance_or_complete_join(group: &mut ClassicGroup, step: &mut Step<'_>, reason: String) {
     if group.state == State::PreparingRebalance {
         step.journal(reason);
@@ -19,18 +19,18 @@ pub(super) fn prepare_rebalance_or_complete_join(group: &mut ClassicGroup, step:
     }
 }
 
-/// Begins a rebalance.
+/// Starts a rebalance.
 pub(super) fn prepare_rebalance(group: &mut ClassicGroup, step: &mut Step<'_>, reason: String) {
     step.journal(reason);
     if group.state == State::CompletingRebalance {
-        // Members that wait for an assignment of this generation will not get one, and join anew.
+        // Members waiting for this generation's assignment will not get one and must rejoin.
         let ids: Vec<String> = group.members.keys().cloned().collect();
         for id in ids {
             if let Some(member) = group.members.get_mut(&id) {
                 member.assignment.clear();
             }
             if group.answer_sync(step, &id, sync_error(ErrorCode::RebalanceInProgress)) {
-                // While it waited here the end of its session may have been passed over.
+                // The session deadline may have passed while the request was pending.
                 group.keep_alive(step, &id);
             }
         }
@@ -60,14 +60,15 @@ fn wait_for_joins(group: &mut ClassicGroup, step: &mut Step<'_>, ms: i32, wait: 
     step.wake(at);
 }
 
-/// Goes on when everybody has joined. A group that was empty waits its delay out.
+/// Completes the join phase if all members have joined. A previously empty group waits for the initial delay instead.
 pub(super) fn try_complete_join(group: &mut ClassicGroup, step: &mut Step<'_>) {
     if group.state == State::PreparingRebalance && group.previous != State::Empty && group.has_all_joined() {
         complete_join(group, step);
     }
 }
 
-/// The delay of a group that was empty is over: new members draw it out, up to the rebalance timeout (KIP-134).
+/// Handles the end of the initial rebalance delay. If new members joined, the delay is extended, up to the rebalance
+/// timeout (KIP-134).
 pub(super) fn try_complete_initial(group: &mut ClassicGroup, step: &mut Step<'_>, delay_ms: i32, remaining_ms: i32) {
     if group.new_member_added && remaining_ms != 0 {
         group.new_member_added = false;
@@ -79,7 +80,8 @@ pub(super) fn try_complete_initial(group: &mut ClassicGroup, step: &mut Step<'_>
     }
 }
 
-/// Ends the wait for joins: who has not joined is out, the next generation begins, everybody who joined is answered.
+/// Completes the join phase: removes dynamic members that did not rejoin, starts the next generation and responds to
+/// all pending joins.
 pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut Step<'_>) {
     group.join_deadline = None;
     group.new_member_added = false;
@@ -94,7 +96,7 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut Step<'_>) {
         step.journal(format!("{id} was removed: it did not join in time"));
     }
     if !group.members.is_empty() && !elect_leader(group, step) {
-        // Only static members that have not come back: they are waited for until their sessions end.
+        // Only static members that have not rejoined remain. Wait for them until their sessions expire.
         let timeout_ms = group.rebalance_timeout_ms().max(WAIT_AGAIN_MS_MIN);
         wait_for_joins(group, step, timeout_ms, JoinWait::Rebalance);
         return;
@@ -116,7 +118,7 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut Step<'_>) {
     answer_joins(group, step);
 }
 
-/// The leader must be one that has joined.
+/// Ensures that the leader is a member that has rejoined. Returns false if there is none.
 fn elect_leader(group: &mut ClassicGroup, step: &mut Step<'_>) -> bool {
     let has_joined = |id: &str| group.members.get(id).is_some_and(|member| member.awaiting_join.is_some());
     if group.leader.as_deref().is_some_and(has_joined) {
@@ -146,14 +148,14 @@ fn answer_joins(group: &mut ClassicGroup, step: &mut Step<'_>) {
     step.wake(until);
 }
 
-/// Takes a member out that left or fell silent; its join that waits is told to begin anew.
+/// Removes a member that left or timed out, and fails its pending requests with UNKNOWN_MEMBER_ID.
 pub(super) fn remove_member(group: &mut ClassicGroup, step: &mut Step<'_>, id: &str) {
     group.answer_join(step, id, join_error(ErrorCode::UnknownMemberId, ""));
     group.answer_sync(step, id, sync_error(ErrorCode::UnknownMemberId));
     group.take_out(id);
 }
 
-/// Rebalances the group after members have gone, or lets the join that is under way end.
+/// Starts a rebalance after members were removed, or tries to complete the current join phase.
 pub(super) fn after_removal(group: &mut ClassicGroup, step: &mut Step<'_>, reason: String) {
     match group.state {
         State::Stable | State::CompletingRebalance => prepare_rebalance(group, step, reason),

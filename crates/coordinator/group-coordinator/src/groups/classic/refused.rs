@@ -1,4 +1,4 @@
-//! Answers that carry an error.
+//! Error responses for JoinGroup and SyncGroup.
 
 use crate::groups::Reply;
 use protocol::messages::join_group_response::JoinGroupResponse;
@@ -6,7 +6,7 @@ use protocol::messages::sync_group_response::SyncGroupResponse;
 use std::borrow::Cow;
 use types::ErrorCode;
 
-/// The answer to a JoinGroup that carries an error.
+/// Builds a JoinGroup error response.
 pub(crate) fn join_error(code: ErrorCode, member_id: &str) -> Reply {
     Reply::Join(JoinGroupResponse {
         error_code: code.code(),
@@ -16,7 +16,7 @@ pub(crate) fn join_error(code: ErrorCode, member_id: &str) -> Reply {
     })
 }
 
-/// The answer to a SyncGroup that carries an error.
+/// Builds a SyncGroup error response.
 pub(crate) fn sync_error(code: ErrorCode) -> Reply {
     Reply::Sync(SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() })
 }

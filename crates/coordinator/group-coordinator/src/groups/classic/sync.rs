@@ -1,4 +1,4 @@
-//! SyncGroup and Heartbeat.
+//! Handles SyncGroup and Heartbeat for classic groups.
 
 use super::rebalance::prepare_rebalance;
 use super::refused::sync_error;
@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Refusal};
 
-/// Answers a SyncGroup, now or when the leader has assigned.
+/// Handles a SyncGroup request. The response is sent immediately or when the leader's assignment arrives.
 pub(crate) fn sync(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -69,7 +69,8 @@ fn check(group: &ClassicGroup, request: &SyncGroupRequest<'_>) -> Result<(), Ref
     Ok(())
 }
 
-/// The leader's assignment: written down, then handed to everybody. Replies leave when the record is committed.
+/// Persists the leader's assignment and distributes it to all members. The responses are sent when the record is
+/// committed.
 fn take_assignment(group: &mut ClassicGroup, step: &mut Step<'_>, request: &SyncGroupRequest<'_>) {
     let mut assigned: BTreeMap<&str, &[u8]> =
         request.assignments.iter().map(|one| (&*one.member_id, &*one.assignment)).collect();
@@ -94,8 +95,8 @@ fn take_assignment(group: &mut ClassicGroup, step: &mut Step<'_>, request: &Sync
     step.journal.ended(&step.id, step.now, group.generation, ids.len());
 }
 
-/// An assignment that cannot be written down is not handed out: waiting members get an error, and the group joins anew,
-/// as in Kafka.
+/// Rejects an assignment that is too large to persist. As in Kafka, waiting members get an error and the group
+/// rebalances.
 fn refuse_assignment(group: &mut ClassicGroup, step: &mut Step<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in ids {
@@ -107,7 +108,7 @@ fn refuse_assignment(group: &mut ClassicGroup, step: &mut Step<'_>) {
     prepare_rebalance(group, step, why.to_owned());
 }
 
-/// Answers a Heartbeat.
+/// Handles a Heartbeat request.
 pub(crate) fn heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -156,7 +157,7 @@ impl ClassicGroup {
         })
     }
 
-    /// The member has asked for its assignment; when all have, nobody is waited for any more.
+    /// Records that the member has sent SyncGroup. Clears the sync deadline once all members have.
     fn synced(&mut self, id: &str) {
         self.pending_syncs.remove(id);
         if self.pending_syncs.is_empty() {
@@ -164,11 +165,11 @@ impl ClassicGroup {
         }
     }
 
-    /// Moves the end of a member's session on.
+    /// Renews a member's session.
     pub(super) fn keep_alive(&mut self, step: &mut Step<'_>, id: &str) {
         let Some(member) = self.members.get_mut(id) else { return };
         let at = step.after_ms(member.session_timeout_ms);
-        // Moved on, the wake-up that is set for the earlier end does: the group looks again then.
+        // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
         let is_set = member.deadline.is_some_and(|known| known <= at);
         member.deadline = Some(at);
         if !is_set {

@@ -1,4 +1,4 @@
-//! Transcripts of the classic protocol: each transition, and what a client is told in it.
+//! Tests of the classic protocol's state transitions and the responses that clients receive.
 
 use super::State;
 use crate::testing::{Joining, World, code, joining};
@@ -17,7 +17,7 @@ fn group(world: &World) -> &ClassicGroup {
     }
 }
 
-/// A stable group of `count` members; the first leads. Returns their ids and the generation.
+/// Creates a stable group of `count` members, led by the first. Returns their IDs and the generation.
 fn stable(world: &mut World, count: usize) -> (Vec<String>, i32) {
     let (leader, ticket) = world.join_new(&joining(""));
     let mut generation = world.joined(ticket).generation_id;
@@ -39,7 +39,7 @@ fn stable(world: &mut World, count: usize) -> (Vec<String>, i32) {
 }
 
 #[test]
-fn a_member_gets_an_id_first_and_comes_back_with_it_kip_394() {
+fn new_member_must_rejoin_with_assigned_id_kip_394() {
     let mut world = World::new(at_once());
     let (id, ticket) = world.join_new(&joining(""));
     assert!(id.starts_with("client-") && id.len() == "client-".len() + 36, "{id}");
@@ -51,19 +51,19 @@ fn a_member_gets_an_id_first_and_comes_back_with_it_kip_394() {
 }
 
 #[test]
-fn an_older_client_is_taken_in_without_coming_back() {
+fn old_client_joins_without_member_id_round_trip() {
     let mut world = World::new(at_once());
     let ticket = world.join(&Joining { version: 3, ..joining("") });
     assert_eq!(world.joined(ticket).error_code, 0);
 }
 
 #[test]
-fn an_id_that_is_not_used_expires_with_the_session() {
+fn unused_pending_member_id_expires() {
     let mut world = World::new(at_once());
     let (ids, _) = stable(&mut world, 1);
     let first = world.join(&joining(""));
     assert_eq!(code(world.joined(first).error_code), ErrorCode::MemberIdRequired);
-    // While the id is out, a rebalance waits for it.
+    // A rebalance waits for the pending member.
     let rejoin = world.join(&joining(&ids[0]));
     assert!(world.waits(rejoin));
     world.pass(10_000);
@@ -71,7 +71,7 @@ fn an_id_that_is_not_used_expires_with_the_session() {
 }
 
 #[test]
-fn an_empty_group_waits_for_more_members_and_each_draws_it_out_kip_134() {
+fn new_members_extend_initial_rebalance_delay_kip_134() {
     let mut world = World::new(Settings::default());
     let (_, first) = world.join_new(&joining(""));
     world.pass(2_999);
@@ -84,7 +84,7 @@ fn an_empty_group_waits_for_more_members_and_each_draws_it_out_kip_134() {
 }
 
 #[test]
-fn drawing_out_ends_with_the_rebalance_timeout() {
+fn initial_delay_is_capped_by_rebalance_timeout() {
     let mut world = World::new(Settings::default());
     let short = Joining { rebalance_ms: 7_000, ..joining("") };
     let (_, first) = world.join_new(&short);
@@ -98,7 +98,7 @@ fn drawing_out_ends_with_the_rebalance_timeout() {
 }
 
 #[test]
-fn followers_wait_for_the_leader_and_get_what_it_gave() {
+fn followers_receive_the_leaders_assignment() {
     let mut world = World::new(at_once());
     let (ids, generation) = stable(&mut world, 3);
     assert_eq!(generation, 3);
@@ -110,7 +110,7 @@ fn followers_wait_for_the_leader_and_get_what_it_gave() {
 }
 
 #[test]
-fn a_member_that_the_leader_forgot_gets_an_empty_assignment() {
+fn member_omitted_by_leader_gets_empty_assignment() {
     let mut world = World::new(at_once());
     let (ids, _) = stable(&mut world, 2);
     let joins: Vec<u64> = ids.iter().map(|id| world.join(&joining(id))).collect();
@@ -125,7 +125,7 @@ fn a_member_that_the_leader_forgot_gets_an_empty_assignment() {
 }
 
 #[test]
-fn heartbeats_tell_of_a_rebalance_and_a_silent_member_is_out() {
+fn session_timeout_removes_member_and_triggers_rebalance() {
     let mut world = World::new(at_once());
     let (ids, generation) = stable(&mut world, 2);
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::None);
@@ -134,7 +134,7 @@ fn heartbeats_tell_of_a_rebalance_and_a_silent_member_is_out() {
     world.pass(6_000);
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::None);
     world.pass(6_000);
-    // The other one was silent for 12 s, its session is 10 s.
+    // The other member sent no heartbeat for 12 s; its session timeout is 10 s.
     assert_eq!(world.heartbeat(&ids[0], None, generation), ErrorCode::RebalanceInProgress);
     assert_eq!(world.heartbeat(&ids[1], None, generation), ErrorCode::UnknownMemberId);
     let rejoin = world.join(&joining(&ids[0]));
@@ -142,7 +142,7 @@ fn heartbeats_tell_of_a_rebalance_and_a_silent_member_is_out() {
 }
 
 #[test]
-fn a_member_that_waits_for_its_join_is_not_silent() {
+fn pending_join_keeps_member_alive() {
     let mut world = World::new(at_once());
     let (ids, _) = stable(&mut world, 2);
     let waiting = world.join(&Joining { session_ms: 6_000, ..joining(&ids[0]) });
@@ -154,7 +154,7 @@ fn a_member_that_waits_for_its_join_is_not_silent() {
 }
 
 #[test]
-fn who_does_not_join_within_the_rebalance_timeout_is_out_r42() {
+fn member_is_removed_after_rebalance_timeout() {
     let mut world = World::new(at_once());
     let (ids, generation) = stable(&mut world, 2);
     let leader = world.join(&Joining { rebalance_ms: 5_000, ..joining(&ids[0]) });
@@ -167,7 +167,7 @@ fn who_does_not_join_within_the_rebalance_timeout_is_out_r42() {
 }
 
 #[test]
-fn who_joins_and_does_not_ask_for_its_assignment_is_out_r42() {
+fn member_that_never_syncs_is_removed() {
     let mut world = World::new(at_once());
     let (ids, _) = stable(&mut world, 2);
     let short = |id: &str| Joining { rebalance_ms: 8_000, ..joining(id) };
@@ -185,7 +185,7 @@ fn who_joins_and_does_not_ask_for_its_assignment_is_out_r42() {
 }
 
 #[test]
-fn a_stale_generation_is_refused_in_sync_and_commit_r43() {
+fn stale_generation_is_rejected_in_sync_and_commit() {
     let mut world = World::new(at_once());
     let (ids, generation) = stable(&mut world, 2);
     let stale = world.sync(&ids[0], generation - 1, &[]);
@@ -199,7 +199,7 @@ fn a_stale_generation_is_refused_in_sync_and_commit_r43() {
 }
 
 #[test]
-fn a_fenced_instance_commits_nothing_r43() {
+fn fenced_instance_cannot_commit_offsets() {
     let mut world = World::new(at_once());
     let with_instance = |member: &str| Joining { instance: Some("i"), ..joining(member) };
     let old = world.join(&with_instance(""));
@@ -218,7 +218,7 @@ fn a_fenced_instance_commits_nothing_r43() {
 }
 
 #[test]
-fn a_leader_that_dies_while_it_assigns_does_not_hold_the_group_r42() {
+fn leader_failure_during_sync_triggers_rebalance() {
     let mut world = World::new(at_once());
     let (ids, _) = stable(&mut world, 2);
     let joins: Vec<u64> = ids.iter().map(|id| world.join(&joining(id))).collect();
@@ -226,7 +226,7 @@ fn a_leader_that_dies_while_it_assigns_does_not_hold_the_group_r42() {
     assert_eq!(group(&world).state(), State::CompletingRebalance);
     let (leader, follower) = if group(&world).is_leader(&ids[0]) { (&ids[0], &ids[1]) } else { (&ids[1], &ids[0]) };
     let waiting = world.sync(follower, generation, &[]);
-    // The leader's session is 10 s.
+    // The leader's session timeout is 10 s.
     for _ in 0..3 {
         assert!(world.waits(waiting));
         world.pass(4_000);
@@ -238,7 +238,7 @@ fn a_leader_that_dies_while_it_assigns_does_not_hold_the_group_r42() {
 }
 
 #[test]
-fn offsets_can_be_committed_while_members_join_and_not_while_the_leader_assigns() {
+fn commit_is_allowed_in_join_phase_but_not_sync_phase() {
     let mut world = World::new(at_once());
     let (ids, generation) = stable(&mut world, 2);
     let first = world.join(&joining(&ids[0]));
@@ -251,7 +251,7 @@ fn offsets_can_be_committed_while_members_join_and_not_while_the_leader_assigns(
 }
 
 #[test]
-fn leaving_begins_a_rebalance_and_the_last_to_leave_empties_the_group() {
+fn leave_triggers_rebalance_and_last_leave_empties_group() {
     let mut world = World::new(at_once());
     let (ids, generation) = stable(&mut world, 2);
     assert_eq!(world.leave(&[(&ids[0], None), ("stranger", None)]), [ErrorCode::None, ErrorCode::UnknownMemberId]);
@@ -263,7 +263,7 @@ fn leaving_begins_a_rebalance_and_the_last_to_leave_empties_the_group() {
 }
 
 #[test]
-fn a_static_member_that_comes_back_keeps_its_assignment_without_a_rebalance_kip_345_kip_814() {
+fn static_member_rejoins_without_rebalance_kip_345_kip_814() {
     let mut world = World::new(at_once());
     let fixed = Joining { instance: Some("i1"), ..joining("") };
     let first = world.join(&fixed);
@@ -288,7 +288,7 @@ fn a_static_member_that_comes_back_keeps_its_assignment_without_a_rebalance_kip_
 }
 
 #[test]
-fn an_older_static_leader_that_comes_back_is_told_its_old_id_leads() {
+fn rejoining_static_leader_gets_old_leader_id_before_v9() {
     let mut world = World::new(at_once());
     let fixed = Joining { instance: Some("i1"), version: 8, ..joining("") };
     let first = world.join(&fixed);
@@ -300,9 +300,9 @@ fn an_older_static_leader_that_comes_back_is_told_its_old_id_leads() {
     assert_eq!((&*again.leader, again.skip_assignment, again.members.len()), (id.as_str(), false, 0));
 }
 
-/// An id that was longer than a text of the log panicked at every step of the shard from then on.
+/// Regression test: a member ID longer than the log's string limit made every later step of the shard panic.
 #[test]
-fn an_id_fits_the_log_whatever_it_is_made_of() {
+fn generated_member_id_fits_string_limit() {
     let long: &'static str = "\u{e9}".repeat(0x3fff).leak();
     let mut world = World::new(at_once());
     let ticket = world.join(&Joining { instance: Some(long), ..joining("") });
@@ -314,9 +314,9 @@ fn an_id_fits_the_log_whatever_it_is_made_of() {
     assert_eq!(group(&world).members().len(), 1);
 }
 
-/// A log with such a record could not be loaded again.
+/// A log containing such a record could not be loaded again.
 #[test]
-fn what_is_too_large_for_a_record_is_not_assigned() {
+fn oversized_assignment_is_rejected() {
     let large: &'static [u8] = vec![0; 20 << 20].leak();
     let mut world = World::new(at_once());
     let (ids, generation) = stable(&mut world, 2);
@@ -334,7 +334,7 @@ fn what_is_too_large_for_a_record_is_not_assigned() {
 }
 
 #[test]
-fn a_static_member_whose_words_are_too_large_for_a_record_rebalances() {
+fn static_member_with_oversized_metadata_triggers_rebalance() {
     let large: &'static [u8] = vec![0; 20 << 20].leak();
     let mut world = World::new(at_once());
     let first = world.join(&Joining { instance: Some("i"), ..joining("") });
@@ -347,9 +347,10 @@ fn a_static_member_whose_words_are_too_large_for_a_record_rebalances() {
     assert!(largest < 1 << 20, "{largest}");
 }
 
-/// Its session ended while it waited for the leader; told to join again, it was waited for without end when it did not.
+/// Regression test: the member's session expired while it waited for the leader. If it then failed to rejoin, the group
+/// waited for it forever.
 #[test]
-fn a_static_member_that_waited_long_for_its_assignment_still_has_a_session() {
+fn static_member_session_restarts_after_long_sync_wait() {
     let mut world = World::new(at_once());
     let leads = world.join(&Joining { instance: Some("a"), ..joining("") });
     let leads = world.joined(leads).member_id.into_owned();
@@ -368,9 +369,9 @@ fn a_static_member_that_waited_long_for_its_assignment_still_has_a_session() {
     assert_eq!(group(&world).state(), State::Empty, "nobody is left");
 }
 
-/// Waiting for no time, again and again, kept the coordinator's thread busy for ever.
+/// Regression test: repeatedly waiting with a zero timeout kept the coordinator thread busy forever.
 #[test]
-fn static_members_without_a_rebalance_timeout_are_waited_for_until_their_sessions_end() {
+fn zero_rebalance_timeout_waits_for_static_session_expiry() {
     let mut world = World::new(at_once());
     let joining = |instance| Joining { instance: Some(instance), rebalance_ms: 0, ..joining("") };
     let leads = world.join(&joining("a"));
@@ -386,9 +387,10 @@ fn static_members_without_a_rebalance_timeout_are_waited_for_until_their_session
     assert_eq!(group(&world).state(), State::Empty);
 }
 
-/// A thread that was late took the end of the wait for joins first, and with the generation every session began anew.
+/// Regression test: a late timer thread completed the join phase first, and the new generation renewed sessions that
+/// had already expired.
 #[test]
-fn what_is_due_at_once_is_done_in_the_order_in_which_it_came_due() {
+fn overdue_deadlines_are_processed_in_order() {
     let mut world = World::new(at_once());
     let silent = world.join(&Joining { instance: Some("a"), ..joining("") });
     let silent = world.joined(silent).member_id.into_owned();
@@ -405,7 +407,7 @@ fn what_is_due_at_once_is_done_in_the_order_in_which_it_came_due() {
 }
 
 #[test]
-fn a_static_member_that_changes_its_protocols_rebalances() {
+fn static_member_protocol_change_triggers_rebalance() {
     let mut world = World::new(at_once());
     let first = world.join(&Joining { instance: Some("i1"), ..joining("") });
     let id = world.joined(first).member_id.to_string();
@@ -421,7 +423,7 @@ fn a_static_member_that_changes_its_protocols_rebalances() {
 }
 
 #[test]
-fn an_operator_removes_a_static_member_by_its_instance() {
+fn static_member_can_be_removed_by_instance_id() {
     let mut world = World::new(at_once());
     let first = world.join(&Joining { instance: Some("i1"), ..joining("") });
     drop(world.joined(first));
@@ -430,7 +432,7 @@ fn an_operator_removes_a_static_member_by_its_instance() {
 }
 
 #[test]
-fn only_the_newest_request_of_a_member_waits() {
+fn newer_join_replaces_pending_join() {
     let mut world = World::new(at_once());
     let (ids, _) = stable(&mut world, 2);
     let older = world.join(&joining(&ids[0]));
@@ -440,7 +442,7 @@ fn only_the_newest_request_of_a_member_waits() {
 }
 
 #[test]
-fn protocols_must_fit_the_group() {
+fn incompatible_joins_are_rejected() {
     let mut world = World::new(at_once());
     let (ids, _) = stable(&mut world, 1);
     let wrong_type = world.join(&Joining { protocol_type: "connect", ..joining("") });
@@ -456,10 +458,10 @@ fn protocols_must_fit_the_group() {
     assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ids.iter().collect::<Vec<_>>());
 }
 
-/// Each name of one member was looked for in every other member's list: this took minutes, and all groups of the shard
-/// waited.
+/// Regression test: each protocol of one member was searched for in every other member's list. This took minutes and
+/// blocked all groups of the shard.
 #[test]
-fn members_with_many_protocols_join_in_no_time() {
+fn members_with_many_protocols_join_quickly() {
     let names = |prefix: char| -> Vec<(&'static str, &'static [u8])> {
         let own = (0..60_000).map(|number| &*format!("{prefix}{number}").leak());
         own.chain(["range"]).map(|name| (name, &b"r"[..])).collect()
@@ -474,7 +476,7 @@ fn members_with_many_protocols_join_in_no_time() {
 }
 
 #[test]
-fn members_vote_for_the_protocol_that_most_prefer() {
+fn most_preferred_protocol_is_selected() {
     let mut world = World::new(Settings::default());
     let votes = [["a", "b"], ["b", "a"], ["b", "a"]];
     let tickets: Vec<u64> = votes
@@ -500,7 +502,7 @@ fn a_full_group_takes_no_more() {
 }
 
 #[test]
-fn a_leader_that_joins_again_begins_a_rebalance_and_a_follower_does_not() {
+fn leader_rejoin_triggers_rebalance_but_follower_does_not() {
     let mut world = World::new(at_once());
     let (ids, generation) = stable(&mut world, 2);
     let (leader, follower) = match group(&world).is_leader(&ids[0]) {
@@ -516,7 +518,7 @@ fn a_leader_that_joins_again_begins_a_rebalance_and_a_follower_does_not() {
 }
 
 #[test]
-fn a_sync_that_waits_is_told_to_join_again_when_the_group_changes() {
+fn pending_sync_fails_when_new_rebalance_starts() {
     let mut world = World::new(at_once());
     let (ids, _) = stable(&mut world, 2);
     let joins: Vec<u64> = ids.iter().map(|id| world.join(&joining(id))).collect();
@@ -544,7 +546,7 @@ fn a_group_goes_on_after_its_coordinator_has_moved_r41() {
 }
 
 #[test]
-fn the_journal_tells_who_joined_who_left_and_why() {
+fn rebalance_history_records_joins_and_leaves() {
     let mut world = World::new(at_once());
     let (ids, _) = stable(&mut world, 2);
     world.leave(&[(&ids[0], None)]);
@@ -559,7 +561,7 @@ fn the_journal_tells_who_joined_who_left_and_why() {
     assert!(told.iter().any(|what| what.starts_with("left: ") && what.contains(&ids[0])), "{told:?}");
 }
 
-/// An assignment as consumers write it: topic `t` with these partitions.
+/// Encodes a consumer assignment of the given partitions of topic `t`.
 fn partitions_of_t(partitions: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, partitions.len() as u8];
     partitions.iter().for_each(|partition| bytes.extend([0, 0, 0, *partition]));
@@ -568,7 +570,7 @@ fn partitions_of_t(partitions: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_journal_tells_which_partitions_moved() {
+fn rebalance_history_records_partition_moves() {
     let mut world = World::new(at_once());
     let (ids, generation) = stable(&mut world, 2);
     let again = |world: &mut World, members: &[&String], shares: &[&[u8]]| {
@@ -595,7 +597,7 @@ fn the_journal_tells_which_partitions_moved() {
 }
 
 #[test]
-fn the_journal_tells_of_a_static_member_that_came_back() {
+fn rebalance_history_records_static_member_rejoin() {
     let mut world = World::new(at_once());
     let one = Joining { instance: Some("i"), ..joining("") };
     let join = world.join(&one);
@@ -610,7 +612,7 @@ fn the_journal_tells_of_a_static_member_that_came_back() {
     let last = journal.rebalances("g").last().expect("it is noted");
     assert_eq!((last.is_rebalance, last.generation, last.members), (false, generation, 1));
     assert!(last.events[0].what.contains(&format!("{old} is fenced")), "{last:?}");
-    // The partition stays where it is: only its owner's id is another one.
+    // The partition does not move; only its owner's member ID changes.
     world.leave(&[(&new, Some("i"))]);
     let last = world.shard.machine().journal().rebalances("g").last().cloned().expect("a rebalance");
     assert_eq!(last.moves.iter().map(|one| one.from.as_deref()).collect::<Vec<_>>(), [Some(new.as_str())]);

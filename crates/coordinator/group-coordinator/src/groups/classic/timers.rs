@@ -1,11 +1,11 @@
-//! Deadlines of a group: sessions, joins, syncs, ids that were given out.
+//! Classic group timers: sessions, the join and sync phases, and pending member IDs.
 
 use super::join::end_wait;
 use super::rebalance::{after_removal, prepare_rebalance, remove_member, try_complete_initial, try_complete_join};
 use super::{ClassicGroup, JoinWait, State, Step};
 use types::Monotonic;
 
-/// The group came out of the log: sessions begin anew, and a group that is over its limit shrinks by a rebalance.
+/// Restarts session timers after the group is loaded. A group over its size limit rebalances to shrink.
 pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut Step<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in &ids {
@@ -20,11 +20,11 @@ pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut Step<'_>) {
     }
 }
 
-/// Does what is due and asks to be woken for what is next.
+/// Processes expired deadlines and schedules the next timer.
 pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut Step<'_>) {
     let now = step.now.mono;
-    // A thread that is late finds many things due: a session that ended before the wait for joins did must not begin
-    // anew with the generation.
+    // If the timer is late, several deadlines may be due. Process them in order, so that the new generation does not
+    // renew a session that expired before the join phase ended.
     while let Some((at, wait)) = group.join_deadline.filter(|(at, _)| *at <= now) {
         expire(group, step, at);
         if group.join_deadline != Some((at, wait)) {
@@ -42,7 +42,7 @@ pub(crate) fn on_timer(group: &mut ClassicGroup, step: &mut Step<'_>) {
     }
 }
 
-/// Removes the members that were awaited until `at` or before, and did not come.
+/// Removes members whose sync, join or session deadline is at or before `at`.
 fn expire(group: &mut ClassicGroup, step: &mut Step<'_>, at: Monotonic) {
     if group.sync_deadline.is_some_and(|until| until <= at) {
         group.sync_deadline = None;
@@ -52,7 +52,7 @@ fn expire(group: &mut ClassicGroup, step: &mut Step<'_>, at: Monotonic) {
     expire_sessions(group, step, at);
 }
 
-/// Members that joined and never asked for their assignment are out.
+/// Removes members that joined but never sent SyncGroup.
 fn expire_syncs(group: &mut ClassicGroup, step: &mut Step<'_>) {
     let silent: Vec<String> = std::mem::take(&mut group.pending_syncs).into_iter().collect();
     if silent.is_empty() || !matches!(group.state, State::CompletingRebalance | State::Stable) {
@@ -80,7 +80,7 @@ fn expire_sessions(group: &mut ClassicGroup, step: &mut Step<'_>, now: Monotonic
     let mut gone = Vec::new();
     for (id, member) in &mut group.members {
         if member.deadline.is_some_and(|at| at <= now) {
-            // A member whose request waits here is alive; its session goes on when it is answered.
+            // A member with a pending request is alive. Its session restarts when the response is sent.
             member.deadline = None;
             if !member.is_heard() {
                 gone.push(id.clone());

@@ -1,4 +1,4 @@
-//! Refuses heartbeats: everything that can be wrong with one is found before anything changes.
+//! Validates ConsumerGroupHeartbeat requests. All checks run before any state changes.
 
 use super::{ConsumerGroup, LEAVE, LEAVE_STATIC, Member, MemberState, regex};
 use crate::assignor::TopicPartitions;
@@ -7,17 +7,17 @@ use crate::settings::ConsumerSettings;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use types::{ErrorCode, Refusal};
 
-/// From this version on members make their ids themselves (KIP-1082).
+/// First version in which members generate their own IDs (KIP-1082).
 const MEMBER_ID_FROM: i16 = 1;
 
-/// A member that may go on.
+/// The result of a successful heartbeat validation.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Admitted {
-    /// The static member whose place it takes.
+    /// The ID of the static member being replaced, if any.
     pub(super) replaces: Option<String>,
 }
 
-/// The rules that every request must keep, whatever the group.
+/// Validates the request fields, independent of the group's state.
 pub(super) fn check(
     request: &ConsumerGroupHeartbeatRequest<'_>,
     version: i16,
@@ -49,7 +49,7 @@ pub(super) fn check(
         0 if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) => {
             return invalid("TopicPartitions must be empty when (re-)joining.");
         }
-        // No topics at all are fine: such a member only belongs to the group.
+        // An empty subscription is valid: the member belongs to the group without consuming.
         0 if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() => {
             return invalid("Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.");
         }
@@ -67,7 +67,7 @@ pub(super) fn check(
     }
 }
 
-/// The partitions that the member says it has; none when it does not say.
+/// Returns the partitions that the member reports as owned, or `None` if the field is null.
 pub(super) fn owned(request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<TopicPartitions> {
     let topics = request.topic_partitions.as_ref()?;
     let mut owned = TopicPartitions::new();
@@ -77,7 +77,7 @@ pub(super) fn owned(request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<Topic
     Some(owned)
 }
 
-/// Whether this member of this group may heartbeat so.
+/// Validates a heartbeat against the state of the group and the member.
 pub(super) fn admit(
     group: &ConsumerGroup,
     id: &str,
@@ -117,7 +117,7 @@ pub(super) fn admit(
     Ok(admitted)
 }
 
-/// A group is full for those who are not in it. A static member that comes back takes its own place.
+/// Checks the group size limit. Existing members and returning static members are exempt.
 pub(super) fn check_room(
     group: &ConsumerGroup,
     size_max: usize,
@@ -135,17 +135,17 @@ pub(super) fn check_room(
     Err(Refusal::new(ErrorCode::GroupMaxSizeReached, why))
 }
 
-/// A static member that joins: a new one, or one that takes the place of a member that has gone for a while.
+/// Validates the join of a static member, which is either new or replaces one that left temporarily.
 fn join_static(group: &ConsumerGroup, member_id: &str, instance: &str) -> Result<Admitted, Refusal> {
     let Some((known, member)) = group.static_member(instance) else { return Ok(Admitted { replaces: None }) };
-    // A member of the classic protocol cannot say that it goes; the new one fences it.
+    // A classic-protocol member cannot signal a temporary leave, so the new member fences it.
     if member.epoch != LEAVE_STATIC && member.classic.is_none() {
         return Err(unreleased_instance(member_id, instance, known));
     }
     Ok(Admitted { replaces: Some(known.to_owned()) })
 }
 
-/// The member of an instance id, when it has this member id.
+/// Returns the member with this instance ID, checking that it has the given member ID.
 pub(super) fn check_static<'a>(
     group: &'a ConsumerGroup,
     member_id: &str,

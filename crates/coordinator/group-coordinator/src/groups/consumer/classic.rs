@@ -1,7 +1,8 @@
-//! Members of the classic protocol in a consumer group (KIP-848, online migration): JoinGroup, SyncGroup, Heartbeat and
-//! LeaveGroup stand for the heartbeats that they do not send. No member waits for others: a join is answered with the
-//! member's epoch for a generation. A member that has to give partitions up, or may take some, is told by
-//! REBALANCE_IN_PROGRESS to join again.
+//! Classic-protocol members in a consumer group (KIP-848 online migration). JoinGroup, SyncGroup, Heartbeat and
+//! LeaveGroup take the place of ConsumerGroupHeartbeat.
+//!
+//! No member waits for others: JoinGroup returns immediately, with the member epoch as the generation. A member that
+//! must revoke partitions or can take new ones receives REBALANCE_IN_PROGRESS and rejoins.
 
 use super::heartbeat::{reconcile, replace, subscribe};
 use super::{ConsumerGroup, Member, MemberState, admit, convert, leave, target};
@@ -26,7 +27,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::{ErrorCode, Refusal, Uuid};
 
-/// Answers a JoinGroup to a consumer group with members.
+/// Handles a JoinGroup request for a non-empty consumer group.
 pub(crate) fn join(
     groups: &mut Groups,
     id: &GroupId,
@@ -41,23 +42,23 @@ pub(crate) fn join(
     let reply = match try_join(groups, id, cx, request, &member_id, effects) {
         Ok(response) => Reply::Join(response),
         Err(refusal) if refusal.code == ErrorCode::MemberIdRequired => join_error(refusal.code, &member_id),
-        // A classic group tells a member its id again; Kafka does not do so here.
+        // A classic group echoes the member ID in errors, but Kafka does not do so here.
         Err(refusal) => join_error(refusal.code, ""),
     };
     effects.reply(cx.ticket, Ok(reply));
 }
 
-/// A join that may be carried out.
+/// A validated JoinGroup request.
 struct Joining<'a> {
     protocols: Vec<(String, Vec<u8>)>,
     subscription: ConsumerProtocolSubscription<'a>,
-    /// The static member whose place it takes.
+    /// The ID of the static member being replaced, if any.
     replaces: Option<String>,
-    /// With it only members of the classic protocol are left.
+    /// Whether only classic-protocol members remain after this join, so that the group is downgraded.
     is_downgrade: bool,
 }
 
-/// Everything that a join is refused for, before anything changes.
+/// Validates a join before any state changes.
 fn admit_join<'a>(
     group: &ConsumerGroup,
     settings: &Settings,
@@ -71,7 +72,7 @@ fn admit_join<'a>(
     let instance = request.group_instance_id.as_deref();
     admit::check_room(group, settings.consumer.size_max, member_id, instance)?;
     let protocols = classic::protocols(&request.protocols);
-    // The member's metadata are kept in a record twice: as they came, and the part that is read by name.
+    // The member's metadata is stored twice in its record: as received, and as the parsed topic names.
     if protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum::<usize>() > RECORD_BYTES_MAX / 4 {
         return Err(refuse(ErrorCode::UnknownServerError));
     }
@@ -129,7 +130,8 @@ fn try_join(
     let generation = group.members()[member_id].epoch;
     sessions.joined(&mut step, member_id, request.session_timeout_ms, request.rebalance_timeout_ms);
     if joining.is_downgrade {
-        // Kafka rebalances only when the target is an old one. But others may still have what is the new member's.
+        // Kafka rebalances only if the target is stale. But other members may also still own the new member's
+        // partitions.
         let mut others = group.members().iter().filter(|(other, _)| *other != member_id);
         let is_under_way = others.any(|(_, other)| !other.has_reached(group.target_epoch()));
         let why = (is_stale || is_under_way)
@@ -145,9 +147,9 @@ fn try_join(
     })
 }
 
-/// Whether all classic members support one of these protocols.
+/// Returns whether at least one of these protocols is supported by all classic members.
 fn supports(group: &ConsumerGroup, protocol_type: &str, protocols: &[(String, Vec<u8>)]) -> bool {
-    // Sets, since a member may name a million.
+    // Use sets, because a member can list a million protocols.
     let mut left: BTreeSet<&str> = protocols.iter().map(|(name, _)| name.as_str()).collect();
     for classic in group.members().values().filter_map(|member| member.classic.as_ref()) {
         let known: BTreeSet<&str> = classic.supported_protocols.iter().map(|one| &*one.name).collect();
@@ -156,7 +158,7 @@ fn supports(group: &ConsumerGroup, protocol_type: &str, protocols: &[(String, Ve
     protocol_type == CONSUMER_PROTOCOL_TYPE && !left.is_empty()
 }
 
-/// The member as its join tells it.
+/// Returns the member updated with the fields of its JoinGroup request.
 fn updated(
     known: Option<&Member>,
     cx: RequestContext<'_>,
@@ -192,7 +194,7 @@ fn owned(subscription: &ConsumerProtocolSubscription<'_>, image: &MetadataImage)
     owned
 }
 
-/// The classic member that a request comes from.
+/// Returns the classic member that sent a request, after checking its identity and generation.
 fn member<'a>(
     group: &'a ConsumerGroup,
     id: &str,
@@ -217,7 +219,7 @@ fn session_timeout_ms(member: &Member) -> i32 {
     member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms)
 }
 
-/// Answers a SyncGroup to a consumer group: what the member has in its epoch.
+/// Handles a SyncGroup request for a consumer group. Responds with the member's assignment at its current epoch.
 pub(crate) fn sync(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -248,7 +250,7 @@ fn try_sync(
     {
         return Err(refuse(ErrorCode::InconsistentGroupProtocol));
     }
-    // A member that gives partitions up has joined; what follows tells it to join again.
+    // A member that is revoking partitions has already joined; a later heartbeat tells it to rejoin.
     if group.target_epoch() > member.epoch && member.state != MemberState::UnrevokedPartitions {
         sessions.must_join(&mut step, member_id, member.rebalance_timeout_ms);
         return Err(refuse(ErrorCode::RebalanceInProgress));
@@ -268,11 +270,12 @@ fn try_sync(
     })
 }
 
-/// A Heartbeat to what is no classic group.
+/// Handles a Heartbeat request for a group that is not a classic group.
 ///
 /// # Errors
-/// UNKNOWN_MEMBER_ID where there is no group; REBALANCE_IN_PROGRESS when the member has to join again: for a new
-/// target, to give partitions up, or because what it waits for is free.
+///
+/// Returns UNKNOWN_MEMBER_ID if there is no such consumer group. Returns REBALANCE_IN_PROGRESS if the member must
+/// rejoin: for a new target, to revoke partitions, or because the partitions it is waiting for were released.
 pub(crate) fn heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -296,7 +299,7 @@ pub(crate) fn heartbeat(
     Ok(())
 }
 
-/// Whether somebody else still has what the member shall have.
+/// Returns whether another member still owns part of this member's target.
 fn waits(group: &ConsumerGroup, id: &str, member: &Member) -> bool {
     group.target(id).into_iter().flatten().any(|(topic, partitions)| {
         let has = |partition: &i32| member.assigned.get(topic).is_some_and(|of| of.contains_key(partition));
@@ -304,7 +307,7 @@ fn waits(group: &ConsumerGroup, id: &str, member: &Member) -> bool {
     })
 }
 
-/// Takes out the members that a LeaveGroup names, of either protocol; the code for each.
+/// Removes the members listed in a LeaveGroup request, whichever protocol they use. Returns an error code for each.
 pub(crate) fn leave(
     groups: &mut Groups,
     id: &GroupId,

@@ -1,5 +1,6 @@
-//! A classic group of consumers becomes a consumer group when a member joins by the consumer protocol (KIP-848,
-//! upgrade), and a consumer group a classic one again; group.consumer.migration.policy says which of both may happen.
+//! Online migration (KIP-848). A classic group of consumers is upgraded when a member joins with the consumer protocol,
+//! and a consumer group can be downgraded again. `group.consumer.migration.policy` controls which directions are
+//! allowed.
 
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions, TopicHashes, records};
 use crate::assignor::TopicPartitions;
@@ -14,10 +15,12 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::{ErrorCode, Refusal};
 
-/// Whether a classic group may become a consumer group, and which.
+/// Builds the consumer group that a classic group would be upgraded to.
 ///
 /// # Errors
-/// GROUP_ID_NOT_FOUND, which tells a client of the consumer protocol that there is no such group for it.
+///
+/// Returns GROUP_ID_NOT_FOUND if the group cannot be upgraded. This tells a consumer-protocol client that no such
+/// consumer group exists.
 pub(super) fn upgraded(
     id: &str,
     group: &ClassicGroup,
@@ -64,7 +67,7 @@ pub(super) fn upgraded(
 
 enum Malformed {
     Bytes,
-    /// Words of an assignor of the clients' own, which would be lost.
+    /// The assignment has user data from a custom client-side assignor, which would be lost.
     UserData,
 }
 
@@ -72,7 +75,7 @@ fn plain(owned: &OwnedPartitions) -> TopicPartitions {
     owned.iter().map(|(topic, of)| (*topic, of.keys().copied().collect())).collect()
 }
 
-/// A member that has what its leader gave it last, as if it had reached a target of that.
+/// Converts a classic member. Its last assignment is treated as a target that it has reached.
 fn of_classic(group: &ClassicGroup, member: &classic::Member, image: &MetadataImage) -> Result<Member, Malformed> {
     let mut assigned = OwnedPartitions::new();
     if !member.assignment.is_empty() {
@@ -87,7 +90,7 @@ fn of_classic(group: &ClassicGroup, member: &classic::Member, image: &MetadataIm
             }
         }
     }
-    // In its first rebalance the group has not chosen a protocol yet; all of them carry the same subscription.
+    // During its first rebalance the group has no selected protocol yet. All protocols carry the same subscription.
     let first = || member.protocols.first().map_or(&[][..], |(_, metadata)| metadata);
     let metadata = group.protocol().map_or_else(first, |protocol| member.metadata(protocol));
     let subscription = embedded::subscription(metadata).map_err(|_| Malformed::Bytes)?;
@@ -107,7 +110,7 @@ fn of_classic(group: &ClassicGroup, member: &classic::Member, image: &MetadataIm
     })
 }
 
-/// The record of a member's timeout and protocols, as it joined by the classic protocol.
+/// Builds the stored session timeout and protocols of a classic-protocol member.
 pub(super) fn classic_metadata<'a>(
     session_timeout_ms: i32,
     protocols: impl Iterator<Item = &'a (String, Vec<u8>)>,
@@ -124,17 +127,17 @@ pub(super) fn classic_metadata<'a>(
     }
 }
 
-/// Members that go from a group.
+/// Members that are departing from a group.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Going<'a> {
-    /// They leave or are fenced.
+    /// Members that leave or are fenced.
     Out(&'a BTreeSet<String>),
-    /// A static member whose place a member of the classic protocol takes.
+    /// A static member that is replaced by a classic-protocol member.
     Replaced(&'a str),
 }
 
-/// Whether the group becomes a classic one when these members go: those who stay all speak the classic protocol. Of
-/// `Going::Replaced` the one is meant whose place a classic member takes.
+/// Returns whether the group is downgraded when these members depart, which requires that all remaining members use the
+/// classic protocol. `Going::Replaced` identifies the member that a classic member replaces.
 pub(super) fn is_downgrade(group: &ConsumerGroup, going: Going<'_>, settings: &Settings) -> bool {
     let (others_are_classic, staying) = match going {
         Going::Out(ids) => {
@@ -151,10 +154,11 @@ pub(super) fn is_downgrade(group: &ConsumerGroup, going: Going<'_>, settings: &S
     others_are_classic && settings.consumer.migration.allows_downgrade() && staying <= settings.classic_size_max
 }
 
-/// The classic group of those who stay.
+/// Builds a classic group from the remaining members.
 ///
 /// # Errors
-/// GROUP_ID_NOT_FOUND when what members said cannot be read, or written down as one record.
+///
+/// Returns GROUP_ID_NOT_FOUND if the members' metadata cannot be parsed or does not fit in one record.
 pub(super) fn downgraded(
     id: &str,
     group: &ConsumerGroup,
@@ -173,7 +177,7 @@ pub(super) fn downgraded(
 }
 
 impl ConsumerGroup {
-    /// The records that make the group, in Kafka's order.
+    /// Returns the records that create the group, in Kafka's order.
     pub(super) fn creation(&self, id: &str) -> Vec<Record> {
         let mut all: Vec<Record> =
             self.members().iter().map(|(member_id, member)| records::member(id, member_id, member)).collect();

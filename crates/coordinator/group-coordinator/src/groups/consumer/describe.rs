@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe (KIP-848, KIP-1099): a group as its members' owners want to see it.
+//! Handles ConsumerGroupDescribe (KIP-848, KIP-1099).
 
 use super::{ConsumerGroup, Member, OwnedPartitions, target};
 use crate::groups::{Group, Groups, Reply, RequestContext};
@@ -16,8 +16,9 @@ const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
 impl Groups {
-    /// Answers this shard's part of a ConsumerGroupDescribe; `with_journal` adds the last rebalances of each group as a
-    /// tagged field of ours. A group that is named again is not described again: the answer could be of any size.
+    /// Handles this shard's part of a ConsumerGroupDescribe request. `with_journal` adds each group's recent rebalances
+    /// in a Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response
+    /// size.
     pub fn describe_consumers(
         &mut self,
         cx: RequestContext<'_>,
@@ -83,7 +84,7 @@ fn describe_member(
     image: &MetadataImage,
 ) -> m::Member<'static> {
     let maybe = |text: &Option<String>| text.as_deref().map(own);
-    // A partition that it has to give up is its own until it has.
+    // A partition pending revocation still belongs to the member.
     let mut has: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
     let mut add = |owned: &OwnedPartitions| {
         owned.iter().for_each(|(topic, of)| has.entry(*topic).or_default().extend(of.keys()));
@@ -106,7 +107,7 @@ fn describe_member(
     }
 }
 
-/// Topics that are gone have no name and are left out.
+/// Converts partitions to the response format. Deleted topics have no name and are omitted.
 fn assignment(topics: BTreeMap<Uuid, Vec<i32>>, image: &MetadataImage) -> m::Assignment<'static> {
     let topics = topics.into_iter().filter_map(|(topic_id, partitions)| {
         let topic_name = own(image.topics().by_id(topic_id)?.name());

@@ -1,4 +1,4 @@
-//! Sessions of members, which live beside the log: who is silent, or does not give up in time what it has to, is out.
+//! In-memory member timers. A member is fenced if its session expires or it does not revoke partitions in time.
 
 use super::{ConsumerGroup, MemberState, Step, leave, regex};
 use crate::group_id::GroupId;
@@ -9,32 +9,33 @@ use std::fmt;
 use std::sync::Arc;
 use types::Monotonic;
 
-/// The actions that are awaited of one member, and until when.
+/// The deadlines of one member.
 #[derive(Clone, Copy, Debug, Default)]
 struct Session {
-    /// A sign of life.
+    /// Deadline for the next heartbeat.
     alive: Option<Monotonic>,
-    /// That it gives partitions up, in this epoch.
+    /// Deadline for revoking partitions, and the member epoch to which it applies.
     revoke: Option<(Monotonic, i32)>,
-    /// That a member of the classic protocol joins again.
+    /// Deadline for a classic-protocol member to rejoin.
     join: Option<Monotonic>,
-    /// That a member of the classic protocol, which has joined, asks for its assignment.
+    /// Deadline for a classic-protocol member that has joined to send SyncGroup.
     sync: Option<Monotonic>,
 }
 
-/// All that a group remembers beside its records.
+/// A consumer group's state that is not persisted in records.
 #[derive(Debug, Default)]
 pub struct Sessions {
     members: BTreeMap<String, Session>,
-    /// The topics that the group reads have not changed since their hash was taken.
+    /// Whether the subscribed topics are unchanged since their hash was computed.
     pub(super) knows_topics: bool,
-    /// Expressions are to be looked up.
+    /// Whether regular expressions need to be resolved.
     pub(super) must_resolve: bool,
-    /// The topics that they may stand for: those that the last member to send a heartbeat may know of. `None` for all.
+    /// Limits regex matches to the topics that the member with the latest heartbeat may describe. `None` allows all
+    /// topics.
     pub(super) sight: Option<Sight>,
 }
 
-/// Whether a member may know of a topic.
+/// A predicate for whether a member is authorized to describe a topic.
 #[derive(Clone)]
 pub struct Sight(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
 
@@ -49,21 +50,22 @@ impl Sessions {
         self.sight = Some(sight);
     }
 
-    /// Moves the end of a member's session on.
+    /// Renews a member's session.
     pub(super) fn keep_alive(&mut self, step: &mut Step<'_>, id: &str, timeout_ms: i32) {
         let at = step.after_ms(timeout_ms);
         let session = match self.members.get_mut(id) {
             Some(session) => session,
             None => self.members.entry(id.to_owned()).or_default(),
         };
-        // Moved on, the wake-up that is set for the earlier end does: the group looks again then.
+        // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
         let is_set = session.alive.replace(at).is_some_and(|known| known <= at);
         if !is_set {
             step.wake(at);
         }
     }
 
-    /// The member has so long, ms, to give partitions up, if it stays in this epoch; or nothing to give up.
+    /// Sets the revocation deadline from a (timeout in ms, member epoch) pair, or clears it for `None`. The deadline
+    /// applies only while the member stays at that epoch.
     pub(super) fn must_revoke(&mut self, step: &mut Step<'_>, id: &str, within: Option<(i32, i32)>) {
         let session = self.members.entry(id.to_owned()).or_default();
         session.revoke = within.map(|(ms, epoch)| (step.after_ms(ms), epoch));
@@ -72,7 +74,7 @@ impl Sessions {
         }
     }
 
-    /// A member of the classic protocol has so long, ms, to join again; told more than once, the first time counts.
+    /// Gives a classic-protocol member `within_ms` to rejoin. An existing deadline is kept.
     pub(super) fn must_join(&mut self, step: &mut Step<'_>, id: &str, within_ms: i32) {
         let session = self.members.entry(id.to_owned()).or_default();
         if session.join.is_none() {
@@ -82,7 +84,7 @@ impl Sessions {
         }
     }
 
-    /// A member of the classic protocol has joined, and shall ask for its assignment.
+    /// Records that a classic-protocol member has joined, and starts its SyncGroup deadline.
     pub(super) fn joined(&mut self, step: &mut Step<'_>, id: &str, session_ms: i32, within_ms: i32) {
         self.keep_alive(step, id, session_ms);
         let at = step.after_ms(within_ms);
@@ -92,7 +94,7 @@ impl Sessions {
         step.wake(at);
     }
 
-    /// A member of the classic protocol has its assignment.
+    /// Records that a classic-protocol member has received its assignment.
     pub(super) fn synced(&mut self, step: &mut Step<'_>, id: &str, session_ms: i32) {
         self.keep_alive(step, id, session_ms);
         if let Some(session) = self.members.get_mut(id) {
@@ -104,12 +106,12 @@ impl Sessions {
         self.members.remove(id);
     }
 
-    /// The topics that the group reads may have changed.
+    /// Marks the subscribed topics' metadata as possibly changed.
     pub(crate) fn on_topics(&mut self) {
         self.knows_topics = false;
     }
 
-    /// Whoever's time is over, by why.
+    /// Returns the members whose session has expired, and those that missed a rebalance deadline.
     fn expired(&self, group: &ConsumerGroup, now: Monotonic) -> (BTreeSet<String>, BTreeSet<String>) {
         let (mut silent, mut late) = (BTreeSet::new(), BTreeSet::new());
         for (id, session) in &self.members {
@@ -133,7 +135,7 @@ impl Sessions {
     }
 }
 
-/// The group came out of the log: sessions begin anew.
+/// Restarts member timers after the group is loaded.
 pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>) {
     let timeout_ms = step.session_timeout_ms();
     for (id, member) in group.members() {
@@ -147,7 +149,7 @@ pub(crate) fn on_loaded(group: &ConsumerGroup, sessions: &mut Sessions, step: &m
     }
 }
 
-/// Does what is due and asks to be woken for what is next.
+/// Processes expired deadlines and schedules the next timer.
 pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mut Effects<Groups>) {
     let Some((group, sessions, mut step)) = groups.consumer_step(id, now, effects) else { return };
     if std::mem::take(&mut sessions.must_resolve) {

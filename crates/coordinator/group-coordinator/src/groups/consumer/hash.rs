@@ -1,23 +1,23 @@
-//! The hash of the topics that a group subscribes to (KIP-1101): when it changes, so may the assignment.
+//! The metadata hash of a group's subscribed topics (KIP-1101). When it changes, the assignment may need to change.
 //!
-//! Bytes and order are Kafka's, so that a coordinator of either finds the hash of the other unchanged: XXH3 over
-//! little-endian numbers, strings as UTF-16 units followed by their count.
+//! The encoding matches Kafka's, so that the hash is unchanged when a group moves between Kafka and Thalweg
+//! coordinators: XXH3 over little-endian numbers, with strings as UTF-16 code units followed by their count.
 
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use twox_hash::XxHash3_64;
 
 const MAGIC: u8 = 0;
-/// Topics whose hashes are kept.
+/// Maximum number of cached topic hashes.
 const CACHED_MAX: usize = 100_000;
 
-/// Hashes of single topics, so that a change of a group does not read all partitions of its topics again. Racks that
-/// brokers change are seen when a topic changes, as in Kafka.
+/// A cache of per-topic hashes, so that a group change does not rescan all partitions of its topics. As in Kafka, a
+/// change of broker racks is only noticed when the topic changes.
 #[derive(Debug, Default)]
 pub(crate) struct TopicHashes(BTreeMap<Box<str>, u64>);
 
 impl TopicHashes {
-    /// A topic was made, changed or removed.
+    /// Invalidates the hash of a topic that was created, changed or deleted.
     pub(crate) fn forget(&mut self, topic: &str) {
         self.0.remove(topic);
     }
@@ -34,7 +34,7 @@ impl TopicHashes {
         Some(hash)
     }
 
-    /// The hash over all of these topics that exist; 0 when none does.
+    /// Returns the combined hash of those `topics` that exist, or 0 if none does.
     pub(crate) fn of_topics(&mut self, image: &MetadataImage, topics: &BTreeSet<&str>) -> i64 {
         // Java compares strings by UTF-16 units; topic names are ASCII.
         let hashes = topics.iter().filter_map(|name| self.of_topic(image, name));
@@ -48,7 +48,7 @@ fn of_topic(image: &MetadataImage, name: &str) -> Option<u64> {
     let id = topic.id().to_bytes();
     let (high, low) = id.split_at(8);
     let mut bytes = vec![MAGIC];
-    // Two numbers, most significant first, each little-endian.
+    // The topic ID as two longs, most significant first, each little-endian.
     bytes.extend(high.iter().rev());
     bytes.extend(low.iter().rev());
     put_string(&mut bytes, topic.name());

@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat (KIP-848): a member joins, tells what it reads and has, and is told what it shall have.
+//! Handles ConsumerGroupHeartbeat (KIP-848): a member joins, reports its subscription and owned partitions, and
+//! receives its assignment.
 
 use super::admit::{self, Admitted};
 use super::reconcile::Reconciliation;
@@ -18,7 +19,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::{ErrorCode, Refusal, Uuid};
 
-/// Answers a ConsumerGroupHeartbeat.
+/// Handles a ConsumerGroupHeartbeat request.
 pub(crate) fn heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -32,12 +33,12 @@ pub(crate) fn heartbeat(
     effects.reply(cx.ticket, said.map(Reply::ConsumerHeartbeat));
 }
 
-/// The group of that name before its first consumer member came.
+/// The group that had this ID before the first consumer-protocol member joined.
 enum Before {
     Nothing,
-    /// A classic group without members: it goes, its offsets stay.
+    /// An empty classic group. It is replaced, and its offsets are kept.
     EmptyClassic,
-    /// A classic group whose members come along: the consumer group of them.
+    /// A classic group with members. Holds the consumer group that it is upgraded to.
     Classic(Box<ConsumerGroup>),
 }
 
@@ -87,7 +88,7 @@ fn beat(
     carry_out(group, sessions, &mut step, cx, request, &member_id, admitted)
 }
 
-/// Puts a consumer group in the place of what was there.
+/// Creates the consumer group, replacing any previous group with this ID.
 fn begin(groups: &mut Groups, id: &GroupId, now: Now, before: Before, effects: &mut Effects<Groups>) {
     let (group, creation) = match before {
         Before::Nothing | Before::EmptyClassic => (ConsumerGroup::default(), Vec::new()),
@@ -116,7 +117,7 @@ fn begin(groups: &mut Groups, id: &GroupId, now: Now, before: Before, effects: &
     }
 }
 
-/// Does what an admitted heartbeat asks for.
+/// Applies a validated heartbeat.
 fn carry_out(
     group: &mut ConsumerGroup,
     sessions: &mut Sessions,
@@ -159,7 +160,7 @@ fn assignment_of(member: &Member) -> Assignment {
     Assignment { topic_partitions: topics.collect(), ..Assignment::default() }
 }
 
-/// A static member goes on under another id; what it had is its again.
+/// Replaces a static member's ID. The member keeps its assignment.
 pub(super) fn replace(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>, old: &str, new: &str) {
     let Some(member) = group.members.get(old) else { return };
     let member = Member { epoch: 0, previous_epoch: 0, ..member.clone() };
@@ -180,7 +181,7 @@ pub(super) fn replace(group: &mut ConsumerGroup, sessions: &mut Sessions, step: 
     sessions.forget(old);
 }
 
-/// The member as the request tells it; none when it tells nothing new.
+/// Returns the member updated with the request's fields, or `None` if nothing changed.
 fn updated(
     known: Option<&Member>,
     cx: RequestContext<'_>,
@@ -201,7 +202,7 @@ fn updated(
             ..Member::default()
         });
     };
-    // Nothing is copied for a heartbeat that says nothing new, which nearly all do.
+    // Avoid copying for a heartbeat that changes nothing, which is nearly every heartbeat.
     let is_same =
         |said: &Option<Cow<'_, str>>, known: &Option<String>| said.is_none() || said.as_deref() == known.as_deref();
     let has_same_names = request.subscribed_topic_names.as_ref().is_none_or(|names| {
@@ -237,8 +238,8 @@ fn updated(
     })
 }
 
-/// Writes down what a member says of itself, follows its expression, and begins the next epoch when what the group
-/// reads or how it is assigned has changed. Whether the member's subscription has.
+/// Persists a member's updated metadata and tracks its regex subscription. Bumps the group epoch if the group's
+/// subscriptions or assignor changed. Returns whether the member's subscription changed.
 pub(super) fn subscribe(
     group: &mut ConsumerGroup,
     sessions: &mut Sessions,
@@ -261,7 +262,7 @@ pub(super) fn subscribe(
         has_changed = has_other_names || follows != regex::Follows::Same;
         must_assign = has_other_names
             || follows == regex::Follows::Resolved
-            // Of a classic member nothing is resolved: it has no expression, and takes the place of one that had.
+            // A classic member has no regex to resolve, but may replace a member that had one.
             || (updated.classic.is_some() && follows != regex::Follows::Same)
             || target::assignor_name(group, &step.config.settings.consumer) != assignor;
     }
@@ -272,7 +273,7 @@ pub(super) fn subscribe(
     has_changed
 }
 
-/// For the journal: who comes, or what a member has changed.
+/// Records a join or a member's change in the rebalance history.
 fn tell(step: &mut Step<'_>, id: &str, known: Option<&Member>, updated: &Member) {
     let instance = updated.instance_id.as_deref().map(|instance| format!(" (instance {instance})")).unwrap_or_default();
     match known {
@@ -288,9 +289,10 @@ fn tell(step: &mut Step<'_>, id: &str, known: Option<&Member>, updated: &Member)
     }
 }
 
-/// Takes a member a step towards its target. Whether it has other partitions then.
+/// Moves a member one step toward its target. Returns whether its assigned partitions changed.
 ///
 /// # Errors
+///
 /// See [`Reconciliation::step`].
 pub(super) fn reconcile(
     group: &mut ConsumerGroup,

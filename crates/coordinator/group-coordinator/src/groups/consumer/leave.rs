@@ -1,4 +1,4 @@
-//! Members that go: by their own word, for a while, or because they are fenced.
+//! Removes members that leave, leave temporarily or are fenced.
 use crate::membership::unknown_member;
 
 use super::admit::check_static;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// A heartbeat that says goodbye.
+/// Handles a heartbeat with a leave epoch.
 pub(super) fn by_heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -50,8 +50,8 @@ pub(super) fn by_heartbeat(
     })
 }
 
-/// A static member's partitions wait for it until its session ends. Commits under its old id are fenced from now on:
-/// the member that comes back has its partitions since epoch 0.
+/// Handles a static member's temporary leave. Its partitions are reserved until its session expires. Commits with the
+/// old member ID are fenced from now on, and the returning member owns the partitions as of epoch 0.
 fn leave_for_a_while(group: &mut ConsumerGroup, step: &mut Step<'_>, id: &str) {
     let member = group.members[id].clone();
     let since_0 = |owned: &OwnedPartitions| {
@@ -66,8 +66,8 @@ fn leave_for_a_while(group: &mut ConsumerGroup, step: &mut Step<'_>, id: &str) {
     step.record(group, record);
 }
 
-/// Takes members out: their partitions are free, and the next epoch begins. When only members of the classic protocol
-/// stay, the group becomes a classic one.
+/// Removes members, releases their partitions and bumps the group epoch. If only classic-protocol members remain, the
+/// group is downgraded.
 pub(super) fn remove(
     groups: &mut Groups,
     id: &GroupId,
@@ -86,7 +86,7 @@ pub(super) fn remove(
         let why = "downgraded to a classic group: only classic protocol members remain".to_owned();
         match downgrade(groups, id, now, gone, Some(why), effects) {
             Ok(()) => return,
-            // A member's subscription cannot be read: its group goes on as it is, without the members that have gone.
+            // A member's subscription cannot be parsed. The group stays a consumer group, without the removed members.
             Err(refusal) => groups.journal.event(id, now, refusal.to_string()),
         }
     }
@@ -95,10 +95,11 @@ pub(super) fn remove(
     step.settle(group);
 }
 
-/// The group becomes a classic one of those who stay, and rebalances when there is a reason for it.
+/// Downgrades the group to a classic group of the remaining members. Starts a rebalance if `rebalance` gives a reason.
 ///
 /// # Errors
-/// When what members have said of themselves cannot be read; nothing has happened then.
+///
+/// Fails without changing anything if the members' metadata cannot be parsed or does not fit in one record.
 pub(super) fn downgrade(
     groups: &mut Groups,
     id: &GroupId,
@@ -140,7 +141,7 @@ fn fence(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>
     let hash = step.metadata_hash(group);
     step.bump(group, hash);
     if group.is_empty() {
-        // The next member begins as in a new group: no interval keeps it waiting.
+        // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
         let record = records::target_epoch(&step.id, group.epoch, 0);
         step.record(group, record);
     }

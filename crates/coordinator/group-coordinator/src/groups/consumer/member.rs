@@ -8,20 +8,20 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
-/// Topic to partition to the epoch in which the member got it.
+/// Maps each topic and partition to the epoch at which the member was assigned it.
 pub type OwnedPartitions = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 
-/// How far a member is on its way.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has everything of the target of its epoch.
+    /// The member owns its full target assignment for its epoch.
     #[default]
     Stable,
-    /// It has to give partitions up before it goes on.
+    /// The member must revoke partitions before it can advance.
     UnrevokedPartitions,
-    /// It waits for partitions that others have not given up.
+    /// The member is waiting for other members to release partitions.
     UnreleasedPartitions,
-    /// Written by a newer version.
+    /// A state written by a newer version.
     Unknown,
 }
 
@@ -48,33 +48,33 @@ impl MemberState {
 /// A member of a consumer group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    /// group.instance.id of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// client.rack.
+    /// The member's `client.rack`.
     pub rack_id: Option<String>,
-    /// Its client id.
+    /// The member's client ID.
     pub client_id: String,
-    /// Its address as Kafka writes it.
+    /// The member's address in Kafka's format.
     pub client_host: String,
-    /// The topics that it names.
+    /// The topics subscribed to by name.
     pub topics: BTreeSet<String>,
-    /// The expression that stands for further topics; empty for none.
+    /// The subscribed regular expression, or empty for none.
     pub topic_regex: Option<String>,
-    /// How long it may take to give partitions up, ms.
+    /// Rebalance timeout in ms: how long the member may take to revoke partitions.
     pub rebalance_timeout_ms: i32,
-    /// The assignor that it asks for.
+    /// The requested server-side assignor.
     pub assignor: Option<String>,
-    /// Its timeout and protocols, when it is a member of the classic protocol.
+    /// The session timeout and protocols, if the member uses the classic protocol.
     pub classic: Option<ClassicMemberMetadata<'static>>,
-    /// How far it is.
+    /// The reconciliation state.
     pub state: MemberState,
-    /// The target that it has reached.
+    /// The member epoch: the target epoch that the member has reached.
     pub epoch: i32,
-    /// The one before.
+    /// The previous member epoch.
     pub previous_epoch: i32,
-    /// The partitions that it has.
+    /// The assigned partitions.
     pub assigned: OwnedPartitions,
-    /// The partitions that it has to give up.
+    /// The partitions pending revocation.
     pub revoking: OwnedPartitions,
 }
 
@@ -100,25 +100,25 @@ impl Default for Member {
 }
 
 impl Member {
-    /// The expression that it subscribes to, if any.
+    /// Returns the subscribed regular expression, if any.
     #[must_use]
     pub fn regex(&self) -> Option<&str> {
         self.topic_regex.as_deref().filter(|regex| !regex.is_empty())
     }
 
-    /// Whether it has everything of the target of `epoch`.
+    /// Returns whether the member has fully reconciled to the target of `epoch`.
     #[must_use]
     pub fn has_reached(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
-    /// The partitions that it has, and those that it has to give up.
+    /// Returns the assigned partitions and those pending revocation.
     pub(crate) fn all_partitions(&self) -> Vec<(Uuid, i32)> {
         let both = self.assigned.iter().chain(&self.revoking);
         both.flat_map(|(topic, partitions)| partitions.keys().map(|partition| (*topic, *partition))).collect()
     }
 
-    /// The epoch in which it got a partition that it has, or has to give up.
+    /// Returns the epoch at which the member was assigned a partition that it owns or is revoking.
     pub(crate) fn epoch_of(&self, topic: Uuid, partition: i32) -> Option<i32> {
         let of = |owned: &OwnedPartitions| owned.get(&topic)?.get(&partition).copied();
         of(&self.assigned).or_else(|| of(&self.revoking))
@@ -178,8 +178,8 @@ impl Member {
     }
 }
 
-/// Records of Kafka before 4.4 do not tell the epoch of each partition: it is the member's then, and 0 when the member
-/// is static and away.
+/// Converts stored partitions. Records from Kafka before 4.4 have no per-partition epoch; the member epoch is used
+/// instead, or 0 for a static member that has left temporarily.
 fn owned(listed: &[current::TopicPartitions], epoch: i32) -> OwnedPartitions {
     let topics = listed.iter().map(|topic| {
         let epochs = topic.assignment_epochs.as_deref().filter(|epochs| epochs.len() == topic.partitions.len());

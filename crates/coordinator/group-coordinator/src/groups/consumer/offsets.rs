@@ -7,22 +7,22 @@ use types::{ErrorCode, Refusal, Uuid};
 /// From this version on OffsetCommit carries member epochs.
 const MEMBER_EPOCHS_FROM: i16 = 9;
 
-/// A commit whose member is known.
+/// The result of validating the member of an offset commit.
 #[derive(Debug)]
 pub(crate) enum CommitCheck<'a> {
     /// All partitions may be committed.
     Any,
-    /// The member has been told a newer epoch since: what it has had since the epoch that it says may be committed
-    /// still.
+    /// The commit has an older member epoch. The member may still commit partitions that it has owned since that epoch.
     Held { member: &'a Member, epoch: i32 },
 }
 
 impl ConsumerGroup {
-    /// Whether a commit counts (R43). From outside of the group it does while the group is empty.
+    /// Validates the member and epoch of an offset commit. Non-members may commit only while the group is empty.
     ///
     /// # Errors
-    /// UNKNOWN_MEMBER_ID, UNSUPPORTED_VERSION, STALE_MEMBER_EPOCH, and ILLEGAL_GENERATION for members of the classic
-    /// protocol.
+    ///
+    /// Returns UNKNOWN_MEMBER_ID, UNSUPPORTED_VERSION or STALE_MEMBER_EPOCH (ILLEGAL_GENERATION for classic-protocol
+    /// members).
     pub(crate) fn check_commit(
         &self,
         id: &str,
@@ -48,10 +48,12 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member's fetch of offsets counts. Without a member it is an operator's.
+    /// Validates the member and epoch of an offset fetch. A fetch without a member comes from an admin client and is
+    /// allowed.
     ///
     /// # Errors
-    /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH, and ILLEGAL_GENERATION for members of the classic protocol.
+    ///
+    /// Returns UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH (ILLEGAL_GENERATION for classic-protocol members).
     pub(crate) fn check_fetch(&self, id: &str, member_id: Option<&str>, epoch: i32) -> Result<(), Refusal> {
         let member_id = match member_id {
             None if epoch < 0 => return Ok(()),
@@ -66,10 +68,11 @@ impl ConsumerGroup {
 }
 
 impl CommitCheck<'_> {
-    /// Whether an offset of this partition may be committed.
+    /// Checks that an offset may be committed for this partition.
     ///
     /// # Errors
-    /// STALE_MEMBER_EPOCH or ILLEGAL_GENERATION; the whole commit is refused then.
+    ///
+    /// Returns STALE_MEMBER_EPOCH or ILLEGAL_GENERATION, which rejects the entire commit.
     pub(crate) fn of(&self, topic: Uuid, partition: i32) -> Result<(), Refusal> {
         let CommitCheck::Held { member, epoch } = *self else { return Ok(()) };
         match member.epoch_of(topic, partition) {

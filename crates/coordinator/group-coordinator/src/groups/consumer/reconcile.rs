@@ -1,27 +1,37 @@
-//! The next step of a member towards its target: give up first, then take, and wait for what others still have.
+//! Reconciles a member toward its target assignment: revoke partitions first, then acquire free ones and wait for those
+//! that other members still own.
+//!
+//! Member state transitions:
+//!
+//! - To `UnrevokedPartitions`: the member still owns partitions that its target or subscription no longer includes. It
+//!   keeps its epoch until it stops reporting them.
+//! - To `UnreleasedPartitions`: the member has nothing to revoke, but other members still own part of its target. It
+//!   moves to the target epoch.
+//! - To `Stable`: the member has nothing to revoke and can acquire its entire target. It moves to the target epoch.
 
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions};
 use crate::assignor::TopicPartitions;
 use std::collections::BTreeSet;
 use types::{ErrorCode, Refusal, Uuid};
 
-/// The input of a step.
+/// The input for one reconciliation step.
 pub(super) struct Reconciliation<'a> {
     pub(super) group: &'a ConsumerGroup,
     pub(super) target_epoch: i32,
     pub(super) target: &'a TopicPartitions,
-    /// The topics that the member reads; what it has of others goes.
+    /// The member's subscribed topics. Partitions of other topics are revoked.
     pub(super) subscribed: &'a BTreeSet<Uuid>,
     pub(super) has_subscription_changed: bool,
-    /// The partitions that the member says it has; none when it does not say.
+    /// The partitions that the member reports as owned, or `None` if it did not report them.
     pub(super) owned: Option<&'a TopicPartitions>,
 }
 
 impl Reconciliation<'_> {
-    /// The member after the step.
+    /// Returns the member after one reconciliation step.
     ///
     /// # Errors
-    /// FENCED_MEMBER_EPOCH for a member in a state of a newer version, which has to begin anew.
+    ///
+    /// Returns FENCED_MEMBER_EPOCH if the member's state was written by a newer version. The member must then rejoin.
     pub(super) fn step(&self, member: &Member) -> Result<Member, Refusal> {
         match member.state {
             MemberState::Stable if member.epoch != self.target_epoch => Ok(self.advance(member, member.epoch)),
@@ -43,7 +53,8 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Whether the member has some of these partitions; one that does not say may have all of them.
+    /// Returns whether the member still owns any of `partitions`. A member that reports nothing is assumed to own them
+    /// all.
     fn still_has(&self, partitions: &OwnedPartitions) -> bool {
         let Some(owned) = self.owned else { return true };
         owned.iter().any(|(topic, owned)| {
@@ -51,7 +62,7 @@ impl Reconciliation<'_> {
         })
     }
 
-    /// Takes away what the member no longer subscribes to, within its epoch.
+    /// Revokes the partitions of topics that the member no longer subscribes to, without changing its epoch.
     fn shrink(&self, member: &Member) -> Member {
         let mut next = member.clone();
         let mut revoking = member.revoking.clone();
@@ -89,7 +100,7 @@ impl Reconciliation<'_> {
                 if assigned.get(&topic).is_some_and(|has| has.contains_key(partition)) {
                     continue;
                 }
-                // A partition that this member itself is giving up is as good as free: no other member can have it.
+                // A partition that this member is itself revoking counts as free, because no other member can own it.
                 let is_its = member.revoking.get(&topic).is_some_and(|revoking| revoking.contains_key(partition));
                 if self.group.owner_epoch(topic, *partition) == -1 || is_its {
                     put(&mut free, topic, *partition, self.target_epoch);

@@ -18,7 +18,7 @@ keys! {
     regex_key(group_id, regular_expression) = consumer_group_regular_expression_key::ConsumerGroupRegularExpressionKey;
 }
 
-/// A member's subscription.
+/// Returns the record for a member's metadata and subscription.
 pub(super) fn member(group: &str, id: &str, member: &Member) -> Record {
     Record::ConsumerMember(member_key(group, id), Some(member.metadata()))
 }
@@ -27,7 +27,7 @@ pub(super) fn no_member(group: &str, id: &str) -> Record {
     Record::ConsumerMember(member_key(group, id), None)
 }
 
-/// The group's epoch.
+/// Returns the record for the group epoch.
 pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> Record {
     let value =
         m::consumer_group_metadata_value::ConsumerGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
@@ -42,7 +42,7 @@ pub(super) fn no_partition_metadata(group: &str) -> Record {
     Record::ConsumerPartitions(partition_metadata_key(group), None)
 }
 
-/// The epoch of the target, and when it was computed.
+/// Returns the record for the target assignment's epoch and timestamp.
 pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
     let value = m::consumer_group_target_assignment_metadata_value::ConsumerGroupTargetAssignmentMetadataValue {
         assignment_epoch,
@@ -56,7 +56,7 @@ pub(super) fn no_target_epoch(group: &str) -> Record {
     Record::ConsumerTarget(target_epoch_key(group), None)
 }
 
-/// A member's target.
+/// Returns the record for a member's target assignment.
 pub(super) fn target(group: &str, member: &str, target: &TopicPartitions) -> Record {
     use m::consumer_group_target_assignment_member_value::{ConsumerGroupTargetAssignmentMemberValue, TopicPartition};
     let topics = target.iter().map(|(topic, partitions)| TopicPartition {
@@ -72,7 +72,7 @@ pub(super) fn no_target(group: &str, member: &str) -> Record {
     Record::ConsumerTargetMember(target_key(group, member), None)
 }
 
-/// The partitions that a member has.
+/// Returns the record for a member's current assignment.
 pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
     Record::ConsumerCurrent(current_key(group, id), Some(member.current()))
 }
@@ -81,7 +81,7 @@ pub(super) fn no_current(group: &str, member: &str) -> Record {
     Record::ConsumerCurrent(current_key(group, member), None)
 }
 
-/// The topics that an expression stands for.
+/// Returns the record for the topics that a regular expression matches.
 pub(super) fn regex(group: &str, regex: &str, resolved: &ResolvedRegex) -> Record {
     let value = m::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue {
         topics: resolved.topics.iter().cloned().map(Cow::Owned).collect(),
@@ -146,7 +146,7 @@ impl KeptGroup for ConsumerGroup {
                 });
                 self.set_regex(&key.regular_expression, resolved);
             }
-            // The first removes the group, which its owner does; the others are of other groups.
+            // The caller handles the group's tombstone. All other records belong to other group types.
             _ => {}
         }
     }

@@ -1,7 +1,7 @@
-//! Subscriptions by regular expression (KIP-848, KIP-1101), resolved here against the topics that exist.
+//! Regex subscriptions (KIP-848, KIP-1101), resolved against the existing topics.
 //!
-//! Expressions run in linear time and compile to a bounded size. The topics that one stands for are a record of their
-//! own, shared by all members that subscribe to it.
+//! Regexes match in linear time and compile to a bounded size. The topics that a regex matches are stored in a separate
+//! record, shared by all members that subscribe to it.
 
 mod re2;
 
@@ -12,39 +12,40 @@ use regex::{Regex, RegexBuilder};
 use std::collections::BTreeSet;
 use types::{ErrorCode, Refusal};
 
-/// Bytes that a compiled expression may take.
+/// Maximum size of a compiled regex in bytes.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// All expressions of a group are resolved again at most this often, ms.
+/// Minimum interval in ms between resolutions of a group's regexes.
 const REFRESH_AT_MOST_MS: i64 = 10_000;
 
-/// The topics that an expression stands for.
+/// The topics that a regex matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResolvedRegex {
-    /// The topics.
+    /// The matching topics.
     pub topics: BTreeSet<String>,
-    /// The metadata offset that they were looked up at.
+    /// The metadata offset at which the regex was resolved.
     pub version: i64,
-    /// When, ms.
+    /// When the regex was resolved, in ms since the Unix epoch.
     pub timestamp: i64,
 }
 
-/// The consequence of a member's change of its expression.
+/// The effect of an update to a member's regex subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Follows {
-    /// It is the same one.
+    /// The regex is unchanged.
     Same,
-    /// It is one that nobody else subscribes to: it is looked up soon.
+    /// No other member subscribes to the new regex. It will be resolved soon.
     Unresolved,
-    /// It is another one, and what that stands for is being looked up.
+    /// Another member subscribes to the new regex, but it is not resolved yet.
     Other,
-    /// The topics that the member reads are known and may be others now.
+    /// The member's subscribed topics are known and may have changed.
     Resolved,
 }
 
-/// Whether `regex` is an expression.
+/// Checks that `regex` is valid.
 ///
 /// # Errors
-/// INVALID_REGULAR_EXPRESSION, with what is wrong.
+///
+/// Returns INVALID_REGULAR_EXPRESSION with the reason.
 pub(super) fn check(regex: &str) -> Result<(), Refusal> {
     compile(regex).map(drop)
 }
@@ -56,27 +57,28 @@ fn compile(regex: &str) -> Result<Regex, Refusal> {
     })
 }
 
-/// An expression of RE2, as Kafka's brokers take it, that a whole name has to match.
+/// Compiles an RE2 expression, as accepted by Kafka brokers, that must match an entire name.
 ///
 /// # Errors
-/// What is wrong with it, in a few words.
+///
+/// Returns a short description of the syntax error.
 pub fn compile_names(regex: &str) -> Result<Regex, String> {
     let build = |regex: &str| {
         RegexBuilder::new(regex).size_limit(COMPILED_BYTES_MAX).build().map_err(|error| {
-            // The last line says what is wrong, those before draw where.
+            // The last line holds the message; the earlier lines show the position.
             let why = error.to_string();
             why.lines().last().map_or("", |line| line.trim_start_matches("error: ").trim_end_matches('.')).to_owned()
         })
     };
     let translated = re2::translate(regex)?;
-    // Alone first: with what is put around it `a)|(b` would be an expression.
+    // Compile it without the wrapper first: inside the wrapper, `a)|(b` would be valid.
     build(&translated)?;
     // Kafka matches whole names.
     build(&format!("^(?:{translated})$"))
 }
 
-/// Follows a member that subscribes to another expression; the member's record is folded in already. Nobody's
-/// expression goes.
+/// Handles a change of a member's regex, after the member's record has been applied. Deletes the old regex if it has no
+/// subscribers left.
 pub(super) fn follow(group: &mut ConsumerGroup, step: &mut Step<'_>, old: Option<&str>, new: Option<&str>) -> Follows {
     if old == new {
         return Follows::Same;
@@ -95,8 +97,9 @@ pub(super) fn follow(group: &mut ConsumerGroup, step: &mut Step<'_>, old: Option
     }
 }
 
-/// Asks for all expressions of the group to be looked up, when it is time. That is done apart, by [`resolve_all`]: a
-/// topic name for every expression is too much for a heartbeat, and Kafka writes its records in the same order.
+/// Schedules the resolution of the group's regexes if it is due. [`resolve_all`] does this separately, because matching
+/// every topic against every regex is too expensive for a heartbeat, and because Kafka writes its records in the same
+/// order.
 pub(super) fn look_again(group: &ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>, is_new: bool) {
     if group.regex_subscribers.is_empty() || sessions.must_resolve {
         return;
@@ -118,12 +121,12 @@ pub(super) fn look_again(group: &ConsumerGroup, sessions: &mut Sessions, step: &
     }
 }
 
-/// Looks all expressions of the group up, and begins the next epoch when one stands for other topics than before.
+/// Resolves all regexes of the group, and bumps the group epoch if the matching topics or their metadata changed.
 pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, step: &mut Step<'_>) {
     let regexes: Vec<String> = group.regex_subscribers.keys().cloned().collect();
     let mut others = Vec::new();
     for regex in &regexes {
-        // A log of Kafka may hold an expression that is none here. It must not stop the others.
+        // A log written by Kafka may contain a regex that does not compile here. It must not block the others.
         let mut resolved = resolve(regex, step.image, step.now).unwrap_or_else(|_| nothing(step.image, step.now));
         if let Some(Sight(may_know)) = &sessions.sight {
             resolved.topics.retain(|topic| may_know(topic));
@@ -131,8 +134,8 @@ pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, st
         if group.regexes.get(regex).map_or(!resolved.topics.is_empty(), |known| known.topics != resolved.topics) {
             others.push(regex.as_str());
         }
-        // Also when nothing changed, as in Kafka: the record says when it was looked up, so that not every heartbeat
-        // asks for it again.
+        // As in Kafka, write the record even if nothing changed. It stores the resolution time, so that not every
+        // heartbeat triggers another resolution.
         let record = records::regex(&step.id, regex, &resolved);
         step.record(group, record);
     }

@@ -1,16 +1,15 @@
-//! The settings that a step of a consumer group needs, and the parts that steps have in common, such as a group epoch
-//! that goes up.
+//! The configuration for consumer group operations, and helpers that they share, such as bumping the group epoch.
 
 use super::{ConsumerGroup, Sessions, State, records};
 use crate::Settings;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 
-/// Types of configs in the metadata.
+/// Config resource types in the metadata.
 const BROKER_RESOURCE: i8 = 4;
 const GROUP_RESOURCE: i8 = 32;
 
-/// The timeouts and intervals that are set for a group, ms.
+/// A group's timeout and interval overrides, in ms.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OwnConfig {
     session_timeout_ms: Option<i32>,
@@ -18,12 +17,12 @@ pub(crate) struct OwnConfig {
     assignment_interval_ms: Option<i32>,
 }
 
-/// The configs of all groups that have some, and what is set for all of them: taken out of the metadata when it
-/// changes, since every heartbeat asks for them.
+/// Per-group config overrides and the broker-level defaults. Extracted from the metadata when it changes, because every
+/// heartbeat reads them.
 #[derive(Debug, Default)]
 pub(crate) struct OwnConfigs {
     by_group: BTreeMap<Box<str>, OwnConfig>,
-    /// Of the broker's configs only the interval is dynamic.
+    /// Broker-level overrides. Only the assignment interval is dynamic.
     of_all: OwnConfig,
 }
 
@@ -34,7 +33,7 @@ impl OwnConfigs {
             let (_, value) = set.find(|(name, _)| *name == "group.consumer.assignment.interval.ms")?;
             value.trim().parse().ok()
         };
-        // A config of this broker goes before the one of all brokers.
+        // A per-broker config takes precedence over the cluster-wide default.
         let assignment_interval_ms = interval(&node_id.to_string()).or_else(|| interval(""));
         let of_all = OwnConfig { assignment_interval_ms, ..OwnConfig::default() };
         let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
@@ -62,11 +61,11 @@ impl OwnConfigs {
 pub(crate) struct Config<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) own: OwnConfig,
-    /// The metadata offset at which topics were made last.
+    /// The metadata offset at which a topic was last created.
     pub(crate) new_topics_at: i64,
 }
 
-/// A step of a consumer group.
+/// The context for an operation on a consumer group.
 pub(crate) type Step<'a> = crate::groups::step::Step<'a, Config<'a>>;
 
 impl Step<'_> {
@@ -86,7 +85,7 @@ impl Step<'_> {
         self.hashes.of_topics(self.image, &group.subscribed_topics())
     }
 
-    /// Begins the next epoch.
+    /// Bumps the group epoch.
     pub(super) fn bump(&mut self, group: &mut ConsumerGroup, metadata_hash: i64) {
         let epoch = group.epoch().saturating_add(1);
         let record = records::epoch(&self.id, epoch, metadata_hash);
@@ -94,8 +93,7 @@ impl Step<'_> {
         self.activity.consumer_rebalances += 1;
     }
 
-    /// Begins the next epoch when it `must`, or when the topics are others than before. They are looked at in both
-    /// cases.
+    /// Recomputes the metadata hash, and bumps the group epoch if the hash changed or `must` is set.
     pub(super) fn refresh_metadata(&mut self, group: &mut ConsumerGroup, sessions: &mut Sessions, must: bool) {
         let hash = self.metadata_hash(group);
         let has_changed = hash != group.metadata_hash;
@@ -107,13 +105,13 @@ impl Step<'_> {
         }
         sessions.knows_topics = true;
         if group.has_partition_metadata {
-            // Kafka before 4.1 kept the topics here; the hash takes their place.
+            // Kafka before 4.1 stored the topic metadata in this record. The hash replaces it.
             let record = records::no_partition_metadata(&self.id);
             self.record(group, record);
         }
     }
 
-    /// Ends the journal's entry when everybody has arrived.
+    /// Closes the current rebalance history entry once the group is stable or empty.
     pub(super) fn settle(&mut self, group: &ConsumerGroup) {
         if self.journal.is_running(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
             self.journal.assigned(&self.id, group.owned(self.image));

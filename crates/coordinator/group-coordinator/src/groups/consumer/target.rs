@@ -1,4 +1,4 @@
-//! The target assignment: what every member shall have in the group's epoch.
+//! Computes a consumer group's target assignment.
 
 use super::{ConsumerGroup, Step, records};
 use crate::assignor::{AssignorKind, GroupSpec, MemberSpec, TopicPartitions};
@@ -7,11 +7,12 @@ use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, Refusal, Uuid};
 
-/// Computes the target of the group's epoch, unless it is there already or the last one is not old enough
-/// (group.consumer.assignment.interval.ms): then members go on towards the last one.
+/// Computes the target assignment for the group epoch. Does nothing if it is up to date or the previous one is more
+/// recent than `group.consumer.assignment.interval.ms`; members then keep reconciling toward the previous target.
 ///
 /// # Errors
-/// UNKNOWN_SERVER_ERROR when the assignor fails.
+///
+/// Returns UNKNOWN_SERVER_ERROR if the assignor fails.
 pub(super) fn update(group: &mut ConsumerGroup, step: &mut Step<'_>) -> Result<(), Refusal> {
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return Ok(());
@@ -28,19 +29,21 @@ pub(super) fn update(group: &mut ConsumerGroup, step: &mut Step<'_>) -> Result<(
     Ok(())
 }
 
-/// A target whose time is not known, as that of a group that was empty, is replaced at once.
+/// Returns whether the assignment interval has elapsed. A target without a timestamp, as in a previously empty group,
+/// is replaced immediately.
 fn is_time(group: &ConsumerGroup, step: &Step<'_>) -> bool {
     let interval_ms = i64::from(step.assignment_interval_ms());
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
 }
 
-/// The name of the assignor that the group uses: the one that most members ask for, or the broker's first.
+/// Returns the name of the group's assignor: the one that most members request, or else the broker's first.
 pub(super) fn assignor_name<'a>(group: &'a ConsumerGroup, settings: &'a ConsumerSettings) -> &'a str {
     let first = || settings.assignors.first().map_or(AssignorKind::Uniform.name(), String::as_str);
     group.preferred_assignor().unwrap_or_else(first)
 }
 
-/// A log of Kafka may name one of its user's own; then it is the first that is known here.
+/// Returns the group's assignor. A log written by Kafka may name a custom one; the first configured built-in assignor
+/// is used instead.
 fn assignor(group: &ConsumerGroup, settings: &ConsumerSettings) -> AssignorKind {
     let by_name = AssignorKind::from_name(assignor_name(group, settings));
     let known = || settings.assignors.iter().find_map(|name| AssignorKind::from_name(name));
@@ -52,7 +55,7 @@ fn assign(
     image: &MetadataImage,
     assignor: AssignorKind,
 ) -> Result<BTreeMap<String, TopicPartitions>, Refusal> {
-    // Most members subscribe to the same: what that is among the topics that exist is looked up once.
+    // Most members have the same subscription, so resolve each distinct one to topic IDs only once.
     let mut topics: BTreeMap<(&BTreeSet<String>, Option<&str>), BTreeSet<Uuid>> = BTreeMap::new();
     for member in group.members.values() {
         topics.entry((&member.topics, member.regex())).or_insert_with(|| group.topic_ids_of(member, image));
@@ -78,8 +81,8 @@ fn assign(
     Ok(targets.collect())
 }
 
-/// Whether all members subscribe to the same, as Kafka tells it: by the same names, or all by one expression and
-/// nothing else.
+/// Returns whether subscriptions are homogeneous as Kafka defines it: all members use the same topic names, or all use
+/// the same regex and no names.
 fn is_homogeneous(group: &ConsumerGroup) -> bool {
     let count = group.members.len();
     match group.regex_subscribers.values().next() {

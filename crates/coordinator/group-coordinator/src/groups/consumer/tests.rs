@@ -1,4 +1,4 @@
-//! Transcripts of the consumer protocol: each transition, what a member is told in it, and what is in the log of it.
+//! Tests of the consumer protocol's state transitions, responses and log records.
 
 use super::tests_support::{add_topic, image};
 use super::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
@@ -11,7 +11,7 @@ use types::{ErrorCode, Timestamp, Uuid};
 /// The topic `t`.
 const T: Uuid = Uuid(1);
 
-/// A broker whose groups assign at every change.
+/// Returns settings with no assignment interval, so that every change computes a new target.
 fn at_once() -> Settings {
     let assignment_interval = Bounded { default_ms: 0, min_ms: 0, max_ms: 15_000 };
     Settings {
@@ -20,7 +20,7 @@ fn at_once() -> Settings {
     }
 }
 
-/// Topic `t` of six partitions, `u` of two.
+/// Creates a coordinator with topic `t` (six partitions) and topic `u` (two).
 fn world(settings: Settings) -> World {
     World::with_image(settings, image(&[("t", 6), ("u", 2)]))
 }
@@ -36,13 +36,13 @@ fn state(world: &World, member: &str) -> MemberState {
     group(world).members()[member].state
 }
 
-/// The partitions of `t` that an answer tells; none when it tells none.
+/// Returns the partitions of `t` in a response, or `None` if it has no assignment.
 fn told(answer: &ConsumerGroupHeartbeatResponse<'_>) -> Option<Vec<i32>> {
     let topics = &answer.assignment.as_ref()?.topic_partitions;
     Some(topics.iter().filter(|topic| topic.topic_id == T).flat_map(|topic| topic.partitions.clone()).collect())
 }
 
-/// The partitions of `t` that a member says it has.
+/// Builds a heartbeat's owned partitions of `t`.
 fn has(partitions: &[i32]) -> Option<Vec<(Uuid, Vec<i32>)>> {
     Some(vec![(T, partitions.to_vec())])
 }
@@ -55,7 +55,7 @@ fn ok(world: &mut World, beat: &Beat) -> ConsumerGroupHeartbeatResponse<'static>
     world.beat(beat).unwrap_or_else(|refusal| panic!("{beat:?}: {refusal}"))
 }
 
-/// The kinds of the records since `mark`, in short.
+/// Returns the short type names of the records written since `mark`.
 fn kinds(world: &World, mark: usize) -> String {
     let kind = |record: &Record| match record {
         Record::Classic(_, value) => {
@@ -120,7 +120,7 @@ fn kinds(world: &World, mark: usize) -> String {
     world.log[mark..].iter().map(kind).collect::<Vec<_>>().join(" ")
 }
 
-/// `a` and `b` share `t`: each has three partitions.
+/// Creates a stable group in which `a` and `b` each own three partitions of `t`.
 fn two_members(world: &mut World) -> i32 {
     ok(world, &first_beat("a"));
     let joined = ok(world, &first_beat("b"));
@@ -137,7 +137,7 @@ fn two_members(world: &mut World) -> i32 {
 }
 
 #[test]
-fn the_first_member_gets_everything_in_one_answer() {
+fn first_member_gets_all_partitions_in_one_heartbeat() {
     let mut world = world(at_once());
     let joined = ok(&mut world, &first_beat("a"));
     assert_eq!((joined.member_id.as_deref(), joined.member_epoch), (Some("a"), 2), "a group begins with epoch 1");
@@ -153,7 +153,7 @@ fn the_first_member_gets_everything_in_one_answer() {
 }
 
 #[test]
-fn partitions_move_when_their_owner_has_given_them_up() {
+fn partitions_move_only_after_revocation() {
     let mut world = world(at_once());
     ok(&mut world, &first_beat("a"));
     let mark = world.log.len();
@@ -182,7 +182,7 @@ fn partitions_move_when_their_owner_has_given_them_up() {
 }
 
 #[test]
-fn a_member_that_leaves_leaves_its_partitions_to_the_others() {
+fn leaving_members_partitions_are_reassigned() {
     let mut world = world(at_once());
     let epoch = two_members(&mut world);
     let mark = world.log.len();
@@ -203,7 +203,7 @@ fn a_member_that_leaves_leaves_its_partitions_to_the_others() {
 }
 
 #[test]
-fn a_silent_member_is_out_after_its_session() {
+fn member_is_removed_after_session_timeout() {
     let mut world = world(at_once());
     let epoch = two_members(&mut world);
     world.pass(44_000);
@@ -215,7 +215,7 @@ fn a_silent_member_is_out_after_its_session() {
 }
 
 #[test]
-fn who_does_not_give_up_within_its_rebalance_timeout_is_out_r42() {
+fn member_that_does_not_revoke_in_time_is_fenced() {
     let mut world = world(at_once());
     ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
     ok(&mut world, &first_beat("b"));
@@ -231,7 +231,7 @@ fn who_does_not_give_up_within_its_rebalance_timeout_is_out_r42() {
 }
 
 #[test]
-fn who_gives_up_in_time_stays() {
+fn member_that_revokes_in_time_stays() {
     let mut world = world(at_once());
     ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
     ok(&mut world, &first_beat("b"));
@@ -243,7 +243,7 @@ fn who_gives_up_in_time_stays() {
 }
 
 #[test]
-fn epochs_fence_members_r43() {
+fn wrong_member_epoch_is_fenced() {
     let mut world = world(at_once());
     let epoch = two_members(&mut world);
     let refused = |world: &mut World, beat: &Beat| code(world.beat(beat));
@@ -260,13 +260,13 @@ fn epochs_fence_members_r43() {
     assert_eq!(refused(&mut world, &too_much), ErrorCode::FencedMemberEpoch);
     assert_eq!(refused(&mut world, &beats("stranger", epoch)), ErrorCode::UnknownMemberId);
     assert_eq!(refused(&mut world, &Beat { group: "absent", ..beats("a", epoch) }), ErrorCode::GroupIdNotFound);
-    // A fenced member begins anew with its id, and gets the partitions that it had.
+    // A fenced member rejoins with the same ID and gets its previous partitions.
     let again = ok(&mut world, &first_beat("a"));
     assert_eq!((again.member_epoch, told(&again)), (epoch, Some(kept)));
 }
 
 #[test]
-fn commits_and_fetches_of_other_epochs_are_refused_and_change_nothing_r43() {
+fn offset_commits_and_fetches_with_wrong_epoch_are_rejected() {
     let mut world = world(at_once());
     let epoch = two_members(&mut world);
     let of_a = *group(&world).members()["a"].assigned[&T].keys().next().expect("it has three");
@@ -274,7 +274,7 @@ fn commits_and_fetches_of_other_epochs_are_refused_and_change_nothing_r43() {
     assert_eq!(world.commit_offset("a", epoch, of_a, 5), ErrorCode::None);
     assert_eq!(world.commit_offset("a", epoch, of_b, 5), ErrorCode::None, "a current epoch may commit anything");
     assert_eq!(world.commit_offset("a", epoch + 1, of_a, 6), ErrorCode::StaleMemberEpoch);
-    // It has had the partition since epoch 2, and was told epoch 3 since.
+    // The member has owned the partition since epoch 2 and has since received epoch 3.
     assert_eq!(world.commit_offset("a", epoch - 1, of_a, 7), ErrorCode::None);
     assert_eq!(world.commit_offset("a", 1, of_a, 8), ErrorCode::StaleMemberEpoch);
     assert_eq!(world.commit_offset("a", epoch - 1, of_b, 9), ErrorCode::StaleMemberEpoch, "b has it");
@@ -289,7 +289,7 @@ fn commits_and_fetches_of_other_epochs_are_refused_and_change_nothing_r43() {
 }
 
 #[test]
-fn a_partition_that_is_being_given_up_can_be_committed_until_it_is() {
+fn partition_can_be_committed_until_it_is_revoked() {
     let mut world = world(at_once());
     ok(&mut world, &first_beat("a"));
     ok(&mut world, &first_beat("b"));
@@ -301,14 +301,14 @@ fn a_partition_that_is_being_given_up_can_be_committed_until_it_is() {
 }
 
 #[test]
-fn an_older_client_may_not_commit_without_epochs() {
+fn offset_commit_before_v9_is_rejected() {
     let mut world = world(at_once());
     ok(&mut world, &first_beat("a"));
     assert_eq!(world.commit_offset_v(8, "a", 2, 0, 5), ErrorCode::UnsupportedVersion);
 }
 
 #[test]
-fn a_static_member_leaves_for_a_while_and_comes_back_to_what_it_had() {
+fn static_member_regains_assignment_after_temporary_leave() {
     let mut world = world(at_once());
     let fixed = Beat { instance: Some("i"), ..first_beat("a") };
     ok(&mut world, &fixed);
@@ -332,7 +332,7 @@ fn a_static_member_leaves_for_a_while_and_comes_back_to_what_it_had() {
 }
 
 #[test]
-fn a_static_member_that_does_not_come_back_is_out_after_its_session() {
+fn absent_static_member_is_removed_after_session_timeout() {
     let mut world = world(at_once());
     ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a") });
     ok(&mut world, &Beat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
@@ -343,7 +343,7 @@ fn a_static_member_that_does_not_come_back_is_out_after_its_session() {
 }
 
 #[test]
-fn an_instance_id_belongs_to_one_member() {
+fn instance_id_belongs_to_one_member() {
     let mut world = world(at_once());
     ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a") });
     let other = world.beat(&Beat { instance: Some("i"), ..first_beat("b") });
@@ -357,7 +357,7 @@ fn an_instance_id_belongs_to_one_member() {
 }
 
 #[test]
-fn new_partitions_and_topics_are_found_by_the_hash_of_the_topics() {
+fn metadata_hash_detects_new_topics_and_partitions() {
     let mut world = world(at_once());
     let both = Beat { topics: Some(vec!["t", "later"]), ..first_beat("a") };
     assert_eq!(told(&ok(&mut world, &both)).map(|all| all.len()), Some(6));
@@ -373,7 +373,7 @@ fn new_partitions_and_topics_are_found_by_the_hash_of_the_topics() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_is_taken_from_its_reader() {
+fn deleted_topic_is_revoked() {
     let mut world = world(at_once());
     ok(&mut world, &Beat { topics: Some(vec!["t", "u"]), ..first_beat("a") });
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
@@ -391,7 +391,7 @@ fn a_topic_that_is_deleted_is_taken_from_its_reader() {
 }
 
 #[test]
-fn a_member_that_reads_something_else_gives_up_what_it_read() {
+fn subscription_change_revokes_old_partitions() {
     let mut world = world(at_once());
     ok(&mut world, &first_beat("a"));
     let mark = world.log.len();
@@ -400,13 +400,13 @@ fn a_member_that_reads_something_else_gives_up_what_it_read() {
     assert_eq!(kinds(&world, mark), "member epoch its-target target current");
     let done = ok(&mut world, &Beat { owned: Some(vec![]), ..beats("a", 2) });
     assert_eq!((done.member_epoch, done.assignment.map_or(0, |all| all.topic_partitions.len())), (3, 1));
-    // Without topics it still belongs to the group.
+    // A member with an empty subscription stays in the group.
     let none = ok(&mut world, &Beat { topics: Some(vec![]), owned: Some(vec![]), ..beats("a", 3) });
     assert_eq!((none.member_epoch, group(&world).state()), (4, State::Stable));
 }
 
 #[test]
-fn an_expression_is_looked_up_and_its_topics_come_with_the_next_heartbeat() {
+fn regex_topics_are_assigned_on_next_heartbeat() {
     let mut world = world(at_once());
     let by_regex = Beat { topics: None, regex: Some("t|u.*"), ..first_beat("a") };
     let joined = ok(&mut world, &by_regex);
@@ -433,7 +433,7 @@ fn an_expression_is_looked_up_and_its_topics_come_with_the_next_heartbeat() {
 }
 
 #[test]
-fn members_vote_for_the_assignor() {
+fn members_select_the_server_assignor() {
     let mut world = world(at_once());
     let range = Beat { assignor: Some("range"), ..first_beat("a") };
     ok(&mut world, &range);
@@ -448,7 +448,7 @@ fn members_vote_for_the_assignor() {
 }
 
 #[test]
-fn the_target_is_not_computed_more_often_than_the_interval_says() {
+fn assignment_interval_limits_target_computation() {
     let mut world = world(Settings::default());
     ok(&mut world, &first_beat("a"));
     world.pass(500);
@@ -460,15 +460,15 @@ fn the_target_is_not_computed_more_often_than_the_interval_says() {
     world.pass(500);
     ok(&mut world, &beats("a", 2));
     assert_eq!(group(&world).target_epoch(), 3);
-    // A group that was empty has no interval to wait for.
+    // A previously empty group does not wait for the interval.
     ok(&mut world, &beats("a", LEAVE));
     ok(&mut world, &beats("b", LEAVE));
     assert_eq!(told(&ok(&mut world, &first_beat("c"))).map(|all| all.len()), Some(6));
 }
 
-/// A log with such a record could not be loaded again.
+/// A log containing such a record could not be loaded again.
 #[test]
-fn a_subscription_that_is_too_large_for_a_record_is_refused() {
+fn oversized_subscription_is_rejected() {
     let long: &'static str = "x".repeat(30_000).leak();
     let mut world = world(at_once());
     let beat = Beat { topics: Some(vec![long; 600]), ..first_beat("m1") };
@@ -488,7 +488,7 @@ fn a_full_group_takes_no_more() {
 }
 
 #[test]
-fn requests_that_cannot_be_are_refused_before_anything_changes() {
+fn invalid_heartbeats_are_rejected_without_side_effects() {
     let mut world = world(at_once());
     let refused = |world: &mut World, beat: Beat| code(world.beat(&beat));
     for beat in [
@@ -531,7 +531,7 @@ fn a_group_goes_on_after_its_coordinator_has_moved_r41() {
 }
 
 #[test]
-fn the_rebalance_timeout_goes_on_after_a_load_r42() {
+fn rebalance_timeout_is_enforced_after_reload() {
     let mut world = world(at_once());
     ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
     ok(&mut world, &first_beat("b"));
@@ -542,7 +542,7 @@ fn the_rebalance_timeout_goes_on_after_a_load_r42() {
 }
 
 #[test]
-fn odd_orders_of_records_load_r41() {
+fn records_in_unexpected_order_can_be_loaded() {
     let mut world = world(at_once());
     two_members(&mut world);
     ok(&mut world, &beats("b", LEAVE));
@@ -550,7 +550,7 @@ fn odd_orders_of_records_load_r41() {
     let mut tombstones: Vec<Record> = log.iter().filter(|record| record.is_tombstone()).cloned().collect();
     tombstones.push(super::records::no_epoch("g"));
     tombstones.push(crate::ClassicGroup::tombstone("g"));
-    // Tombstones of what compaction has removed, offsets before the group, and the same records twice.
+    // Tombstones for records removed by compaction, offsets before the group, and duplicate records.
     world.log = tombstones.iter().cloned().chain(log.clone()).chain(log).collect();
     world.reload();
     assert_eq!(group(&world).members().keys().collect::<Vec<_>>(), ["a"]);
@@ -560,7 +560,7 @@ fn odd_orders_of_records_load_r41() {
 }
 
 #[test]
-fn an_empty_group_is_deleted_with_its_offsets_and_one_with_members_is_not() {
+fn only_empty_group_is_deleted_with_its_offsets() {
     let mut world = world(at_once());
     ok(&mut world, &first_beat("a"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
@@ -575,12 +575,12 @@ fn an_empty_group_is_deleted_with_its_offsets_and_one_with_members_is_not() {
 }
 
 #[test]
-fn offsets_of_a_group_with_members_stay_and_an_empty_one_goes_with_them_kip_211_r40() {
+fn offsets_expire_only_after_group_is_empty_kip_211() {
     let week_ms = 7 * 24 * 3_600 * 1_000;
     let mut world = world(Settings { offsets_retention_check_ms: week_ms / 2, ..at_once() });
     ok(&mut world, &first_beat("a"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
-    // Heartbeats keep it alive over two weeks.
+    // Heartbeats keep the member alive for two weeks.
     for _ in 0..4 {
         world.pass(44_000);
         ok(&mut world, &beats("a", 2));
@@ -598,7 +598,7 @@ fn offsets_of_a_group_with_members_stay_and_an_empty_one_goes_with_them_kip_211_
 }
 
 #[test]
-fn a_group_that_only_held_offsets_becomes_a_consumer_group() {
+fn simple_group_becomes_a_consumer_group() {
     let mut world = world(at_once());
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
     let mark = world.log.len();
@@ -612,7 +612,7 @@ fn a_group_that_only_held_offsets_becomes_a_consumer_group() {
 }
 
 #[test]
-fn a_groups_own_configs_hold_within_the_brokers_bounds() {
+fn group_configs_apply_within_broker_bounds() {
     let mut world = world(Settings::default());
     ok(&mut world, &first_beat("a"));
     for (name, value) in [
@@ -630,9 +630,9 @@ fn a_groups_own_configs_hold_within_the_brokers_bounds() {
     assert!(group(&world).is_empty());
 }
 
-/// The clock of this node was put back, or that of the last coordinator was ahead.
+/// Happens if this node's clock was set back or the previous coordinator's clock was ahead.
 #[test]
-fn a_target_from_the_future_is_replaced_at_once() {
+fn target_with_future_timestamp_is_replaced_immediately() {
     let mut world = world(Settings::default());
     world.now.wall = Timestamp(10_000_000);
     ok(&mut world, &first_beat("a"));
@@ -642,7 +642,7 @@ fn a_target_from_the_future_is_replaced_at_once() {
 }
 
 #[test]
-fn the_assignment_interval_of_all_groups_is_dynamic() {
+fn broker_assignment_interval_is_dynamic() {
     let mut world = world(Settings::default());
     ok(&mut world, &first_beat("a"));
     world.set_config(4, "", "group.consumer.assignment.interval.ms", "0");
@@ -652,7 +652,7 @@ fn the_assignment_interval_of_all_groups_is_dynamic() {
 }
 
 #[test]
-fn the_assignment_interval_of_one_broker_goes_before_that_of_all() {
+fn per_broker_assignment_interval_overrides_cluster_default() {
     let mut world = world(Settings::default());
     ok(&mut world, &first_beat("a"));
     world.set_config(4, "", "group.consumer.assignment.interval.ms", "15000");
@@ -663,7 +663,7 @@ fn the_assignment_interval_of_one_broker_goes_before_that_of_all() {
 }
 
 #[test]
-fn what_kafka_kept_of_the_topics_is_removed_with_the_next_look() {
+fn legacy_partition_metadata_is_deleted_on_next_refresh() {
     let mut world = world(at_once());
     ok(&mut world, &first_beat("a"));
     let key = protocol::messages::consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey {
@@ -677,7 +677,7 @@ fn what_kafka_kept_of_the_topics_is_removed_with_the_next_look() {
 }
 
 #[test]
-fn a_described_group_shows_what_members_have_and_shall_have() {
+fn describe_shows_current_and_target_assignments() {
     let mut world = world(at_once());
     ok(&mut world, &Beat { rack: Some("r1"), instance: Some("i"), ..first_beat("a") });
     ok(&mut world, &first_beat("b"));
@@ -694,7 +694,7 @@ fn a_described_group_shows_what_members_have_and_shall_have() {
 }
 
 #[test]
-fn the_journal_tells_of_a_rebalance_and_which_partitions_moved() {
+fn rebalance_history_records_rebalances_and_moves() {
     let mut world = world(at_once());
     two_members(&mut world);
     ok(&mut world, &beats("b", LEAVE));

@@ -1,4 +1,4 @@
-//! Small images, and the text of testdata/kafka-consumer.txt, for the tests of this folder.
+//! Test helpers: small metadata images and parsers for `testdata/kafka-consumer.txt`.
 
 use crate::groups::consumer::OwnedPartitions;
 use metadata::{Changes, MetadataImage};
@@ -8,7 +8,7 @@ use protocol::messages::topic_record::TopicRecord;
 use std::borrow::Cow;
 use types::{NodeId, Uuid};
 
-/// Text as it was before the vectors were written.
+/// Decodes the `\u` escapes in the test vectors.
 pub(super) fn unescape(text: &str) -> String {
     let mut units = Vec::new();
     let mut rest = text;
@@ -24,7 +24,7 @@ pub(super) fn unescape(text: &str) -> String {
     String::from_utf16(&units).expect("whole characters")
 }
 
-/// Topics of this many partitions, with the ids 1, 2, ..
+/// Builds an image with the given (name, partition count) topics, with IDs counting from 1.
 pub(crate) fn image(topics: &[(&str, i32)]) -> MetadataImage {
     let mut image = MetadataImage::default();
     for ((name, partitions), id) in topics.iter().zip(1_u128..) {
@@ -58,7 +58,7 @@ pub(super) fn add_broker(image: &mut MetadataImage, id: i32, rack: Option<String
     assert!(image.broker(NodeId(id)).is_some());
 }
 
-/// `topic:partition@epoch,..;topic:..`, `-` for nothing; without epochs they are 0.
+/// Parses `topic:partition@epoch,..;topic:..`, or `-` for none. A missing epoch is 0.
 pub(super) fn owned(text: &str) -> OwnedPartitions {
     let topics = text.split(';').filter(|topic| *topic != "-").map(|topic| {
         let (id, partitions) = topic.split_once(':').expect("a topic and its partitions");

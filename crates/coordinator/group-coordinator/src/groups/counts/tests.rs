@@ -1,4 +1,4 @@
-//! Each event in a group moves its numbers, and loading a log moves none.
+//! Tests that group events update the counters and that loading a log does not.
 
 use super::{Activity, Census};
 use crate::Settings;
@@ -24,7 +24,7 @@ fn activity(world: &mut World) -> Activity {
     world.shard.decide(|groups, _| groups.take_activity())
 }
 
-/// States that groups are in, and offsets.
+/// Returns the occupied classic and consumer group states, and the number of offsets.
 fn census(world: &World) -> (Vec<&'static str>, Vec<&'static str>, u64) {
     let mut census = Census::default();
     world.shard.machine().count(&mut census);
@@ -35,7 +35,7 @@ fn census(world: &World) -> (Vec<&'static str>, Vec<&'static str>, u64) {
 }
 
 #[test]
-fn a_classic_group_is_counted_in_its_state_and_a_rebalance_when_the_leader_has_assigned() {
+fn classic_group_states_and_rebalances_are_counted() {
     let mut world = world();
     let (id, ticket) = world.join_new(&joining(""));
     let generation = world.joined(ticket).generation_id;
@@ -51,7 +51,7 @@ fn a_classic_group_is_counted_in_its_state_and_a_rebalance_when_the_leader_has_a
 }
 
 #[test]
-fn a_consumer_group_is_counted_in_its_state_and_a_rebalance_with_its_epoch() {
+fn consumer_group_states_and_epoch_bumps_are_counted() {
     let mut world = world();
     for member in ["a", "b"] {
         world.beat(&first_beat(member)).expect("it joins");
@@ -69,7 +69,7 @@ fn a_consumer_group_is_counted_in_its_state_and_a_rebalance_with_its_epoch() {
 }
 
 #[test]
-fn offsets_are_counted_when_they_are_committed_deleted_and_expire() {
+fn offset_commits_deletions_and_expirations_are_counted() {
     let mut world = world();
     for partition in 0..3 {
         assert_eq!(world.commit_offset("", -1, partition, 5), ErrorCode::None);

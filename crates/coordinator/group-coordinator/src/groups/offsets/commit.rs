@@ -1,4 +1,4 @@
-//! OffsetCommit, OffsetDelete, and offsets that nobody needs any more.
+//! Handles OffsetCommit, OffsetDelete and offset expiration.
 
 use super::tombstone;
 use crate::group_id::GroupId;
@@ -21,14 +21,15 @@ use protocol::messages::offset_delete_response::{
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-/// From this version on a group that does not exist is called so.
+/// First OffsetCommit version that returns GROUP_ID_NOT_FOUND for an unknown group.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 
 impl Groups {
-    /// Answers an OffsetCommit whose topics exist; names are resolved.
+    /// Handles an OffsetCommit request. The caller has checked that the topics exist and resolved their names.
     ///
     /// # Errors
-    /// Through the reply: the code that all partitions are answered with.
+    ///
+    /// If the commit is rejected, the response carries one error code that applies to all partitions.
     pub fn commit_offsets(
         &mut self,
         cx: RequestContext<'_>,
@@ -40,11 +41,12 @@ impl Groups {
         self.commit(checked, cx, request, None, effects);
     }
 
-    /// As [`Groups::commit_offsets`], within a transaction whose producer was checked: the offsets count once it is
-    /// committed (KIP-447).
+    /// Like [`Groups::commit_offsets`], but within a transaction whose producer the caller has verified. The offsets
+    /// take effect when the transaction commits (KIP-447).
     ///
     /// # Errors
-    /// As there.
+    ///
+    /// If the commit is rejected, the response carries one error code that applies to all partitions.
     pub fn commit_offsets_in(
         &mut self,
         transaction: Transaction,
@@ -56,7 +58,7 @@ impl Groups {
         self.commit(checked, cx, request, Some(transaction), effects);
     }
 
-    /// Ends a transaction that has committed offsets here, or may have.
+    /// Writes the marker for a transaction that may have committed offsets to this partition.
     pub fn write_marker(&mut self, ticket: Ticket, end: TransactionEnd, effects: &mut Effects<Groups>) {
         effects.end_transaction(end);
         effects.reply(ticket, Ok(Reply::Done));
@@ -121,7 +123,7 @@ impl Groups {
         effects: &mut Effects<Groups>,
     ) -> Result<(), Refusal> {
         if !self.groups.contains_key(id) {
-            // Without a generation it is an operator, or a consumer that is given its partitions by hand.
+            // A commit without a generation comes from an admin client or a consumer with manually assigned partitions.
             if request.generation_id_or_member_epoch >= 0 {
                 let known = cx.version >= GROUP_ID_NOT_FOUND_FROM;
                 return Err(refuse(if known { ErrorCode::GroupIdNotFound } else { ErrorCode::IllegalGeneration }));
@@ -146,8 +148,8 @@ impl Groups {
         }
     }
 
-    /// A producer that commits within a transaction need not name a member: older clients do not. If it names one, the
-    /// group has to know it.
+    /// Validates a transactional offset commit. The member is optional because older clients omit it, but if given, it
+    /// must belong to the group.
     fn check_commit_in_transaction(&self, request: &OffsetCommitRequest<'_>) -> Result<(), Refusal> {
         let (id, member, instance) = (&*request.group_id, &*request.member_id, request.group_instance_id.as_deref());
         let generation = request.generation_id_or_member_epoch;
@@ -165,9 +167,9 @@ impl Groups {
         }
     }
 
-    /// A member of a consumer group that has not heard of its newest epoch may still commit offsets of partitions that
-    /// it has had all the while. One partition that it has not refuses them all, but for those whose metadata is too
-    /// large anyway.
+    /// Checks the partitions of a consumer group commit. A member with a stale epoch may still commit partitions that
+    /// it has owned throughout. Any other partition rejects the entire commit, unless that partition fails anyway for
+    /// oversized metadata.
     fn check_partitions(&self, request: &OffsetCommitRequest<'_>) -> Result<(), Refusal> {
         let id = &*request.group_id;
         let Some(Group::Consumer(group, _)) = self.groups.get(id) else { return Ok(()) };
@@ -209,14 +211,14 @@ impl Groups {
             metadata: Cow::Owned(metadata.to_owned()),
             commit_timestamp: now.wall.0,
             expire_timestamp,
-            // The form with an expiry has no place for the id.
+            // The record version with an expiry time has no topic ID field.
             topic_id: if expire_timestamp == -1 { topic.topic_id } else { types::Uuid::ZERO },
             ..OffsetCommitValue::default()
         };
         Ok(Record::Offset(key, Some(value)))
     }
 
-    /// Answers an OffsetDelete.
+    /// Handles an OffsetDelete request.
     pub fn delete_offsets(
         &mut self,
         cx: RequestContext<'_>,
@@ -272,7 +274,7 @@ impl Groups {
         effects.wake(Timer::OffsetRetention, now.mono.plus_millis(self.settings.offsets_retention_check_ms));
     }
 
-    /// Removes offsets that have outlived their retention, and groups that have neither members nor offsets (KIP-211).
+    /// Deletes expired offsets, and groups that have neither members nor offsets (KIP-211).
     pub(crate) fn expire_offsets(&mut self, now: Now, effects: &mut Effects<Groups>) {
         let mut expirations = 0;
         for (id, group) in &self.groups {
@@ -292,7 +294,7 @@ impl Groups {
                 Group::Streams(group, _) if is_done && group.is_empty() => {
                     group.tombstones(id).into_iter().for_each(|record| effects.append(record));
                 }
-                // A share group stays until it is deleted, as in Kafka: what it has read is not here.
+                // As in Kafka, a share group stays until it is explicitly deleted: its offsets are not stored here.
                 Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {}
             }
             effects.end_part();
@@ -326,13 +328,13 @@ impl Groups {
     }
 }
 
-/// The partitions that a commit names, by topic.
+/// Returns the topic-partitions in a commit request.
 fn partitions_of<'a>(request: &'a OffsetCommitRequest<'_>) -> impl Iterator<Item = (&'a str, i32)> {
     let topics = request.topics.iter();
     topics.flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index)))
 }
 
-/// TxnOffsetCommit has no word for epochs.
+/// Maps STALE_MEMBER_EPOCH to ILLEGAL_GENERATION, because TxnOffsetCommit has no error for member epochs.
 fn without_epochs(refusal: Refusal) -> Refusal {
     match refusal.code {
         ErrorCode::StaleMemberEpoch => Refusal::new(ErrorCode::IllegalGeneration, refusal.message),

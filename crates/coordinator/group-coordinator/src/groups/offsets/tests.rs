@@ -1,4 +1,4 @@
-//! Offsets beside groups: expiry, transactions, topics that go.
+//! Tests of committed offsets: expiration, transactions and topic deletion.
 
 use super::Offsets;
 use crate::testing::{Joining, World, joining};
@@ -26,7 +26,7 @@ fn plain(at: i64) -> Origin {
 }
 
 #[test]
-fn offsets_of_a_transaction_count_when_it_is_committed() {
+fn transactional_offsets_take_effect_on_commit() {
     for (outcome, want) in [(Outcome::Commit, Some(5)), (Outcome::Abort, None)] {
         let mut offsets = Offsets::default();
         offsets.apply(&key(), Some(&value(5)), in_transaction(0));
@@ -39,7 +39,7 @@ fn offsets_of_a_transaction_count_when_it_is_committed() {
 }
 
 #[test]
-fn of_a_transaction_and_a_plain_commit_the_later_in_the_log_holds() {
+fn later_plain_commit_wins_over_transactional_commit() {
     let mut offsets = Offsets::default();
     offsets.apply(&key(), Some(&value(5)), in_transaction(0));
     offsets.apply(&key(), Some(&value(6)), plain(1));
@@ -48,7 +48,7 @@ fn of_a_transaction_and_a_plain_commit_the_later_in_the_log_holds() {
 }
 
 #[test]
-fn a_tombstone_takes_the_offset_of_an_open_transaction_too() {
+fn tombstone_also_deletes_pending_transactional_offset() {
     let mut offsets = Offsets::default();
     offsets.apply(&key(), Some(&value(5)), in_transaction(0));
     offsets.apply(&key(), None, plain(1));
@@ -57,7 +57,7 @@ fn a_tombstone_takes_the_offset_of_an_open_transaction_too() {
 }
 
 #[test]
-fn offsets_of_a_deleted_topic_go_and_those_of_its_successor_stay() {
+fn topic_deletion_keeps_offsets_of_recreated_topic() {
     let mut offsets = Offsets::default();
     let (old, new) = (Uuid(1), Uuid(2));
     let partition = |partition| OffsetCommitKey { partition, ..key() };
@@ -84,7 +84,7 @@ fn quick() -> Settings {
 }
 
 #[test]
-fn offsets_of_an_empty_group_expire_after_the_retention_and_the_group_with_them_kip_211() {
+fn empty_group_and_its_offsets_expire_kip_211() {
     let mut world = World::new(quick());
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
     world.pass(90_000);
@@ -98,7 +98,7 @@ fn offsets_of_an_empty_group_expire_after_the_retention_and_the_group_with_them_
 }
 
 #[test]
-fn offsets_of_a_group_with_members_whose_subscription_is_unreadable_stay_r40() {
+fn offsets_are_kept_while_subscription_is_unparsable() {
     let mut world = World::new(quick());
     let (id, ticket) = world.join_new(&joining(""));
     let generation = world.joined(ticket).generation_id;
@@ -110,7 +110,7 @@ fn offsets_of_a_group_with_members_whose_subscription_is_unreadable_stay_r40() {
         assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::None);
     }
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_some());
-    // Its age is counted from when the group became empty, not from the commit.
+    // Retention is measured from when the group became empty, not from the commit.
     world.leave(&[(&id, None)]);
     world.pass(90_000);
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_some());
@@ -121,9 +121,9 @@ fn offsets_of_a_group_with_members_whose_subscription_is_unreadable_stay_r40() {
 /// A consumer's subscription to topic `u`.
 const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x01u\xff\xff\xff\xff";
 
-/// Offsets of `t`, which the group does not read, go from a stable group and stay while it rebalances (KAFKA-13636).
+/// Offsets of the unsubscribed topic `t` expire in a stable group, but not during a rebalance (KAFKA-13636).
 #[test]
-fn offsets_of_a_group_that_rebalances_stay_r40() {
+fn offsets_do_not_expire_during_rebalance() {
     let mut world = World::new(quick());
     let reads_u = Joining { protocols: vec![("range", SUBSCRIPTION)], rebalance_ms: 1_000_000, ..joining("") };
     let (first, ticket) = world.join_new(&reads_u);
@@ -131,7 +131,7 @@ fn offsets_of_a_group_that_rebalances_stay_r40() {
     let synced = world.sync(&first, generation, &[]);
     drop(world.synced(synced));
     assert_eq!(world.commit_offset(&first, generation, 0, 5), ErrorCode::None);
-    // Another one comes and the first does not join again: a rebalance that lasts as long as its timeout.
+    // A second member joins and the first does not rejoin, so the rebalance lasts until its timeout.
     let (second, waiting) = world.join_new(&reads_u);
     for _ in 0..30 {
         world.pass(5_000);
@@ -150,10 +150,10 @@ fn offsets_of_a_group_that_rebalances_stay_r40() {
     assert!(world.shard.machine().offsets().get("g", "t", 0).is_none(), "the group is stable and does not read it");
 }
 
-/// Kafka before 2.2 wrote an expiry into each record, and where there was none, -1: that is no time that has passed
+/// Kafka before 2.2 wrote an expiry time into each record, or -1 for none. -1 must not be treated as a time in the past
 /// (KAFKA-8069).
 #[test]
-fn an_expiry_that_is_none_or_to_come_takes_no_offset_when_it_is_loaded_r40() {
+fn loaded_offset_with_unset_or_future_expiry_is_kept() {
     let bytes = |partition: i32, expiry: i64| {
         let key = [&[0, 1, 0, 1, b'g', 0, 1, b't'][..], &partition.to_be_bytes()].concat();
         let (offset, no_metadata, committed) = (7_i64.to_be_bytes(), [0, 0], 1_000_000_i64.to_be_bytes());

@@ -1,21 +1,22 @@
-//! The simple assignor of KIP-932: each partition is read by equally many members, and each member reads equally many
-//! partitions. Members keep what they have as far as that allows.
+//! The simple assignor of KIP-932. It balances both the members per partition and the partitions per member. Members
+//! keep their partitions as far as that allows.
 
 use crate::assignor::{GroupAssignment, TopicPartitions};
 use std::collections::BTreeSet;
 use types::Uuid;
 
-/// A member as the assignor sees it.
+/// The assignor's view of a member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seat<'a> {
     pub(super) id: &'a str,
-    /// The topics that it subscribes to.
+    /// The member's subscribed topics.
     pub(super) topics: &'a BTreeSet<Uuid>,
-    /// The partitions that it was to have until now.
+    /// The member's previous target assignment.
     pub(super) had: &'a TopicPartitions,
 }
 
-/// Shares out partitions. Members that all subscribe to the same share all topics at once, others topic by topic.
+/// Computes the target assignment. Homogeneous subscriptions are balanced across all topics together, others topic by
+/// topic.
 pub(super) fn assign(seats: &[Seat<'_>], assignable: &TopicPartitions) -> GroupAssignment {
     let mut assigned: GroupAssignment = seats.iter().map(|seat| (seat.id.to_owned(), TopicPartitions::new())).collect();
     let Some(first) = seats.first() else { return assigned };
@@ -40,7 +41,7 @@ fn share_out(seats: &[Seat<'_>], places: &[(Uuid, i32)], assigned: &mut GroupAss
     if places.is_empty() {
         return;
     }
-    // So many members read each partition, and so many partitions are shared out in all.
+    // The number of members per partition, and the total number of assignments.
     let readers = seats.len().div_ceil(places.len());
     let all = readers * places.len();
     let room = |at: usize| (all * (at + 1)).div_ceil(seats.len()) - (all * at).div_ceil(seats.len());
@@ -57,7 +58,7 @@ fn share_out(seats: &[Seat<'_>], places: &[(Uuid, i32)], assigned: &mut GroupAss
     }
     let mut next = 0;
     for held in &mut held {
-        // Once around, nobody is left who could take it.
+        // After a full pass without a match, no member can take the partition.
         let mut passed = 0;
         while held.len() < readers && passed < seats.len() {
             let at = next % seats.len();
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn each_partition_has_as_many_readers_and_each_member_as_many_partitions() {
+    fn assignment_is_balanced_complete_and_sticky() {
         let mut rng = SeededRng::new(5);
         let topics = BTreeSet::from([T]);
         let mut had = GroupAssignment::new();
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn members_get_what_they_subscribe_to() {
+    fn members_are_assigned_only_subscribed_topics() {
         let (t, u) = (BTreeSet::from([T]), BTreeSet::from([T, Uuid(2)]));
         let assignable = TopicPartitions::from([(T, BTreeSet::from([0, 1])), (Uuid(2), BTreeSet::from([0]))]);
         let nothing = TopicPartitions::new();

@@ -1,24 +1,24 @@
-//! The settings of each share group: its own where it has some, brought into the broker's bounds, else the broker's.
+//! Effective share group settings: the group's overrides clamped to the broker's bounds, or else the broker's defaults.
 
 use crate::Settings;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 
-/// Types of configs in the metadata.
+/// Config resource types in the metadata.
 const BROKER_RESOURCE: i8 = 4;
 const GROUP_RESOURCE: i8 = 32;
 
-/// The settings in force of one group, ms.
+/// The effective settings of one group, in ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Config {
     pub(super) session_timeout_ms: i32,
     pub(super) heartbeat_interval_ms: i32,
     pub(super) assignment_interval_ms: i32,
-    /// The share coordinator is asked again for a state that it has not made within this time.
+    /// Time after which an unfinished state initialization is requested again from the share coordinator.
     pub(super) initialize_retry_ms: i64,
 }
 
-/// The settings of all groups, taken out of the metadata when it changes, since every heartbeat asks for them.
+/// The settings of all groups. Extracted from the metadata when it changes, because every heartbeat reads them.
 #[derive(Debug)]
 pub(crate) struct Configs {
     by_group: BTreeMap<Box<str>, Config>,
@@ -28,7 +28,8 @@ pub(crate) struct Configs {
 impl Configs {
     pub(crate) fn of_image(image: &MetadataImage, settings: &Settings) -> Self {
         let (share, node) = (&settings.share, settings.node_id.to_string());
-        // Of the broker's configs only the interval is dynamic. One of this broker goes before one of all brokers.
+        // The assignment interval is the only dynamic broker config. A per-broker value takes precedence over the
+        // cluster-wide default.
         let interval = |broker: &str| {
             let mut set = image.configs(BROKER_RESOURCE, broker);
             let (_, value) = set.find(|(name, _)| *name == "group.share.assignment.interval.ms")?;

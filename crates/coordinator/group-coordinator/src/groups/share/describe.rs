@@ -11,8 +11,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 impl Groups {
-    /// Answers this shard's part of a ShareGroupDescribe; `with_journal` adds the last rebalances of each group as a
-    /// tagged field of ours. A group that is named again is not described again: the answer could be of any size.
+    /// Handles this shard's part of a ShareGroupDescribe request. `with_journal` adds each group's recent rebalances in
+    /// a Thalweg-specific tagged field. A group listed more than once is described only once, to bound the response
+    /// size.
     pub fn describe_shares(
         &mut self,
         cx: RequestContext<'_>,
@@ -63,7 +64,7 @@ impl ShareGroup {
     }
 }
 
-/// Topics that are gone have no name and are left out.
+/// Describes a member. Deleted topics have no name and are omitted.
 fn describe_member(id: &str, member: &Member, image: &MetadataImage) -> m::Member<'static> {
     let topics = member.assigned.iter().filter_map(|(topic_id, partitions)| {
         Some(m::TopicPartitions {

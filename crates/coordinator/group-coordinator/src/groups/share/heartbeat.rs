@@ -1,4 +1,5 @@
-//! ShareGroupHeartbeat (KIP-932): a member joins, tells what it reads, and is told which partitions to fetch from.
+//! Handles ShareGroupHeartbeat (KIP-932): a member joins, reports its subscription and receives the partitions to fetch
+//! from.
 
 use super::states::{self, Initialize};
 use super::{LEAVE, Live, Member, ShareGroup, Step, leave, not_found, records, target};
@@ -11,16 +12,17 @@ use protocol::messages::share_group_heartbeat_response::{Assignment, ShareGroupH
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-/// The answer to a heartbeat, and the states that the share coordinator is to begin. The answer does not wait for them.
+/// A heartbeat response, and the partition states that the share coordinator must initialize. The response does not
+/// wait for the initialization.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
-    /// The answer.
+    /// The response.
     pub response: ShareGroupHeartbeatResponse<'static>,
-    /// The states to begin.
+    /// The partition states to initialize.
     pub initialize: Option<Initialize>,
 }
 
-/// Answers a ShareGroupHeartbeat.
+/// Handles a ShareGroupHeartbeat request.
 pub(crate) fn heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -34,7 +36,7 @@ pub(crate) fn heartbeat(
     effects.reply(cx.ticket, said.map(|said| Reply::ShareHeartbeat(Box::new(said))));
 }
 
-/// The rules that every request must keep, whatever the group.
+/// Validates the request fields, independent of the group's state.
 fn check(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     let invalid = |why: &'static str| Err(Refusal::new(ErrorCode::InvalidRequest, why));
     if request.member_id.trim().is_empty() {
@@ -84,7 +86,7 @@ fn beat(
     Ok(carry_out(group, live, &mut step, cx, request))
 }
 
-/// Whether this member may heartbeat so.
+/// Validates a heartbeat against the group size limit and the member's epoch.
 fn admit(
     group: &ShareGroup,
     id: &str,
@@ -98,12 +100,12 @@ fn admit(
         return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, why));
     }
     let known = match known {
-        // A member that was fenced begins anew.
+        // A fenced member rejoins with epoch 0.
         _ if said == 0 => return Ok(()),
         Some(known) => known,
         None => return Err(unknown_member(id, member_id)),
     };
-    // A member that has not heard its newest epoch says the one before.
+    // A member that missed the response with its latest epoch sends the previous one.
     if said == known.epoch || said == known.previous_epoch {
         return Ok(());
     }
@@ -121,7 +123,7 @@ fn admit(
     Err(Refusal::new(ErrorCode::FencedMemberEpoch, why))
 }
 
-/// Does what an admitted heartbeat asks for.
+/// Applies a validated heartbeat.
 fn carry_out(
     group: &mut ShareGroup,
     live: &mut Live,
@@ -157,7 +159,7 @@ fn carry_out(
     Heartbeat { response, initialize: states::initialize(group, &mut live.asked, step) }
 }
 
-/// Writes down what a member says of itself. Whether it reads other topics now.
+/// Persists a member's updated metadata. Returns whether its subscription changed.
 fn subscribe(
     group: &mut ShareGroup,
     step: &mut Step<'_>,
@@ -167,7 +169,7 @@ fn subscribe(
     let id = &*request.member_id;
     let known = group.members.get(id);
     let names = request.subscribed_topic_names.as_ref();
-    // Nothing is copied for a heartbeat that says nothing new, which nearly all do.
+    // Avoid copying for a heartbeat that changes nothing, which is nearly every heartbeat.
     if let Some(known) = known.filter(|_| names.is_none() && request.rack_id.is_none())
         && (cx.client_id, cx.client_host) == (known.client_id.as_str(), known.client_host.as_str())
     {
@@ -193,7 +195,7 @@ fn subscribe(
     has_other_topics
 }
 
-/// Takes a member to the target. Whether it has other partitions then.
+/// Moves a member to its target. Returns whether its assigned partitions changed.
 fn reconcile(group: &mut ShareGroup, step: &mut Step<'_>, id: &str, is_next_epoch: bool) -> bool {
     let member = &group.members[id];
     if !is_next_epoch && member.epoch == group.target_epoch {

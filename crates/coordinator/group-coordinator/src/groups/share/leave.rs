@@ -1,4 +1,4 @@
-//! Members that go: by their own word, or because they are silent.
+//! Removes share group members that leave or time out.
 
 use super::{Heartbeat, Live, ShareGroup, Step, not_found, records};
 use crate::group_id::GroupId;
@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::Refusal;
 
-/// A heartbeat that says goodbye.
+/// Handles a heartbeat with the leave epoch.
 pub(super) fn by_heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -34,7 +34,7 @@ pub(super) fn by_heartbeat(
     Ok(Heartbeat { response, initialize: None })
 }
 
-/// Takes members out, and begins the next epoch.
+/// Removes members and bumps the group epoch.
 pub(super) fn remove(
     group: &mut ShareGroup,
     live: &mut Live,
@@ -58,7 +58,7 @@ pub(super) fn remove(
     let hash = step.metadata_hash(group);
     step.bump(group, hash);
     if group.is_empty() {
-        // The next member begins as in a new group: no interval keeps it waiting.
+        // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
         let record = records::target_epoch(&step.id, group.epoch, 0);
         step.record(group, record);
     }

@@ -11,19 +11,19 @@ use std::collections::BTreeSet;
 /// A member of a share group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    /// client.rack.
+    /// The member's `client.rack`.
     pub rack_id: Option<String>,
-    /// Its client id.
+    /// The member's client ID.
     pub client_id: String,
-    /// Its address as Kafka writes it.
+    /// The member's address in Kafka's format.
     pub client_host: String,
-    /// The topics that it reads.
+    /// The subscribed topics.
     pub topics: BTreeSet<String>,
-    /// The target that it has reached.
+    /// The member epoch: the target epoch that the member has reached.
     pub epoch: i32,
-    /// The one before.
+    /// The previous member epoch.
     pub previous_epoch: i32,
-    /// The partitions that it fetches from.
+    /// The assigned partitions.
     pub assigned: TopicPartitions,
 }
 

@@ -1,5 +1,5 @@
-//! The group's part in changes of where it reads: AlterShareGroupOffsets and DeleteShareGroupOffsets (KIP-932), and the
-//! deletion of a group. The offsets themselves are the share coordinator's, which is asked in between.
+//! The group coordinator's part of AlterShareGroupOffsets, DeleteShareGroupOffsets (KIP-932) and share group deletion.
+//! The offsets themselves are stored by the share coordinator, which is called between the steps.
 
 use super::{Initialize, Live, Places, ShareGroup, States, Step, not_found, records};
 use crate::group_id::GroupId;
@@ -14,21 +14,21 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, Refusal, Uuid};
 
-/// The answer to AlterShareGroupOffsets, and the states that the share coordinator is to begin anew before it is given.
+/// An AlterShareGroupOffsets response, and the states that the share coordinator must reinitialize before it is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Altered {
-    /// The outcome for each partition, if the share coordinator agrees.
+    /// The result for each partition, provided that the share coordinator succeeds.
     pub topics: Vec<AlterShareGroupOffsetsResponseTopic<'static>>,
-    /// The new states.
+    /// The states to initialize.
     pub initialize: Initialize,
 }
 
-/// The topics of which the share coordinator is to forget a group's state.
+/// The topics whose state the share coordinator must delete for a group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Deleted {
-    /// Those, with all partitions that have one.
+    /// The topics to delete, with all partitions that have state.
     pub topics: Places,
-    /// Topics that the group knows nothing of, with the reason.
+    /// Topics that do not exist or have no state for the group, with the error.
     pub unknown: Vec<(String, Refusal)>,
 }
 
@@ -36,13 +36,13 @@ fn unknown_partition() -> Refusal {
     Refusal::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
 }
 
-/// All partitions of a topic.
+/// Returns a topic's name and all its partitions.
 fn all_of(topic: &TopicImage) -> (String, BTreeSet<i32>) {
     (topic.name().to_string(), topic.partitions_from(0).map(|(index, _)| index).collect())
 }
 
 impl Groups {
-    /// The partitions that a group has a state for; none of a group that is not there, as in Kafka.
+    /// Responds with the partitions for which a group has state. As in Kafka, an unknown group has none.
     pub fn share_places(&mut self, cx: RequestContext<'_>, id: &str, effects: &mut Effects<Groups>) {
         let places = match self.groups.get(id) {
             Some(Group::Share(ShareGroup { states: Some(states), .. }, _)) => states.initialized.clone(),
@@ -51,7 +51,7 @@ impl Groups {
         effects.reply(cx.ticket, Ok(Reply::SharePlaces(places)));
     }
 
-    /// The states that the share coordinator was asked to begin are there, or it has refused.
+    /// Records the share coordinator's result for a state initialization. `is_there` is true if it succeeded.
     pub fn share_begun(
         &mut self,
         now: Now,
@@ -72,10 +72,11 @@ impl Groups {
         step.record(group, record);
     }
 
-    /// Sets where an empty group begins. A group that is not there is made.
+    /// Sets the start offsets of an empty share group, creating the group if necessary.
     ///
     /// # Errors
-    /// Through the reply: GROUP_ID_NOT_FOUND for a group of another type, NON_EMPTY_GROUP.
+    ///
+    /// The response carries GROUP_ID_NOT_FOUND for a group of another type, or NON_EMPTY_GROUP.
     pub fn alter_share_offsets(
         &mut self,
         cx: RequestContext<'_>,
@@ -100,10 +101,11 @@ impl Groups {
         effects.reply(cx.ticket, altered.map(Reply::ShareAltered));
     }
 
-    /// Begins to forget where an empty group was in these topics.
+    /// Starts deleting an empty share group's offsets for the given topics.
     ///
     /// # Errors
-    /// Through the reply: GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP.
+    ///
+    /// The response carries GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP.
     pub fn delete_share_offsets(
         &mut self,
         cx: RequestContext<'_>,
@@ -120,8 +122,8 @@ impl Groups {
         effects.reply(cx.ticket, deleted.map(Reply::ShareDeleted));
     }
 
-    /// Begins to forget all that a group has read, before the group is deleted. A group of another type has nothing to
-    /// forget, and one with members stays.
+    /// Starts deleting all share state of the given groups, before the groups are deleted. Skips groups of other types
+    /// and groups with members.
     pub fn doom_shares(&mut self, cx: RequestContext<'_>, ids: &[&str], effects: &mut Effects<Groups>) {
         let mut doomed = Vec::new();
         for id in ids {
@@ -141,7 +143,7 @@ impl Groups {
         effects.reply(cx.ticket, Ok(Reply::ShareDoomed(doomed)));
     }
 
-    /// The share coordinator has forgotten these topics.
+    /// Records that the share coordinator has deleted the group's state for these topics.
     pub fn share_forgotten(&mut self, now: Now, id: &str, topics: &[Uuid], effects: &mut Effects<Groups>) {
         let Some((group, _, mut step)) = self.share_step(id, now, effects) else { return };
         let Some(mut states) = group.states.clone() else { return };
@@ -150,7 +152,7 @@ impl Groups {
         step.record(group, record);
     }
 
-    /// Topics were deleted: groups have no state in them any more.
+    /// Removes deleted topics from the state metadata of all share groups.
     pub(crate) fn forget_share_topics(&mut self, topics: &[Uuid], effects: &mut Effects<Groups>) {
         for (id, group) in &self.groups {
             let Group::Share(ShareGroup { states: Some(states), .. }, _) = group else { continue };

@@ -16,7 +16,7 @@ keys! {
     states_key(group_id) = share_group_state_partition_metadata_key::ShareGroupStatePartitionMetadataKey;
 }
 
-/// A member's subscription.
+/// Returns the record for a member's metadata and subscription.
 pub(super) fn member(group: &str, id: &str, member: &Member) -> Record {
     Record::ShareMember(member_key(group, id), Some(member.metadata()))
 }
@@ -25,7 +25,7 @@ pub(super) fn no_member(group: &str, id: &str) -> Record {
     Record::ShareMember(member_key(group, id), None)
 }
 
-/// The group's epoch.
+/// Returns the record for the group epoch.
 pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> Record {
     let value = m::share_group_metadata_value::ShareGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
     Record::Share(epoch_key(group), Some(value))
@@ -35,7 +35,7 @@ pub(super) fn no_epoch(group: &str) -> Record {
     Record::Share(epoch_key(group), None)
 }
 
-/// The epoch of the target, and when it was computed.
+/// Returns the record for the target assignment's epoch and timestamp.
 pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
     let value = m::share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue {
         assignment_epoch,
@@ -49,7 +49,7 @@ pub(super) fn no_target_epoch(group: &str) -> Record {
     Record::ShareTarget(target_epoch_key(group), None)
 }
 
-/// A member's target.
+/// Returns the record for a member's target assignment.
 pub(super) fn target(group: &str, member: &str, target: &TopicPartitions) -> Record {
     use m::share_group_target_assignment_member_value::{ShareGroupTargetAssignmentMemberValue, TopicPartition};
     let topics = target.iter().map(|(topic, partitions)| TopicPartition {
@@ -65,7 +65,7 @@ pub(super) fn no_target(group: &str, member: &str) -> Record {
     Record::ShareTargetMember(target_key(group, member), None)
 }
 
-/// The partitions that a member fetches from.
+/// Returns the record for a member's current assignment.
 pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
     Record::ShareCurrent(current_key(group, id), Some(member.current()))
 }
@@ -74,7 +74,7 @@ pub(super) fn no_current(group: &str, member: &str) -> Record {
     Record::ShareCurrent(current_key(group, member), None)
 }
 
-/// The partitions that the share coordinator has a state for.
+/// Returns the record that lists the partitions with state in the share coordinator.
 pub(super) fn states(group: &str, states: &States) -> Record {
     Record::ShareStates(states_key(group), Some(states.value()))
 }
@@ -123,7 +123,7 @@ impl KeptGroup for ShareGroup {
                 }
             }
             Record::ShareStates(_, value) => self.states = value.as_ref().map(States::of),
-            // The first removes the group, which its owner does; the others are of other groups.
+            // The caller handles the group's tombstone. All other records belong to other group types.
             _ => {}
         }
     }

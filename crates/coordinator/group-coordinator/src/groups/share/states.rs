@@ -1,5 +1,5 @@
-//! The partitions that the share coordinator has a state for. The group's coordinator asks it to begin one for each
-//! partition that members subscribe to, and writes down before and after that it has.
+//! Tracks which partitions have state in the share coordinator. The group coordinator requests initialization for each
+//! subscribed partition, and persists the status before and after the request.
 
 use super::{ShareGroup, Step, records};
 use protocol::messages::share_group_state_partition_metadata_value::{
@@ -9,29 +9,29 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{Monotonic, Uuid};
 
-/// The start of a partition that the group has not read: its leader looks up where to begin.
+/// Start offset for a partition that the group has never consumed. The partition leader determines where to start.
 const NO_START: i64 = -1;
 
-/// Topics with their names, and some of their partitions.
+/// Topic names and partition sets, by topic ID.
 pub type Places = BTreeMap<Uuid, (String, BTreeSet<i32>)>;
 
-/// The partitions that the share coordinator has a state for.
+/// The status of a group's partitions in the share coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct States {
-    /// It was asked to begin a state.
+    /// Partitions whose initialization has been requested.
     pub initializing: Places,
-    /// It has one.
+    /// Partitions that have state.
     pub initialized: Places,
-    /// It was asked to forget all of a topic.
+    /// Topics whose state deletion has been requested.
     pub deleting: BTreeMap<Uuid, String>,
 }
 
-/// A state that the share coordinator is to begin.
+/// A request for the share coordinator to initialize partition state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Initialize {
-    /// Its epoch: that of the group.
+    /// The state epoch, which is the group epoch.
     pub state_epoch: i32,
-    /// Partitions of topics, each with the offset that the group begins with; -1 to look it up.
+    /// The start offset of each partition by topic, or -1 to let the leader determine it.
     pub topics: BTreeMap<Uuid, BTreeMap<i32, i64>>,
 }
 
@@ -75,13 +75,14 @@ impl States {
         }
     }
 
-    /// Forgets a topic. Whether there was something to forget.
+    /// Removes a topic. Returns whether it was present.
     pub(super) fn forget(&mut self, topic: Uuid) -> bool {
         let known = [self.initializing.remove(&topic).is_some(), self.initialized.remove(&topic).is_some()];
         self.deleting.remove(&topic).is_some() || known.contains(&true)
     }
 
-    /// The partitions have a state now, or nobody begins one any more.
+    /// Completes the initialization of these partitions: marks them initialized if `is_there`, and abandons it
+    /// otherwise.
     pub(super) fn begun(
         &mut self,
         topics: &BTreeMap<Uuid, BTreeSet<i32>>,
@@ -104,7 +105,7 @@ impl States {
 }
 
 impl ShareGroup {
-    /// Whether partitions of subscribed topics have a state and are in nobody's target.
+    /// Returns whether some initialized partitions of subscribed topics are in no member's target.
     pub(super) fn has_unassigned(&self) -> bool {
         let Some(states) = self.states.as_ref().filter(|_| !self.is_empty()) else { return false };
         let (subscribed, nothing) = (self.subscribed_topics(), BTreeSet::new());
@@ -115,8 +116,7 @@ impl ShareGroup {
     }
 }
 
-/// Asks for a state for each partition that members subscribe to and that has none. One that was asked for lately is
-/// not asked for again.
+/// Requests initialization of every subscribed partition that has no state. Recently requested partitions are skipped.
 pub(super) fn initialize(
     group: &mut ShareGroup,
     asked: &mut BTreeMap<Uuid, Monotonic>,
@@ -137,7 +137,7 @@ pub(super) fn initialize(
         if missing.is_empty() {
             continue;
         }
-        // The records of a partition that was added later are all new to the group.
+        // All records of a partition that was added later are new to the group.
         let start = if initialized.is_empty() { NO_START } else { 0 };
         topics.insert(id, missing.iter().map(|partition| (*partition, start)).collect());
         next.initializing.entry(id).or_insert_with(|| (name.to_owned(), BTreeSet::new())).1.extend(missing);

@@ -1,4 +1,4 @@
-//! The target assignment: the partitions that every member shall fetch from in the group's epoch.
+//! Computes a share group's target assignment: the partitions that each member fetches from.
 
 use super::assignor::{Seat, assign};
 use super::{ShareGroup, Step, records};
@@ -6,8 +6,8 @@ use crate::assignor::TopicPartitions;
 use std::collections::BTreeSet;
 use types::Uuid;
 
-/// Computes the target of the group's epoch, unless it is there already or the last one is not old enough
-/// (group.share.assignment.interval.ms).
+/// Computes the target assignment for the group epoch. Does nothing if it is up to date or the previous one is more
+/// recent than `group.share.assignment.interval.ms`.
 pub(super) fn update(group: &mut ShareGroup, step: &mut Step<'_>) {
     if group.target_epoch >= group.epoch || !is_time(group, step) {
         return;
@@ -31,7 +31,7 @@ pub(super) fn update(group: &mut ShareGroup, step: &mut Step<'_>) {
     step.record(group, record);
 }
 
-/// The topics of these names that exist.
+/// Returns the IDs of the named topics that exist.
 pub(super) fn topic_ids(names: &BTreeSet<String>, step: &Step<'_>) -> BTreeSet<Uuid> {
     names.iter().filter_map(|name| Some(step.image.topics().by_name(name)?.id())).collect()
 }

@@ -1,4 +1,4 @@
-//! Transcripts of the share protocol: what a member is told, and what is in the log of it.
+//! Tests of the share protocol's responses and log records.
 
 use super::*;
 use crate::groups::consumer::tests_support::image;
@@ -32,14 +32,14 @@ fn beat(world: &mut World, member: &str, epoch: i32, topics: &[&'static str]) ->
     }
 }
 
-/// The member's epoch, and the partitions of `t` that it is told, if it is told some.
+/// Returns the member epoch and, if the response has an assignment, its partitions of `t`.
 fn told(said: &Heartbeat) -> (i32, Option<Vec<i32>>) {
     let assignment = said.response.assignment.as_ref();
     let topics = assignment.map(|assignment| assignment.topic_partitions.iter().filter(|topic| topic.topic_id == T));
     (said.response.member_epoch, topics.map(|topics| topics.flat_map(|topic| topic.partitions.clone()).collect()))
 }
 
-/// The share coordinator has done what it was asked for.
+/// Simulates the share coordinator's response to an initialization request.
 fn begun(world: &mut World, initialize: &Initialize, is_there: bool) {
     let topics = initialize.topics.iter().map(|(topic, of)| (*topic, of.keys().copied().collect())).collect();
     let now = world.now;
@@ -55,9 +55,9 @@ fn kinds(world: &World, mark: usize) -> String {
     world.log[mark..].iter().map(kind).collect::<Vec<_>>().join(" ")
 }
 
-/// The order of epochs and records is what Kafka 4.4.0 was seen to do.
+/// The order of epochs and records matches the observed behavior of Kafka 4.4.0.
 #[test]
-fn a_new_group_reads_nothing_before_there_is_a_state_for_it() {
+fn partitions_are_assigned_only_after_state_is_initialized() {
     let mut world = world();
     let first = beat(&mut world, "a", 0, &["t"]).unwrap();
     assert_eq!(told(&first), (2, Some(vec![])));
@@ -81,9 +81,9 @@ fn a_new_group_reads_nothing_before_there_is_a_state_for_it() {
     assert_eq!(told(&beat(&mut world, "a", 3, &[]).unwrap()).0, 4);
 }
 
-/// A group waited for its partitions until the clock had caught up: found by the simulator.
+/// Regression test, found by the simulator: a group got no partitions until the clock caught up.
 #[test]
-fn a_clock_that_was_put_back_holds_up_no_partitions() {
+fn clock_set_back_does_not_delay_assignment() {
     let mut world = world();
     world.now.wall = Timestamp(10_000_000);
     let initialize = beat(&mut world, "a", 0, &["t"]).unwrap().initialize.expect("there is no state yet");
@@ -93,7 +93,7 @@ fn a_clock_that_was_put_back_holds_up_no_partitions() {
 }
 
 #[test]
-fn what_the_share_coordinator_does_not_confirm_is_asked_for_again() {
+fn unconfirmed_initialization_is_retried() {
     let mut world = world();
     let first = beat(&mut world, "a", 0, &["t"]).unwrap().initialize.unwrap();
     world.pass(29_000);
@@ -106,7 +106,7 @@ fn what_the_share_coordinator_does_not_confirm_is_asked_for_again() {
 }
 
 #[test]
-fn members_are_refused_leave_and_time_out() {
+fn members_are_rejected_leave_and_time_out() {
     let mut world = world();
     let code = |said: Result<Heartbeat, Refusal>| said.map_or_else(|refusal| refusal.code, |_| ErrorCode::None);
     assert_eq!(code(beat(&mut world, "a", 0, &[])), ErrorCode::InvalidRequest);
@@ -127,7 +127,7 @@ fn members_are_refused_leave_and_time_out() {
 }
 
 #[test]
-fn an_empty_group_is_told_where_to_begin_and_forgets() {
+fn offsets_of_empty_group_can_be_altered_and_deleted() {
     let mut world = world();
     let partition = |partition_index, start_offset| AlterShareGroupOffsetsRequestPartition {
         partition_index,

@@ -1,4 +1,4 @@
-//! Refuses heartbeats: everything that can be wrong with one is found before anything changes.
+//! Validates StreamsGroupHeartbeat requests. All checks run before any state changes.
 
 use super::tasks::{Tasks, read};
 use super::topology::{self, Configured};
@@ -16,16 +16,16 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// A member that may go on.
+/// The result of a successful heartbeat validation.
 #[derive(Debug)]
 pub(super) struct Admitted {
-    /// The static member whose place it takes.
+    /// The ID of the static member being replaced, if any.
     pub(super) replaces: Option<String>,
-    /// The topology that the group takes over from it.
+    /// The member's topology, if the group adopts it.
     pub(super) topology: Option<StreamsGroupTopologyValue<'static>>,
-    /// The needs of the group's topology.
+    /// The group's topology, resolved against the existing topics.
     pub(super) configured: Arc<Configured>,
-    /// The epoch of the member's own topology, when it tells one.
+    /// The epoch of the member's topology, if the request includes one.
     pub(super) topology_epoch: Option<i32>,
 }
 
@@ -33,7 +33,7 @@ fn invalid(why: impl Into<Cow<'static, str>>) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, why)
 }
 
-/// The rules that every request must keep, whatever the group.
+/// Validates the request fields, independent of the group's state.
 pub(super) fn check(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
     let is_empty = |text: &Option<Cow<'_, str>>| text.as_deref().is_some_and(|text| text.trim().is_empty());
     let said = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
@@ -82,7 +82,7 @@ pub(super) fn check(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Re
     Ok(())
 }
 
-/// The tasks that a member says it has.
+/// Returns the tasks that the member reports as owned.
 pub(super) fn owned(request: &StreamsGroupHeartbeatRequest<'_>) -> Option<Tasks> {
     let tasks = |listed: &Option<Vec<m::TaskIds<'_>>>| {
         let listed = listed.as_ref()?;
@@ -95,7 +95,8 @@ pub(super) fn owned(request: &StreamsGroupHeartbeatRequest<'_>) -> Option<Tasks>
     })
 }
 
-/// The topology as the group's record has it. Its order does not matter, so that equal ones compare equal.
+/// Converts a topology to its record format. Subtopologies and configs are sorted so that equivalent topologies compare
+/// equal.
 fn kept(topology: &m::Topology<'_>) -> StreamsGroupTopologyValue<'static> {
     let own = |text: &str| Cow::Owned(text.to_owned());
     let all = |names: &[Cow<'_, str>]| names.iter().map(|name| own(name)).collect::<Vec<_>>();
@@ -141,7 +142,7 @@ fn kept(topology: &m::Topology<'_>) -> StreamsGroupTopologyValue<'static> {
     StreamsGroupTopologyValue { epoch: topology.epoch, subtopologies, ..StreamsGroupTopologyValue::default() }
 }
 
-/// Whether the member may go on, and in whose place.
+/// Validates a heartbeat against the group's state, and determines which static member it replaces, if any.
 pub(super) fn admit(
     group: &StreamsGroup,
     live: &Live,
@@ -172,7 +173,7 @@ pub(super) fn admit(
     let configured = match (&topology, &group.topology) {
         (Some(new), _) => Arc::new(topology::configure(new, image)?),
         (None, Some(known)) => live.configured(known, image)?,
-        // Only a damaged log has members without a topology: they join again with one.
+        // Only a corrupt log has members without a topology. They rejoin and send one.
         (None, None) => return Err(unknown_member(id, member_id)),
     };
     if let Some(owned) = &owned {
@@ -181,10 +182,13 @@ pub(super) fn admit(
     Ok(Admitted { replaces, topology, configured, topology_epoch })
 }
 
-/// The topology that the group takes from a member, if it has none or nobody is there who runs the old one.
+/// Returns the member's topology if the group should adopt it, because the group has no topology or no members running
+/// the old one.
 ///
 /// # Errors
-/// INVALID_REQUEST for another topology than that of the members; an older one is let in, and told so.
+///
+/// Returns INVALID_REQUEST if the topology differs from that of the current members. A member with an older topology
+/// epoch is admitted and told that its topology is stale.
 fn taken_over(
     group: &StreamsGroup,
     said: StreamsGroupTopologyValue<'static>,
@@ -204,7 +208,7 @@ fn taken_over(
     }
 }
 
-/// Tasks that a member has must be tasks of the topology, once that can run.
+/// Checks that a member's owned tasks belong to the topology. Skipped until the topology is ready.
 fn check_owned(configured: &Configured, owned: &Tasks) -> Result<(), Refusal> {
     if configured.problem.is_some() {
         return Ok(());
@@ -223,7 +227,7 @@ fn check_owned(configured: &Configured, owned: &Tasks) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The refusal of a request for a streams group that is none.
+/// Returns the error for a group that does not exist or is not a streams group.
 pub(super) fn not_found(found: Option<&Group>, id: &str) -> Refusal {
     let why = match found {
         Some(_) => format!("Group {id} is not a streams group."),
@@ -232,10 +236,10 @@ pub(super) fn not_found(found: Option<&Group>, id: &str) -> Refusal {
     Refusal::new(ErrorCode::GroupIdNotFound, why)
 }
 
-/// The member whose place a static member takes, if one has left it for a while.
+/// Returns the temporarily absent member that a joining static member replaces, if any.
 fn join_static(group: &StreamsGroup, member_id: &str, instance: &str) -> Result<Option<String>, Refusal> {
     let Some((known, member)) = group.static_member(instance) else { return Ok(None) };
-    // The answer to its first heartbeat was lost.
+    // The response to the member's first heartbeat was lost.
     if known == member_id {
         return Ok(None);
     }
@@ -245,7 +249,7 @@ fn join_static(group: &StreamsGroup, member_id: &str, instance: &str) -> Result<
     Ok(Some(known.to_owned()))
 }
 
-/// The member of an instance id, when it has this member id.
+/// Returns the member with this instance ID, checking that it has the given member ID.
 pub(super) fn check_static<'a>(
     group: &'a StreamsGroup,
     member_id: &str,

@@ -1,4 +1,4 @@
-//! The answer to a member's heartbeat.
+//! Builds the StreamsGroupHeartbeat response.
 
 use super::tasks::{Task, listed};
 use super::topology::Configured;
@@ -12,32 +12,33 @@ use protocol::messages::streams_group_heartbeat_response::{
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often members tell how far their copies of changelogs are, ms.
+/// Interval in ms at which members report their changelog offsets.
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
-/// Records that a copy may lack and still be good enough to take over.
+/// Maximum changelog lag, in records, at which a state replica counts as caught up.
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
-/// From this version on clients know the status of missing tags, and describe their topology (KIP-1331).
+/// First version in which clients understand the missing client tags status and send topology descriptions (KIP-1331).
 const DESCRIBES_FROM: i16 = 1;
-/// A member that was asked for its topology's description has so long before another one is asked, ms.
+/// Time in ms that a member has to send the topology description before another member is asked.
 const DESCRIPTION_PATIENCE_MS: i32 = 60_000;
 
-/// Codes of a status.
+/// Status codes.
 const STALE_TOPOLOGY: i8 = 0;
 const SHUTDOWN_APPLICATION: i8 = 4;
 const ASSIGNMENT_DELAYED: i8 = 5;
 const MISSING_CLIENT_TAGS: i8 = 6;
 
-/// The answer to a heartbeat, and the internal topics that the member's application lacks. They are made in the
-/// member's name, for the coordinator has no rights of its own.
+/// A heartbeat response, and the application's missing internal topics. The topics are created with the member's
+/// principal, because the coordinator has no permissions of its own.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
-    /// The answer.
+    /// The response.
     pub response: StreamsGroupHeartbeatResponse<'static>,
-    /// The topics to be made.
+    /// The topics to create.
     pub missing: Vec<CreatableTopic<'static>>,
 }
 
-/// Tells a member its epoch, its tasks if they are news, and what keeps its application from running.
+/// Builds the response with the member's epoch, its tasks if `is_told`, and any status that keeps the application from
+/// running.
 pub(super) fn to(
     group: &StreamsGroup,
     live: &mut Live,
@@ -73,7 +74,7 @@ pub(super) fn to(
     Heartbeat { response, missing }
 }
 
-/// Whether this member shall describe the topology: one member at a time is asked.
+/// Returns whether to request the topology description from this member. Only one member is asked at a time.
 fn wants_description(live: &mut Live, step: &Step<'_>) -> bool {
     if live.description.is_some() || live.description_awaited_until.is_some_and(|until| step.now.mono < until) {
         return false;
@@ -121,7 +122,7 @@ fn status(
     all.into_iter().map(status).collect()
 }
 
-/// Where each partition's state can be asked for: an application's members ask each other (interactive queries).
+/// Returns the partitions served by each member's endpoint, for interactive queries.
 fn endpoints(group: &StreamsGroup, live: &Live) -> Vec<EndpointToPartitions<'static>> {
     let configured = live.configured.as_deref();
     let members = group.members().values().filter_map(|member| {
@@ -141,7 +142,7 @@ fn endpoints(group: &StreamsGroup, live: &Live) -> Vec<EndpointToPartitions<'sta
     members.collect()
 }
 
-/// The partitions that tasks read: a task's number is that of its partition in each topic that has so many.
+/// Returns the partitions that the tasks consume. Task N consumes partition N of each input topic that has one.
 fn partitions(configured: Option<&Configured>, tasks: &BTreeSet<Task>) -> Vec<TopicPartition<'static>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (subtopology, partition) in tasks {

@@ -1,24 +1,23 @@
-//! The sticky assignor: tasks stay with the members that have them, or have their state, as far as that keeps members
-//! balanced.
+//! The sticky task assignor. As far as balance allows, tasks stay with the members that own them or have their state.
 //!
-//! No two members differ by more than one active task. With standbys they differ by no more than one task either, as
-//! far as there are processes enough: the threads of a process share its disk, so a copy needs another process.
+//! Members differ by at most one active task. Including standbys, they also differ by at most one task if there are
+//! enough processes: the threads of a process share its disk, so a standby must be in another process.
 
 use super::tasks::{Role, Task, Tasks};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A member that takes part.
+/// The assignor's view of a member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seat<'a> {
     pub(super) id: &'a str,
     pub(super) process: &'a str,
-    /// The tasks that it was to have.
+    /// The member's previous target assignment.
     pub(super) had: &'a Tasks,
-    /// How much of its tasks' state it has on disk, as it says.
+    /// The changelog offsets that the member reports for its local task state.
     pub(super) offsets: &'a BTreeMap<Task, i64>,
-    /// Its tags, by which standbys are kept apart.
+    /// The member's client tags, used to spread standbys.
     pub(super) tags: &'a BTreeMap<&'a str, &'a str>,
 }
 
@@ -30,10 +29,10 @@ pub(super) struct Subtopology {
     pub(super) has_state: bool,
 }
 
-/// How many tasks each member may have, so that all are taken and no two differ by more than one.
+/// Per-member task limits that assign all tasks with counts differing by at most one.
 struct Quota {
     floor: usize,
-    /// Members that may have one more.
+    /// Number of members that may still have one task more than `floor`.
     above: usize,
 }
 
@@ -42,7 +41,7 @@ impl Quota {
         Self { floor: tasks / members, above: tasks % members }
     }
 
-    /// Takes a place of a member that has `count` tasks; false when there is none.
+    /// Claims a slot for a member that has `count` tasks. Returns false if none is available.
     fn take(&mut self, count: usize) -> bool {
         let is_above = count == self.floor && self.above > 0;
         if is_above {
@@ -54,14 +53,14 @@ impl Quota {
 
 struct Plan<'a> {
     seats: &'a [Seat<'a>],
-    /// Of each member, in the same order.
+    /// The tasks of each member, in the order of `seats`.
     tasks: Vec<Tasks>,
     counts: Vec<usize>,
     /// How many tasks and members each process has.
     processes: BTreeMap<&'a str, (usize, usize)>,
 }
 
-/// The tasks of every member.
+/// Computes the target tasks of every member.
 pub(super) fn assign(seats: &[Seat<'_>], subtopologies: &[Subtopology], standbys: usize) -> BTreeMap<String, Tasks> {
     if seats.is_empty() {
         return BTreeMap::new();
@@ -93,14 +92,14 @@ impl<'a> Plan<'a> {
         self.processes.entry(self.seats[at].process).or_default().0 += 1;
     }
 
-    /// Ranks members by what they have: first their own tasks, then those of their process for each of its members.
+    /// Returns a member's load for ranking: first its own task count, then its process's tasks per member.
     fn load(&self, at: usize) -> (usize, usize) {
         let (tasks, members) = self.processes.get(self.seats[at].process).copied().unwrap_or_default();
         (self.counts[at], tasks * 1_000 / members.max(1))
     }
 
-    /// First every task that can stay does. Then those without a place go where their state is. The rest goes to the
-    /// members that have least.
+    /// Assigns active tasks in three passes: keep tasks with their previous owners, move others to members that have
+    /// their state, and give the rest to the least loaded members.
     fn assign_active(&mut self, tasks: BTreeSet<Task>) {
         let mut quota = Quota::new(tasks.len(), self.seats.len());
         let owners: BTreeMap<&Task, usize> = self
@@ -109,7 +108,7 @@ impl<'a> Plan<'a> {
             .enumerate()
             .flat_map(|(at, seat)| seat.had.active.iter().map(move |task| (task, at)))
             .collect();
-        // By partition, so that tasks that read the same partition stay together when some have to move.
+        // Sort by partition, so that tasks that consume the same partition stay together when some must move.
         let mut left: Vec<Task> = tasks.into_iter().collect();
         left.sort_by(|a, b| (a.1, &a.0).cmp(&(b.1, &b.0)));
         left.retain(|task| match owners.get(task) {
@@ -127,7 +126,7 @@ impl<'a> Plan<'a> {
         }
         left.retain(|task| {
             let Some(holders) = copies.get(task) else { return true };
-            // A standby is kept up to date; what a member has besides is as old as it says.
+            // Prefer a standby, which is kept up to date. Other local state is ranked by its reported offset.
             let rank = |at: &usize| {
                 let seat = &self.seats[*at];
                 let is_copy = seat.had.has_copy(task);
@@ -149,12 +148,12 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Each copy goes to a process that has the task in no role. Those whose tags differ from all that have it come
-    /// first, then those that have its state and room for it, then those that have least.
+    /// Assigns each standby to a process that does not have the task in any role. Prefers members whose tags differ
+    /// from the task's other holders, then those with the task's state and spare capacity, then the least loaded.
     fn assign_standbys(&mut self, tasks: &[Task], replicas: usize, active: usize) {
         let mut quota = Quota::new(active + tasks.len() * replicas, self.seats.len());
         for count in &self.counts {
-            // Places that active tasks have taken.
+            // Account for the slots that active tasks have used.
             if *count > quota.floor {
                 quota.above = quota.above.saturating_sub(1);
             }
@@ -183,7 +182,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// How many tags two members have in common.
+/// Returns the number of tags that two members have in common.
 fn shared_tags(one: &Seat<'_>, other: &Seat<'_>) -> usize {
     one.tags.iter().filter(|(name, value)| other.tags.get(*name) == Some(*value)).count()
 }

@@ -1,15 +1,16 @@
-//! The settings of each streams group: its own where it has some, brought into the broker's bounds, else the broker's.
+//! Effective streams group settings: the group's overrides clamped to the broker's bounds, or else the broker's
+//! defaults.
 
 use crate::Settings;
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Types of configs in the metadata.
+/// Config resource types in the metadata.
 const BROKER_RESOURCE: i8 = 4;
 const GROUP_RESOURCE: i8 = 32;
 
-/// The settings in force of one group.
+/// The effective settings of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Config {
     pub(super) session_timeout_ms: i32,
@@ -21,14 +22,14 @@ pub(crate) struct Config {
     pub(super) rack_tags: Vec<String>,
 }
 
-/// The settings of all groups, taken out of the metadata when it changes, since every heartbeat asks for them.
+/// The settings of all groups. Extracted from the metadata when it changes, because every heartbeat reads them.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Configs {
     by_group: BTreeMap<Box<str>, Arc<Config>>,
     of_all: Arc<Config>,
 }
 
-/// The words of a list.
+/// Splits a comma-separated list.
 fn words(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
@@ -36,7 +37,8 @@ fn words(list: &str) -> Vec<String> {
 impl Configs {
     pub(crate) fn of_image(image: &MetadataImage, settings: &Settings) -> Self {
         let (streams, node) = (&settings.streams, settings.node_id.to_string());
-        // Of the broker's configs only the interval is dynamic. One of this broker goes before one of all brokers.
+        // The assignment interval is the only dynamic broker config. A per-broker value takes precedence over the
+        // cluster-wide default.
         let interval = |broker: &str| {
             let mut set = image.configs(BROKER_RESOURCE, broker);
             let (_, value) = set.find(|(name, _)| *name == "group.streams.assignment.interval.ms")?;
@@ -83,7 +85,7 @@ impl Configs {
 }
 
 impl Config {
-    /// The settings that an assignment depends on, as the group's record keeps them.
+    /// Returns the settings that affect the assignment, in the form stored in the group's record.
     pub(super) fn of_assignment(&self) -> Vec<(&'static str, String)> {
         let mut all = vec![("num.standby.replicas", self.standby_replicas.to_string())];
         if !self.rack_tags.is_empty() {

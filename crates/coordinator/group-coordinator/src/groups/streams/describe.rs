@@ -1,4 +1,4 @@
-//! StreamsGroupDescribe (KIP-1071), and the application's own description of its topology (KIP-1331).
+//! Handles StreamsGroupDescribe (KIP-1071) and application-supplied topology descriptions (KIP-1331).
 
 use super::admit::not_found;
 use super::live::Session;
@@ -17,25 +17,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// Bytes that the description of a topology may take: it stays in memory.
+/// Maximum size of a topology description in bytes. Descriptions are kept in memory.
 const DESCRIPTION_BYTES_MAX: usize = 1 << 18;
-/// Whether a description was asked for, and is there.
+/// Topology description status codes.
 const NOT_REQUESTED: i8 = 0;
 const NOT_STORED: i8 = 1;
 const AVAILABLE: i8 = 3;
 
-/// The parts of a description that a StreamsGroupDescribe asks for.
+/// The optional parts that a StreamsGroupDescribe request asks for.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wanted {
-    /// The application's own description of its topology.
+    /// Whether to include the application's topology description.
     pub topology_description: bool,
-    /// The last rebalances, as a tagged field of ours.
+    /// Whether to include recent rebalances, in a Thalweg-specific tagged field.
     pub journal: bool,
 }
 
 impl Groups {
-    /// Answers this shard's part of a StreamsGroupDescribe. A group that is named again is not described again: the
-    /// answer could be of any size.
+    /// Handles this shard's part of a StreamsGroupDescribe request. A group listed more than once is described only
+    /// once, to bound the response size.
     pub fn describe_streams(
         &mut self,
         cx: RequestContext<'_>,
@@ -67,11 +67,12 @@ impl Groups {
         effects.reply(cx.ticket, Ok(Reply::StreamsDescribe(described)));
     }
 
-    /// Keeps the description that a member was asked for.
+    /// Stores the topology description that was requested from a member.
     ///
     /// # Errors
-    /// Through the reply: GROUP_ID_NOT_FOUND, UNKNOWN_MEMBER_ID, STREAMS_INVALID_TOPOLOGY_EPOCH for another topology
-    /// than the group's, STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED for one that is too large.
+    ///
+    /// The response carries GROUP_ID_NOT_FOUND, UNKNOWN_MEMBER_ID, STREAMS_INVALID_TOPOLOGY_EPOCH if the topology epoch
+    /// differs from the group's, or STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED if the description is too large.
     pub fn update_topology_description(
         &mut self,
         cx: RequestContext<'_>,
@@ -138,7 +139,7 @@ impl StreamsGroup {
     }
 }
 
-/// The topology, with the partitions that its internal topics have once that is worked out.
+/// Describes the topology, with the partition counts of internal topics once they are known.
 fn describe_topology(topology: &v::StreamsGroupTopologyValue<'_>, live: &Live) -> m::Topology<'static> {
     let count = |topic: &v::TopicInfo<'_>| {
         let known = live.configured.as_ref().and_then(|configured| configured.internal.get(&*topic.name));

@@ -1,4 +1,5 @@
-//! StreamsGroupHeartbeat (KIP-1071): a member joins, tells its topology and its tasks, and is told which to have.
+//! Handles StreamsGroupHeartbeat (KIP-1071): a member joins, reports its topology and owned tasks, and receives its
+//! assignment.
 
 use super::admit::{self, Admitted, not_found};
 use super::reconcile::Reconciliation;
@@ -16,10 +17,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// Positions in changelogs that are kept of a member; further ones are not.
+/// Maximum number of task offsets stored per member. Further offsets are ignored.
 const OFFSETS_MAX: usize = 10_000;
 
-/// Answers a StreamsGroupHeartbeat.
+/// Handles a StreamsGroupHeartbeat request.
 pub(crate) fn heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -45,7 +46,7 @@ fn beat(
         return carry_out(group, live, &mut step, cx, request, admitted);
     }
     match groups.groups.get(id) {
-        // A classic group that only holds offsets gives way, and they stay.
+        // An empty classic group is replaced. Its offsets are kept.
         Some(Group::Classic(group)) if request.member_epoch == 0 && group.is_empty() => {}
         None if request.member_epoch == 0 => {}
         found => return Err(not_found(found, id)),
@@ -67,7 +68,7 @@ fn beat(
     carry_out(group, live, &mut step, cx, request, admitted)
 }
 
-/// Does what an admitted heartbeat asks for.
+/// Applies a validated heartbeat.
 fn carry_out(
     group: &mut StreamsGroup,
     live: &mut Live,
@@ -107,7 +108,7 @@ fn carry_out(
         None
     } else if live.delayed_until.is_some() {
         Some("Assignment delayed due to the configured initial rebalance delay.")
-    // Members that had nothing for want of a topic wait for no interval.
+    // Members that had no tasks because a topic was missing do not wait for the assignment interval.
     } else if is_newly_ready || target::is_time(group, step) {
         target::update(group, live, step);
         None
@@ -121,7 +122,7 @@ fn carry_out(
     Ok(answer::to(group, live, step, cx, request, delay, is_told))
 }
 
-/// A static member goes on under another id; what it had is its again.
+/// Replaces a static member's ID. The member keeps its assignment.
 fn replace(group: &mut StreamsGroup, live: &mut Live, step: &mut Step<'_>, old: &str, new: &str) {
     let Some(member) = group.members.get(old) else { return };
     let member = Member { epoch: 0, previous_epoch: 0, ..member.clone() };
@@ -142,7 +143,7 @@ fn replace(group: &mut StreamsGroup, live: &mut Live, step: &mut Step<'_>, old: 
     live.members.remove(old);
 }
 
-/// The things that a member says of itself now; none when they are what is known.
+/// Returns the member's metadata updated with the request's fields, or `None` if nothing changed.
 fn said(
     known: Option<&Member>,
     cx: RequestContext<'_>,
@@ -158,7 +159,7 @@ fn said(
         && request.user_endpoint.is_none()
         && request.client_tags.is_none();
     let known = known.map(|member| &member.said);
-    // Nothing is copied for a heartbeat that says nothing new, which nearly all do.
+    // Avoid copying for a heartbeat that changes nothing, which is nearly every heartbeat.
     if says_nothing
         && known.is_some_and(|known| (&*known.client_id, &*known.client_host) == (cx.client_id, cx.client_host))
     {
@@ -193,7 +194,7 @@ fn said(
     (known != Some(&said)).then_some(said)
 }
 
-/// Writes down what a member says of itself. Whether the group has to assign anew for it.
+/// Persists a member's metadata. Returns whether the change requires a new assignment.
 fn describe(
     group: &mut StreamsGroup,
     live: &mut Live,
@@ -206,7 +207,8 @@ fn describe(
     if known.and_then(|known| known.user_endpoint.as_ref()) != said.user_endpoint.as_ref() {
         live.endpoint_epoch += 1;
     }
-    // A static member may change its client id and its address without a rebalance: that is what it is for.
+    // A static member may change its client ID and address without a rebalance. That is the purpose of static
+    // membership.
     let must_assign = known.is_none_or(|known| {
         let decisive = |of: &StreamsGroupMemberMetadataValue<'_>| {
             (of.topology_epoch, of.process_id.to_string(), of.rack_id.as_deref().map(str::to_owned))
@@ -223,7 +225,7 @@ fn describe(
     must_assign
 }
 
-/// Keeps how far the member's copies of changelogs are: tasks go where their state is.
+/// Stores the member's changelog offsets, so that tasks can be assigned where their state is.
 fn note_offsets(live: &mut Live, id: &str, request: &StreamsGroupHeartbeatRequest<'_>) {
     let session = live.members.entry(id.to_owned()).or_default();
     let read = |offsets: &[TaskOffset<'_>]| {
@@ -238,7 +240,7 @@ fn note_offsets(live: &mut Live, id: &str, request: &StreamsGroupHeartbeatReques
     }
 }
 
-/// Begins the next epoch when the members, the topics or the settings of an assignment are others than before.
+/// Bumps the group epoch if the members, topics or assignment settings have changed.
 fn begin_epoch(group: &mut StreamsGroup, live: &Live, step: &mut Step<'_>, must: bool) {
     let Some(topology) = &group.topology else { return };
     let topics = super::topology::required(topology);
@@ -262,9 +264,10 @@ fn begin_epoch(group: &mut StreamsGroup, live: &Live, step: &mut Step<'_>, must:
     }
 }
 
-/// Takes a member a step towards its target. Whether it has other tasks then.
+/// Moves a member one step toward its target. Returns whether its assigned tasks changed.
 ///
 /// # Errors
+///
 /// See [`Reconciliation::step`].
 fn reconcile(
     group: &mut StreamsGroup,

@@ -1,4 +1,4 @@
-//! Members that go: by their own word, for a while, or because they are fenced.
+//! Removes streams group members that leave, leave temporarily or are fenced.
 use crate::membership::unknown_member;
 
 use super::admit::{check_static, not_found};
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::Refusal;
 
-/// A heartbeat that says goodbye.
+/// Handles a heartbeat with a leave epoch.
 pub(super) fn by_heartbeat(
     groups: &mut Groups,
     cx: RequestContext<'_>,
@@ -50,8 +50,8 @@ pub(super) fn by_heartbeat(
     Ok(Heartbeat { response, missing: Vec::new() })
 }
 
-/// A static member's tasks wait for it until its session ends. Commits under its old id are fenced from now on: the
-/// member that comes back has its tasks since epoch 0.
+/// Handles a static member's temporary leave. Its tasks are reserved until its session expires. Commits with the old
+/// member ID are fenced from now on, and the returning member owns the tasks as of epoch 0.
 fn leave_for_a_while(group: &mut StreamsGroup, step: &mut Step<'_>, id: &str) {
     let member = group.members[id].clone();
     let since = member.assigned.active.iter().map(|task| (task.clone(), 0)).collect();
@@ -62,7 +62,7 @@ fn leave_for_a_while(group: &mut StreamsGroup, step: &mut Step<'_>, id: &str) {
     step.record(group, record);
 }
 
-/// Takes members out: their tasks are free, and the next epoch begins.
+/// Removes members, releases their tasks and bumps the group epoch.
 pub(super) fn remove(
     group: &mut StreamsGroup,
     live: &mut Live,
@@ -89,7 +89,7 @@ pub(super) fn remove(
     step.bump(group, head);
     if group.is_empty() {
         (live.shutdown_by, live.delayed_until) = (None, None);
-        // The next member begins as in a new group: no interval keeps it waiting.
+        // Reset the assignment timestamp, so that the assignment interval does not delay the next member.
         let record = records::target_epoch(&step.id, group.epoch(), 0);
         step.record(group, record);
     }

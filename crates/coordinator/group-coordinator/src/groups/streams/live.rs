@@ -1,5 +1,5 @@
-//! The things that a streams group remembers beside its log: sessions, what its topology needs of topics, and what
-//! members say of their state. A coordinator that takes over hears all of it again.
+//! A streams group's in-memory state: sessions, the topology's topic requirements and members' reported task offsets. A
+//! new coordinator rebuilds it from heartbeats.
 
 use super::tasks::Task;
 use super::topology::{self, Configured};
@@ -14,53 +14,54 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{Monotonic, Refusal};
 
-/// The things that are known of one member.
+/// The in-memory state of one member.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Session {
-    /// Until when a sign of life is awaited.
+    /// Deadline for the next heartbeat.
     alive: Option<Monotonic>,
-    /// Until when it has to give tasks up, in this epoch.
+    /// Deadline for revoking tasks, and the member epoch to which it applies.
     revoke: Option<(Monotonic, i32)>,
-    /// How far its copies of changelogs are, by task.
+    /// The changelog offsets of the member's local state, by task.
     pub(super) offsets: BTreeMap<Task, i64>,
-    /// Where those changelogs end.
+    /// The changelog end offsets, by task.
     pub(super) end_offsets: BTreeMap<Task, i64>,
 }
 
-/// All that a group remembers beside its records.
+/// A streams group's state that is not persisted in records.
 #[derive(Debug, Default)]
 pub struct Live {
     pub(super) members: BTreeMap<String, Session>,
-    /// None when topics, or the topology, have changed since it was worked out.
+    /// The resolved topology. `None` if the topics or the topology have changed since it was computed.
     pub(super) configured: Option<Arc<Configured>>,
-    /// The first assignment waits so long for more members.
+    /// The end of the initial rebalance delay, during which the first assignment waits for more members.
     pub(super) delayed_until: Option<Monotonic>,
-    /// The member that asked all of the application to stop.
+    /// The member that requested a shutdown of the entire application.
     pub(super) shutdown_by: Option<String>,
-    /// Counts changes of where members can be asked for their state.
+    /// Incremented when the interactive query endpoint information changes.
     pub(super) endpoint_epoch: i32,
     /// The application's own description of its topology (KIP-1331), with the topology's epoch.
     pub(super) description: Option<(i32, Arc<TopologyDescription<'static>>)>,
-    /// A member was asked for the description; another one is, later than this.
+    /// When the pending request for the description expires and another member may be asked.
     pub(super) description_awaited_until: Option<Monotonic>,
 }
 
 impl Live {
-    /// Moves the end of a member's session on.
+    /// Renews a member's session.
     pub(super) fn keep_alive(&mut self, step: &mut Step<'_>, id: &str) {
         let at = step.after_ms(step.config.session_timeout_ms);
         let session = match self.members.get_mut(id) {
             Some(session) => session,
             None => self.members.entry(id.to_owned()).or_default(),
         };
-        // Moved on, the wake-up that is set for the earlier end does: the group looks again then.
+        // An extended deadline needs no new timer: the group rechecks when the earlier one fires.
         let is_set = session.alive.replace(at).is_some_and(|known| known <= at);
         if !is_set {
             step.wake(at);
         }
     }
 
-    /// The member has its rebalance timeout to give tasks up, if it stays in its epoch; or nothing to give up.
+    /// Starts the member's rebalance timeout if it has tasks to revoke, and clears it otherwise. The deadline applies
+    /// only while the member stays at its epoch.
     pub(super) fn must_revoke(&mut self, step: &mut Step<'_>, group: &StreamsGroup, id: &str) {
         let member = &group.members[id];
         let must = member.state == MemberState::UnrevokedTasks;
@@ -71,14 +72,15 @@ impl Live {
         }
     }
 
-    /// Topics that the topology needs may have changed, or the settings of an assignment.
+    /// Invalidates the resolved topology, because its topics or the assignment settings may have changed.
     pub(crate) fn look_again(&mut self) {
         self.configured = None;
     }
 
-    /// The needs of the topology, as they are known or worked out anew.
+    /// Returns the cached resolved topology, or computes it.
     ///
     /// # Errors
+    ///
     /// See [`topology::configure`].
     pub(super) fn configured(
         &self,
@@ -91,7 +93,7 @@ impl Live {
         }
     }
 
-    /// The members whose time is over, by why: silent, or late with giving tasks up.
+    /// Returns the members whose session has expired, and those that missed their revocation deadline.
     fn expired(&self, group: &StreamsGroup, now: Monotonic) -> (BTreeSet<String>, BTreeSet<String>) {
         let (mut silent, mut late) = (BTreeSet::new(), BTreeSet::new());
         for (id, session) in &self.members {
@@ -111,7 +113,7 @@ impl Live {
     }
 }
 
-/// The group came out of the log: sessions begin anew.
+/// Restarts member timers after the group is loaded.
 pub(crate) fn on_loaded(group: &StreamsGroup, live: &mut Live, step: &mut Step<'_>) {
     for id in group.members().keys() {
         live.keep_alive(step, id);
@@ -122,7 +124,7 @@ pub(crate) fn on_loaded(group: &StreamsGroup, live: &mut Live, step: &mut Step<'
     }
 }
 
-/// Does what is due and asks to be woken for what is next.
+/// Processes expired deadlines and schedules the next timer.
 pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mut Effects<Groups>) {
     let Some((group, live, mut step)) = groups.streams_step(id, now, effects) else { return };
     let (silent, late) = live.expired(group, now.mono);

@@ -7,17 +7,17 @@ use protocol::messages::streams_group_current_member_assignment_value::{
 use protocol::messages::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How far a member is on its way.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has everything of the target of its epoch.
+    /// The member owns its full target assignment for its epoch.
     #[default]
     Stable,
-    /// It has to give tasks up before it goes on.
+    /// The member must revoke tasks before it can advance.
     UnrevokedTasks,
-    /// It waits for tasks that others have not given up.
+    /// The member is waiting for other members to release tasks.
     UnreleasedTasks,
-    /// Written by a newer version.
+    /// A state written by a newer version.
     Unknown,
 }
 
@@ -44,19 +44,19 @@ impl MemberState {
 /// A member of a streams group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    /// The things that it says of itself, as the log has them.
+    /// The member's metadata, as stored in the log.
     pub said: StreamsGroupMemberMetadataValue<'static>,
-    /// How far it is.
+    /// The reconciliation state.
     pub state: MemberState,
-    /// The target that it has reached.
+    /// The member epoch: the target epoch that the member has reached.
     pub epoch: i32,
-    /// The one before.
+    /// The previous member epoch.
     pub previous_epoch: i32,
-    /// The tasks that it has.
+    /// The assigned tasks.
     pub assigned: Tasks,
-    /// The tasks that it has to give up.
+    /// The tasks pending revocation.
     pub revoking: Tasks,
-    /// The epoch in which it got each active task that it has, or has to give up.
+    /// The epoch at which each active task was assigned, including tasks pending revocation.
     pub since: BTreeMap<Task, i32>,
 }
 
@@ -75,18 +75,18 @@ impl Default for Member {
 }
 
 impl Member {
-    /// Whether it has everything of the target of `epoch`.
+    /// Returns whether the member has fully reconciled to the target of `epoch`.
     #[must_use]
     pub fn has_reached(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
-    /// The process that its thread is of; two of them cannot have a task's state on disk at once.
+    /// Returns the member's process ID. Two threads of one process cannot hold a task's local state at the same time.
     pub(super) fn process(&self) -> &str {
         &self.said.process_id
     }
 
-    /// Whether it has the task in this role, or has yet to give it up.
+    /// Returns whether the member owns the task in this role or has yet to revoke it.
     pub(super) fn holds(&self, task: &Task, role: Role) -> bool {
         self.assigned.of(role).contains(task) || self.revoking.of(role).contains(task)
     }
@@ -143,7 +143,7 @@ impl Member {
     }
 }
 
-/// Records of Kafka before 4.4 do not tell the epoch of each task: it is the member's then.
+/// Returns each task's assignment epoch. Records from Kafka before 4.4 have none, so the member epoch is used instead.
 fn since<'a>(listed: impl Iterator<Item = &'a TaskIds<'a>>, epoch: i32) -> BTreeMap<Task, i32> {
     let mut since = BTreeMap::new();
     for of in listed {

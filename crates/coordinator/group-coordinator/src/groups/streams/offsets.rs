@@ -9,11 +9,12 @@ use types::{ErrorCode, Refusal};
 const MEMBER_EPOCHS_FROM: i16 = 9;
 
 impl StreamsGroup {
-    /// Whether a commit of these partitions, by topic, counts (R43). From outside of the group it does while the group
-    /// is empty. A member that has not heard of its newest epoch may commit for tasks that it has had all the while.
+    /// Validates an offset commit for the given topic-partitions. Non-members may commit only while the group is empty.
+    /// A member with a stale epoch may commit for tasks that it has owned throughout.
     ///
     /// # Errors
-    /// UNKNOWN_MEMBER_ID, UNSUPPORTED_VERSION and STALE_MEMBER_EPOCH.
+    ///
+    /// Returns UNKNOWN_MEMBER_ID, UNSUPPORTED_VERSION or STALE_MEMBER_EPOCH.
     pub(crate) fn check_commit<'a>(
         &self,
         id: &str,
@@ -44,10 +45,12 @@ impl StreamsGroup {
         readers.any(|of| member.since.get(&(Arc::from(of), partition)).is_some_and(|since| *since <= epoch))
     }
 
-    /// Whether a member's fetch of offsets counts. Without a member it is an operator's.
+    /// Validates the member and epoch of an offset fetch. A fetch without a member comes from an admin client and is
+    /// allowed.
     ///
     /// # Errors
-    /// UNKNOWN_MEMBER_ID and STALE_MEMBER_EPOCH.
+    ///
+    /// Returns UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH.
     pub(crate) fn check_fetch(&self, id: &str, member_id: Option<&str>, epoch: i32) -> Result<(), Refusal> {
         let member_id = match member_id {
             None if epoch < 0 => return Ok(()),

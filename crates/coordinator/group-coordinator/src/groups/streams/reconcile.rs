@@ -1,28 +1,38 @@
-//! The next step of a member towards its target: give up first, then take, and wait for tasks that others still have.
+//! Reconciles a member toward its target assignment: revoke tasks first, then acquire free ones and wait for those that
+//! other members still own.
 //!
-//! An active task has one holder at a time. The threads of a process share its disk, so that one of them has a task, in
-//! whatever role. A member that changes its role in a task keeps the task's state: a standby goes on until the active
-//! task is free, and an active task goes on as a standby at once.
+//! An active task has one owner at a time. The threads of a process share its disk, so only one of them may hold a
+//! task, in any role. A member whose role in a task changes keeps the task's state: a standby keeps running until the
+//! active task is released, and an active task becomes a standby immediately.
+//!
+//! Member state transitions:
+//!
+//! - To `UnrevokedTasks`: the member still owns tasks that its target no longer includes. It keeps its epoch until it
+//!   stops reporting them.
+//! - To `UnreleasedTasks`: the member has nothing to revoke, but other members still hold part of its target. It moves
+//!   to the target epoch.
+//! - To `Stable`: the member has nothing to revoke and can acquire its entire target. It moves to the target epoch.
 
 use super::tasks::{Role, Task, Tasks};
 use super::{Member, MemberState, StreamsGroup};
 use types::{ErrorCode, Refusal};
 
-/// The input of a step.
+/// The input for one reconciliation step.
 pub(super) struct Reconciliation<'a> {
     pub(super) group: &'a StreamsGroup,
     /// The member's id.
     pub(super) id: &'a str,
     pub(super) target: &'a Tasks,
-    /// The tasks that the member says it has; none when it does not say.
+    /// The tasks that the member reports as owned, or `None` if it did not report them.
     pub(super) owned: Option<&'a Tasks>,
 }
 
 impl Reconciliation<'_> {
-    /// The member after the step.
+    /// Returns the member after one reconciliation step.
     ///
     /// # Errors
-    /// FENCED_MEMBER_EPOCH for a member in a state of a newer version, which has to begin anew.
+    ///
+    /// Returns FENCED_MEMBER_EPOCH if the member's state was written by a newer version. The member must then rejoin.
     pub(super) fn step(&self, member: &Member) -> Result<Member, Refusal> {
         match member.state {
             MemberState::Stable if member.epoch == self.group.target_epoch() => Ok(member.clone()),
@@ -37,12 +47,12 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Whether the member has some of these tasks; one that does not say may have all of them.
+    /// Returns whether the member still owns any of `tasks`. A member that reports nothing is assumed to own them all.
     fn still_has(&self, tasks: &Tasks) -> bool {
         !tasks.is_empty() && self.owned.is_none_or(|owned| owned.intersects(tasks))
     }
 
-    /// Whether another member stands in the way of this one's having the task.
+    /// Returns whether another member prevents this one from taking the task in this role.
     fn is_taken(&self, task: &Task, role: Role, process: &str) -> bool {
         self.group.members().iter().filter(|(id, _)| *id != self.id).any(|(_, other)| {
             let is_beside = other.process() == process;
@@ -66,7 +76,7 @@ impl Reconciliation<'_> {
         }
         for role in Role::PASSIVE {
             for task in self.target.of(role) {
-                // The member itself has the state, so it only changes its role.
+                // The member already has the state, so only its role changes.
                 if has.active.contains(task) || has.has_copy(task) {
                     next.assigned.of_mut(role).insert(task.clone());
                 } else if self.is_taken(task, role, process) {
@@ -77,7 +87,7 @@ impl Reconciliation<'_> {
             }
         }
         next.revoking.active = has.active.difference(&self.target.active).cloned().collect();
-        // A copy whose task the member is to process stays until it can.
+        // A standby or warmup task that is to become active keeps running until it can be promoted.
         let mut promoted = Tasks::default();
         for role in Role::PASSIVE {
             for task in has.of(role) {
@@ -106,7 +116,7 @@ impl Reconciliation<'_> {
 }
 
 impl Member {
-    /// Keeps copies, but for those whose task becomes active now.
+    /// Keeps standby and warmup tasks, except those that become active now.
     fn keep(&mut self, copies: Tasks, given: &Tasks) {
         for role in Role::PASSIVE {
             let stay = copies.of(role).difference(&given.active).cloned();
@@ -114,7 +124,7 @@ impl Member {
         }
     }
 
-    /// Moves to an epoch. Tasks that it had `before` keep the epoch that they came in.
+    /// Moves the member to `epoch`. Tasks that it already had in `before` keep their assignment epoch.
     fn date(&mut self, before: &Member, epoch: i32) {
         self.move_to(epoch);
         let since = |task: &Task| before.since.get(task).filter(|_| before.assigned.active.contains(task));

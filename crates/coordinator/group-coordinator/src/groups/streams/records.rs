@@ -18,7 +18,7 @@ keys! {
     current_key(group_id, member_id) = streams_group_current_member_assignment_key::StreamsGroupCurrentMemberAssignmentKey;
 }
 
-/// The things that a member says of itself.
+/// Returns the record for a member's metadata.
 pub(super) fn member(
     group: &str,
     id: &str,
@@ -31,7 +31,7 @@ pub(super) fn no_member(group: &str, id: &str) -> Record {
     Record::StreamsMember(member_key(group, id), None)
 }
 
-/// The group's epoch, and what held when it began.
+/// Returns the record for the group epoch and the metadata at its start.
 pub(super) fn epoch(group: &str, head: m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>) -> Record {
     Record::Streams(epoch_key(group), Some(head))
 }
@@ -40,7 +40,7 @@ pub(super) fn no_epoch(group: &str) -> Record {
     Record::Streams(epoch_key(group), None)
 }
 
-/// The application's topology.
+/// Returns the record for the application's topology.
 pub(super) fn topology(
     group: &str,
     topology: m::streams_group_topology_value::StreamsGroupTopologyValue<'static>,
@@ -52,7 +52,7 @@ pub(super) fn no_topology(group: &str) -> Record {
     Record::StreamsTopology(topology_key(group), None)
 }
 
-/// The epoch of the target, and when it was computed.
+/// Returns the record for the target assignment's epoch and timestamp.
 pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
     let value = m::streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue {
         assignment_epoch,
@@ -66,7 +66,7 @@ pub(super) fn no_target_epoch(group: &str) -> Record {
     Record::StreamsTarget(target_epoch_key(group), None)
 }
 
-/// A member's target.
+/// Returns the record for a member's target assignment.
 pub(super) fn target(group: &str, member: &str, target: &Tasks) -> Record {
     let ids = |tasks: &BTreeSet<Task>| {
         listed(tasks, |subtopology_id, partitions| TaskIds { subtopology_id, partitions, ..TaskIds::default() })
@@ -84,7 +84,7 @@ pub(super) fn no_target(group: &str, member: &str) -> Record {
     Record::StreamsTargetMember(target_key(group, member), None)
 }
 
-/// The tasks that a member has.
+/// Returns the record for a member's current assignment.
 pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
     Record::StreamsCurrent(current_key(group, id), Some(member.current()))
 }
@@ -137,7 +137,7 @@ impl KeptGroup for StreamsGroup {
                     *member = Member { said, epoch: LEAVE, previous_epoch: LEAVE, ..Member::default() };
                 }
             }
-            // The first removes the group, which its owner does; the others are of other groups.
+            // The caller handles the group's tombstone. All other records belong to other group types.
             _ => {}
         }
     }

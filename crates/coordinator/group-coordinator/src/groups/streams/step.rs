@@ -1,4 +1,4 @@
-//! The parts that steps of a streams group have in common.
+//! Helpers shared by streams group operations.
 
 use super::configs::Config;
 use super::{State, StreamsGroup, records, topology};
@@ -6,11 +6,11 @@ use crate::journal::Owners;
 use protocol::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
 use std::sync::Arc;
 
-/// A step of a streams group.
+/// The context for an operation on a streams group.
 pub(crate) type Step<'a> = crate::groups::step::Step<'a, Arc<Config>>;
 
 impl Step<'_> {
-    /// Begins the next epoch; `head` says what holds from now on.
+    /// Bumps the group epoch and stores `head` as the metadata of the new epoch.
     pub(super) fn bump(&mut self, group: &mut StreamsGroup, head: StreamsGroupMetadataValue<'static>) {
         let head = StreamsGroupMetadataValue { epoch: group.epoch().saturating_add(1), ..head };
         let record = records::epoch(&self.id, head);
@@ -18,7 +18,7 @@ impl Step<'_> {
         self.activity.streams_rebalances += 1;
     }
 
-    /// Ends the journal's entry when everybody has arrived.
+    /// Closes the current rebalance history entry once the group is stable or empty.
     pub(super) fn settle(&mut self, group: &StreamsGroup) {
         if self.journal.is_running(&self.id) && matches!(group.state(), State::Stable | State::Empty) {
             self.journal.assigned(&self.id, group.owners());
@@ -28,7 +28,8 @@ impl Step<'_> {
 }
 
 impl StreamsGroup {
-    /// The member that processes each task, for the journal: a subtopology stands where a topic does.
+    /// Returns the owner of each active task, for the rebalance history. The subtopology ID takes the place of the
+    /// topic name.
     pub(super) fn owners(&self) -> Owners {
         let mut owners = Owners::new();
         for (id, member) in &self.members {
@@ -38,7 +39,7 @@ impl StreamsGroup {
         owners
     }
 
-    /// The member that reads each partition: a task reads the partitions with its own number.
+    /// Returns the member that consumes each input partition. Task N consumes partition N.
     pub(crate) fn owners_of_inputs(&self) -> Owners {
         let mut owners = Owners::new();
         let tasks = self.owners();

@@ -1,18 +1,18 @@
-//! The target assignment: the tasks that every member shall have in the group's epoch.
+//! Computes a streams group's target assignment: the tasks of each member for the group epoch.
 
 use super::assignor::{Seat, Subtopology, assign};
 use super::live::Session;
 use super::{Live, Step, StreamsGroup, Tasks, records};
 use std::collections::BTreeMap;
 
-/// Whether the last target is old enough for a new one (streams.assignment.interval.ms). One whose time does not
-/// matter, as that of a group that was empty, is replaced at once.
+/// Returns whether `streams.assignment.interval.ms` has elapsed since the last target. A target without a timestamp, as
+/// in a previously empty group, is replaced immediately.
 pub(super) fn is_time(group: &StreamsGroup, step: &Step<'_>) -> bool {
     let interval_ms = i64::from(step.config.assignment_interval_ms);
     group.target_timestamp == 0 || step.age_ms(group.target_timestamp) >= interval_ms
 }
 
-/// Computes the target of the group's epoch. While the topology cannot run, nobody is to have anything.
+/// Computes the target assignment for the group epoch. While the topology is not ready, all targets are empty.
 pub(super) fn update(group: &mut StreamsGroup, live: &Live, step: &mut Step<'_>) {
     let mut targets = compute(group, live, step);
     let ids: Vec<String> = group.members.keys().cloned().collect();

@@ -1,5 +1,5 @@
-//! Tasks of a streams group: a subtopology and one partition of what it reads. A member has a task in one of three
-//! roles.
+//! Tasks of a streams group. A task is a subtopology and one partition of its input. A member holds a task in one of
+//! three roles.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -8,21 +8,21 @@ use std::sync::Arc;
 /// A subtopology's id and a partition.
 pub type Task = (Arc<str>, i32);
 
-/// The role in which a member has a task.
+/// The role in which a member holds a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It reads, and writes results.
+    /// The member processes the task's input and writes its results.
     Active,
-    /// It keeps a copy of the task's state.
+    /// The member maintains a replica of the task's state.
     Standby,
-    /// It builds up the state of a task that it is to take over.
+    /// The member restores the state of a task that it will take over.
     Warmup,
 }
 
 impl Role {
     /// All roles.
     pub const ALL: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
-    /// The roles that only follow a changelog.
+    /// The roles that only consume a changelog.
     pub(super) const PASSIVE: [Role; 2] = [Role::Standby, Role::Warmup];
 }
 
@@ -31,14 +31,14 @@ impl Role {
 pub struct Tasks {
     /// Tasks that the member processes.
     pub active: BTreeSet<Task>,
-    /// Tasks whose state it keeps a copy of.
+    /// Tasks whose state the member replicates.
     pub standby: BTreeSet<Task>,
-    /// Tasks that it will get once it has copied their state.
+    /// Tasks that the member will take over once it has restored their state.
     pub warmup: BTreeSet<Task>,
 }
 
 impl Tasks {
-    /// The tasks in this role.
+    /// Returns the tasks in this role.
     #[must_use]
     pub fn of(&self, role: Role) -> &BTreeSet<Task> {
         match role {
@@ -56,29 +56,29 @@ impl Tasks {
         }
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no tasks.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         Role::ALL.iter().all(|role| self.of(*role).is_empty())
     }
 
-    /// Whether some task is in both, in the same role.
+    /// Returns whether both sets contain some task in the same role.
     pub(super) fn intersects(&self, other: &Tasks) -> bool {
         Role::ALL.iter().any(|role| !self.of(*role).is_disjoint(other.of(*role)))
     }
 
-    /// Whether all of these are here too, in the same roles.
+    /// Returns whether this set contains all tasks of `other`, in the same roles.
     pub(super) fn contains_all(&self, other: &Tasks) -> bool {
         Role::ALL.iter().all(|role| other.of(*role).is_subset(self.of(*role)))
     }
 
-    /// Whether the task is here as a copy.
+    /// Returns whether the task is held as a standby or warmup task.
     pub(super) fn has_copy(&self, task: &Task) -> bool {
         Role::PASSIVE.iter().any(|role| self.of(*role).contains(task))
     }
 }
 
-/// The tasks of a message's list.
+/// Collects tasks from a message's (subtopology, partitions) list.
 pub(super) fn read<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>) -> BTreeSet<Task> {
     let mut tasks = BTreeSet::new();
     for (subtopology, partitions) in listed {
@@ -88,7 +88,7 @@ pub(super) fn read<'a>(listed: impl Iterator<Item = (&'a str, &'a [i32])>) -> BT
     tasks
 }
 
-/// The list of a message: `make` gets each subtopology with its partitions.
+/// Groups tasks into a message's list, calling `make` with each subtopology and its partitions.
 pub(super) fn listed<'a, T>(
     tasks: impl IntoIterator<Item = &'a Task>,
     mut make: impl FnMut(Cow<'static, str>, Vec<i32>) -> T,

@@ -1,5 +1,5 @@
-//! Transcripts of the streams protocol: the steps are those of Kafka Streams 4.4.0 against Apache Kafka 4.4.0 as they
-//! were recorded (2026-12-18), and the answers are Kafka's where a comment does not say otherwise.
+//! Tests of the streams protocol. The request sequences were recorded from Kafka Streams 4.4.0 against Apache Kafka
+//! 4.4.0 (2026-12-18). The expected responses are Kafka's unless a comment says otherwise.
 
 use super::tests_support::{at_once, beats, first_beat, has, topic};
 use super::{MemberState, State, StreamsGroup, records};
@@ -14,7 +14,7 @@ use types::{ErrorCode, Uuid};
 
 const VECTORS: &str = include_str!("../../../testdata/kafka-streams.txt");
 
-/// All topics of the word count, with two partitions each.
+/// Returns an image with all word count topics, two partitions each.
 fn ready() -> MetadataImage {
     image(&[("text", 2), ("by-word", 2), ("counts", 2)])
 }
@@ -26,7 +26,7 @@ fn group(world: &World) -> &StreamsGroup {
     }
 }
 
-/// The kinds of the records since `mark`, in short.
+/// Returns the short type names of the records written since `mark`.
 fn kinds(world: &World, mark: usize) -> String {
     let kind = |record: &Record| {
         let name = match record {
@@ -43,9 +43,9 @@ fn kinds(world: &World, mark: usize) -> String {
     world.log[mark..].iter().map(kind).collect::<Vec<_>>().join(" ")
 }
 
-/// Found by the simulator: the timer assigned no tasks, and the group stayed stable without them.
+/// Regression test, found by the simulator: the timer assigned no tasks, and the group stayed stable without them.
 #[test]
-fn a_leader_change_during_the_initial_delay_leaves_the_tasks_to_the_next_heartbeat() {
+fn leader_change_in_initial_delay_defers_to_next_heartbeat() {
     let source = ready().topics().by_name("text").unwrap().id();
     let mut world = World::with_image(Settings::default(), ready());
     world.streams(&first_beat("a", "p")).unwrap();
@@ -54,10 +54,10 @@ fn a_leader_change_during_the_initial_delay_leaves_the_tasks_to_the_next_heartbe
     assert_eq!(world.told(&beats("a", 1)), "2 [0:0,1;1:0,1] ");
 }
 
-/// Seen: the first epoch is 2, a member that waits has 1, internal topics are made by the coordinator, and a delay of
-/// 3 s holds for a new group.
+/// Observed in Kafka: the first group epoch is 2, a waiting member has epoch 1, the coordinator creates internal
+/// topics, and a new group has a 3 s delay.
 #[test]
-fn the_first_member_waits_then_lacks_topics_then_has_all_tasks() {
+fn first_member_gets_tasks_after_delay_and_topic_creation() {
     let mut world = World::with_image(Settings::default(), image(&[("text", 2)]));
     let (answer, missing) = world.streams(&first_beat("a", "p")).unwrap();
     let statuses =
@@ -95,9 +95,9 @@ fn the_first_member_waits_then_lacks_topics_then_has_all_tasks() {
     assert_eq!(world.told(&has("a", 3, "0:1,0;1:1,0")), "3 [-] ");
 }
 
-/// Seen: code 1 names the source topics, and nothing is made.
+/// Observed in Kafka: status code 1 lists the source topics, and no topic is created.
 #[test]
-fn a_missing_source_topic_is_named() {
+fn missing_source_topic_is_reported() {
     let mut world = World::with_image(at_once(), image(&[]));
     let (answer, missing) = world.streams(&first_beat("a", "p")).unwrap();
     let status = &answer.status.as_ref().unwrap()[0];
@@ -105,10 +105,10 @@ fn a_missing_source_topic_is_named() {
     assert_eq!((answer.member_epoch, missing.len()), (2, 0));
 }
 
-/// Seen: the second member is at the newest epoch at once, with nothing to do; the first keeps its epoch until it has
-/// let go.
+/// Observed in Kafka: the second member immediately gets the latest epoch with no tasks, and the first keeps its epoch
+/// until it has revoked.
 #[test]
-fn a_task_moves_when_its_owner_no_longer_reports_it() {
+fn task_moves_only_after_revocation() {
     let mut world = World::with_image(at_once(), ready());
     assert_eq!(world.told(&first_beat("a", "p")), "2 [0:0,1;1:0,1] ");
     assert_eq!(world.told(&first_beat("b", "q")), "3 [] ");
@@ -120,9 +120,10 @@ fn a_task_moves_when_its_owner_no_longer_reports_it() {
     assert_eq!(group(&world).state(), State::Stable);
 }
 
-/// Seen: nothing happens for a session; then the next heartbeat of the other one brings all tasks.
+/// Observed in Kafka: nothing happens until the session expires, then the other member's next heartbeat returns all
+/// tasks.
 #[test]
-fn a_silent_members_tasks_go_to_the_others() {
+fn expired_members_tasks_are_reassigned() {
     let mut world = World::with_image(at_once(), ready());
     world.told(&first_beat("a", "p"));
     world.pass(20_000);
@@ -137,9 +138,10 @@ fn a_silent_members_tasks_go_to_the_others() {
     assert_eq!(world.told(&beats("b", 3)), "UnknownMemberId");
 }
 
-/// Seen: error 42 while a member is there. In an empty group Kafka refuses it too, and the group has to be deleted.
+/// Observed in Kafka: error 42 while the group has members. Kafka also rejects the change in an empty group, which then
+/// has to be deleted.
 #[test]
-fn another_topology_is_refused_while_members_run_the_old_one() {
+fn topology_change_is_rejected_while_group_has_members() {
     let mut world = World::with_image(at_once(), ready());
     world.told(&first_beat("a", "p"));
     let mut changed = first_beat("b", "q");
@@ -155,9 +157,9 @@ fn another_topology_is_refused_while_members_run_the_old_one() {
     assert_eq!((answer.member_epoch, missing), (4, vec![("sums".to_owned(), 2)]));
 }
 
-/// Seen: as in the log of Kafka, where the last one's leaving also ends the time of the target.
+/// Matches Kafka's log, where the last member's leave also resets the target timestamp.
 #[test]
-fn members_leave_and_an_empty_group_can_be_deleted() {
+fn members_leave_and_empty_group_can_be_deleted() {
     let mut world = World::with_image(at_once(), ready());
     world.told(&first_beat("a", "p"));
     assert_eq!(world.delete("g"), ErrorCode::NonEmptyGroup);
@@ -171,21 +173,22 @@ fn members_leave_and_an_empty_group_can_be_deleted() {
 }
 
 #[test]
-fn r43_an_epoch_that_is_not_the_members_is_fenced() {
+fn wrong_member_epoch_is_fenced() {
     let mut world = World::with_image(at_once(), ready());
     world.told(&first_beat("a", "p"));
     world.told(&first_beat("b", "q"));
     assert_eq!(world.told(&beats("a", 9)), "FencedMemberEpoch");
     world.told(&beats("a", 2));
     world.told(&has("a", 2, "0:0;1:0"));
-    // The answer was lost; with tasks that are its own it may ask again, with others not.
+    // The response was lost. A retry with the previous epoch is accepted only if it reports no tasks beyond the
+    // assignment.
     assert_eq!(world.told(&has("a", 2, "0:0;1:0")), "3 [-] ");
     assert_eq!(world.told(&has("a", 2, "0:0,1;1:0")), "FencedMemberEpoch");
     assert_eq!(world.told(&beats("nobody", 3)), "UnknownMemberId");
 }
 
 #[test]
-fn a_member_that_does_not_let_go_in_time_is_out() {
+fn member_that_does_not_revoke_in_time_is_fenced() {
     let mut world = World::with_image(at_once(), ready());
     world.told(&first_beat("a", "p"));
     world.told(&first_beat("b", "q"));
@@ -199,7 +202,7 @@ fn a_member_that_does_not_let_go_in_time_is_out() {
 }
 
 #[test]
-fn a_static_member_takes_its_tasks_up_again() {
+fn static_member_regains_its_tasks() {
     let mut world = World::with_image(at_once(), ready());
     let fixed =
         |member: &str| m::StreamsGroupHeartbeatRequest { instance_id: Some("one".into()), ..first_beat(member, "p") };
@@ -213,7 +216,7 @@ fn a_static_member_takes_its_tasks_up_again() {
 }
 
 #[test]
-fn all_members_hear_of_a_fatal_error_until_the_group_is_empty() {
+fn shutdown_request_is_reported_until_group_is_empty() {
     let mut world = World::with_image(at_once(), ready());
     world.told(&first_beat("a", "p"));
     world.told(&first_beat("b", "q"));
@@ -225,7 +228,7 @@ fn all_members_hear_of_a_fatal_error_until_the_group_is_empty() {
 }
 
 #[test]
-fn members_with_an_endpoint_are_told_where_each_partition_is() {
+fn endpoint_partitions_are_sent_only_when_changed() {
     let mut world = World::with_image(at_once(), ready());
     let endpoint = Some(m::Endpoint { host: "h".into(), port: 7, ..m::Endpoint::default() });
     let (answer, _) =
@@ -241,7 +244,7 @@ fn members_with_an_endpoint_are_told_where_each_partition_is() {
 }
 
 #[test]
-fn the_groups_own_settings_hold() {
+fn group_configs_override_broker_defaults() {
     let mut world = World::with_image(at_once(), ready());
     world.told(&first_beat("a", "p"));
     world.told(&first_beat("b", "q"));
@@ -252,12 +255,12 @@ fn the_groups_own_settings_hold() {
     let (answer, _) = world.streams(&beats("a", 3)).unwrap();
     let standbys = answer.standby_tasks.expect("they are new");
     assert_eq!((answer.heartbeat_interval_ms, answer.member_epoch), (7_000, 4));
-    // Only what keeps state is copied, and by another process; two copies would need three processes.
+    // Only stateful tasks get standbys, and only in another process. Two standbys would need three processes.
     assert_eq!((&*standbys[0].subtopology_id, &*standbys[0].partitions), ("1", &[1][..]));
 }
 
 #[test]
-fn a_member_is_asked_to_describe_its_topology_until_one_has() {
+fn topology_description_is_requested_until_stored() {
     use protocol::messages::streams_group_topology_description_update_request as d;
     let mut world = World::with_image(at_once(), ready());
     assert!(world.streams(&first_beat("a", "p")).unwrap().0.topology_description_required);
@@ -294,7 +297,7 @@ fn a_member_is_asked_to_describe_its_topology_until_one_has() {
 }
 
 #[test]
-fn requests_that_cannot_be_are_refused() {
+fn invalid_heartbeats_are_rejected() {
     let mut world = World::with_image(at_once(), ready());
     type Change = fn(&mut m::StreamsGroupHeartbeatRequest<'static>);
     let changes: [(&str, Change); 9] = [
@@ -326,7 +329,7 @@ fn requests_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn groups_of_other_kinds_keep_to_themselves() {
+fn requests_for_another_group_type_are_rejected() {
     let mut world = World::with_image(at_once(), ready());
     world.told(&first_beat("a", "p"));
     let ticket = world.join(&joining("of-another-group"));
@@ -339,9 +342,9 @@ fn groups_of_other_kinds_keep_to_themselves() {
     assert_eq!(world.streams(&asked).unwrap_err().message, "Group classic is not a streams group.");
 }
 
-/// An application of Kafka Streams died at its start when a streams group of its name had been there before.
+/// Regression test: a Kafka Streams application failed at startup if a streams group with its name had existed before.
 #[test]
-fn an_empty_streams_group_gives_way_to_a_classic_one_and_its_offsets_stay() {
+fn empty_streams_group_becomes_classic_and_keeps_offsets() {
     let mut world = World::with_image(at_once(), image(&[("t", 2), ("text", 2), ("by-word", 2), ("counts", 2)]));
     world.told(&first_beat("a", "p"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
@@ -355,7 +358,7 @@ fn an_empty_streams_group_gives_way_to_a_classic_one_and_its_offsets_stay() {
 }
 
 #[test]
-fn r43_offsets_of_a_member_count_while_the_tasks_are_its() {
+fn stale_epoch_can_commit_only_for_owned_tasks() {
     let mut world = World::with_image(at_once(), image(&[("t", 2)]));
     let reads_t = |member: &str, process: &str| {
         let mut request = first_beat(member, process);
@@ -379,7 +382,7 @@ fn r43_offsets_of_a_member_count_while_the_tasks_are_its() {
 }
 
 #[test]
-fn r41_a_group_is_all_that_its_log_says() {
+fn group_is_fully_restored_from_its_log() {
     let mut world = World::with_image(at_once(), ready());
     world.told(&first_beat("a", "p"));
     world.told(&first_beat("b", "q"));
@@ -421,9 +424,9 @@ fn records_are_kafkas_bytes_and_a_group_is_all_that_they_say() {
     assert_eq!((count, known.is_empty()), (18, true));
 }
 
-/// Kafka's hashes of the topics of that group: first without its internal topics, then with them.
+/// Kafka's hashes for that group's topics: first without its internal topics, then with them.
 #[test]
-fn the_hash_of_a_topologys_topics_is_kafkas() {
+fn topology_metadata_hash_matches_kafka() {
     let mut image = MetadataImage::default();
     let mut names = Vec::new();
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("topic ")) {

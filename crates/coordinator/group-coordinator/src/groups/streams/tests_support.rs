@@ -1,4 +1,4 @@
-//! Word count as Kafka Streams describes it, and members of it, for the tests of this folder.
+//! Test helpers: the word count topology as Kafka Streams describes it, and heartbeats of its members.
 
 use crate::testing::World;
 use crate::{Reply, Settings};
@@ -7,12 +7,12 @@ use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatR
 use std::borrow::Cow;
 use types::Refusal;
 
-/// A repartition topic or changelog without a size of its own.
+/// Describes a repartition or changelog topic. A partition count of 0 means unspecified.
 pub(crate) fn topic(name: &'static str, partitions: i32) -> m::TopicInfo<'static> {
     m::TopicInfo { name: name.into(), partitions, replication_factor: -1, ..m::TopicInfo::default() }
 }
 
-/// `text` is read, repartitioned by word, and counted.
+/// Returns a topology that reads `text`, repartitions by word and counts.
 pub(crate) fn word_count() -> m::Topology<'static> {
     let reads = m::Subtopology {
         subtopology_id: "0".into(),
@@ -29,7 +29,7 @@ pub(crate) fn word_count() -> m::Topology<'static> {
     m::Topology { epoch: 0, subtopologies: vec![reads, counts], ..m::Topology::default() }
 }
 
-/// The first heartbeat of a member of group `g`, a thread of `process`.
+/// Builds the first heartbeat of a member of group `g` that runs in `process`.
 pub(crate) fn first_beat(member: &str, process: &str) -> m::StreamsGroupHeartbeatRequest<'static> {
     m::StreamsGroupHeartbeatRequest {
         group_id: "g".into(),
@@ -46,7 +46,7 @@ pub(crate) fn first_beat(member: &str, process: &str) -> m::StreamsGroupHeartbea
     }
 }
 
-/// A heartbeat that says nothing new.
+/// Builds a heartbeat without any changes.
 pub(crate) fn beats(member: &str, member_epoch: i32) -> m::StreamsGroupHeartbeatRequest<'static> {
     m::StreamsGroupHeartbeatRequest {
         group_id: "g".into(),
@@ -56,7 +56,7 @@ pub(crate) fn beats(member: &str, member_epoch: i32) -> m::StreamsGroupHeartbeat
     }
 }
 
-/// The same with the active tasks that the member has: `0:0,1;1:0`, and nothing for none.
+/// Builds a heartbeat that reports active tasks, written as `0:0,1;1:0` or empty for none.
 pub(crate) fn has(member: &str, epoch: i32, active: &str) -> m::StreamsGroupHeartbeatRequest<'static> {
     let tasks = active.split(';').filter(|of| !of.is_empty()).map(|of| {
         let (subtopology, partitions) = of.split_once(':').expect("a subtopology and its partitions");
@@ -74,7 +74,7 @@ pub(crate) fn has(member: &str, epoch: i32, active: &str) -> m::StreamsGroupHear
     }
 }
 
-/// A broker whose streams groups assign at every change.
+/// Returns settings without an assignment interval or initial delay.
 pub(crate) fn at_once() -> Settings {
     let mut settings = Settings::default();
     settings.streams.assignment_interval.default_ms = 0;
@@ -83,7 +83,7 @@ pub(crate) fn at_once() -> Settings {
 }
 
 impl World {
-    /// A StreamsGroupHeartbeat, with its answer and the topics to be made.
+    /// Sends a StreamsGroupHeartbeat. Returns the response and the topics to create.
     pub(crate) fn streams(
         &mut self,
         request: &m::StreamsGroupHeartbeatRequest<'_>,
@@ -99,7 +99,7 @@ impl World {
         }
     }
 
-    /// The answer in short: epoch, active tasks where they are told, and the codes of the status.
+    /// Sends a heartbeat and summarizes the response: the epoch, the active tasks if present, and the status codes.
     pub(crate) fn told(&mut self, request: &m::StreamsGroupHeartbeatRequest<'_>) -> String {
         let response = match self.streams(request) {
             Ok((response, _)) => response,

@@ -1,8 +1,8 @@
-//! The needs of a topology, worked out against the topics that exist: how many tasks each subtopology has, and which
-//! internal topics are to be made with how many partitions.
+//! Resolves a topology against the existing topics: how many tasks each subtopology has, and which internal topics must
+//! be created with how many partitions.
 //!
-//! The rules are Kafka Streams' own. A repartition topic has as many partitions as the largest topic that is read where
-//! it is written, topics that are joined have equally many, and a changelog has one for each task.
+//! The rules are those of Kafka Streams. A repartition topic has as many partitions as the largest input of the
+//! subtopology that writes it. Joined topics are co-partitioned. A changelog has one partition per task.
 
 use metadata::MetadataImage;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// Tasks that a group may have. Each takes some hundred bytes, and an assignment looks at all of them.
+/// Maximum number of tasks in a group. Each takes a few hundred bytes, and an assignment visits all of them.
 pub(super) const TASKS_MAX: i64 = 100_000;
-/// Topics that a topology may name, and repartition topics among them. Working out their partitions takes time for each
-/// pair of the two.
+/// Maximum number of topics in a topology, and of repartition topics among them. The time to compute partition counts
+/// is proportional to the product of the two.
 const TOPICS_MAX: usize = 10_000;
 const REPARTITION_TOPICS_MAX: usize = 1_000;
-/// Topics that a text names before it only counts.
+/// Maximum number of topics listed by name in a message. The rest are only counted.
 const NAMED_MAX: usize = 3;
 
 /// The reason why members get no tasks.
@@ -30,7 +30,7 @@ pub(super) enum Problem {
 }
 
 impl Problem {
-    /// The code and the text that a heartbeat's status has for it.
+    /// Returns the status code and detail text for the heartbeat response.
     pub(super) fn status(&self) -> (i8, &str) {
         match self {
             Problem::MissingSourceTopics(text) => (1, text),
@@ -40,41 +40,41 @@ impl Problem {
     }
 }
 
-/// A subtopology that can run.
+/// A subtopology that is ready to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Runnable {
-    /// How many tasks it has: one for each partition of the largest topic that it reads.
+    /// The number of tasks: one per partition of the largest input topic.
     pub(super) tasks: i32,
-    /// Whether it keeps state, which standbys can copy.
+    /// Whether the subtopology is stateful, so that it can have standbys.
     pub(super) has_state: bool,
-    /// The topics that it reads, with their partitions.
+    /// The input topics and their partition counts.
     pub(super) reads: Vec<(String, i32)>,
 }
 
-/// A topology beside the topics that exist.
+/// A topology resolved against the existing topics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Configured {
-    /// By id; none while something is in the way.
+    /// The subtopologies by ID. Empty while the topology is not ready.
     pub(super) subtopologies: BTreeMap<Arc<str>, Runnable>,
-    /// How many partitions each internal topic has, or shall have.
+    /// The actual or required partition count of each internal topic.
     pub(super) internal: BTreeMap<String, i32>,
     pub(super) problem: Option<Problem>,
-    /// The internal topics that are to be made.
+    /// The internal topics to create.
     pub(super) missing: Vec<CreatableTopic<'static>>,
 }
 
-/// The topics that a subtopology reads.
+/// Returns a subtopology's input topics.
 pub(super) fn inputs<'a>(of: &'a Subtopology<'_>) -> impl Iterator<Item = &'a str> {
     let repartitioned = of.repartition_source_topics.iter().map(|topic| &*topic.name);
     of.source_topics.iter().map(AsRef::as_ref).chain(repartitioned)
 }
 
-/// The internal topics of a subtopology, as it describes them.
+/// Returns a subtopology's internal topics.
 fn internal<'a, 'b>(of: &'a Subtopology<'b>) -> impl Iterator<Item = &'a TopicInfo<'b>> {
     of.repartition_source_topics.iter().chain(&of.state_changelog_topics)
 }
 
-/// All topics that decide on what the group's tasks are.
+/// Returns all topics that determine the group's tasks.
 pub(super) fn required<'a>(topology: &'a StreamsGroupTopologyValue<'_>) -> BTreeSet<&'a str> {
     let of = |of: &'a Subtopology<'_>| {
         inputs(of).chain(of.state_changelog_topics.iter().map(|topic| &*topic.name)).collect::<Vec<_>>()
@@ -82,7 +82,7 @@ pub(super) fn required<'a>(topology: &'a StreamsGroupTopologyValue<'_>) -> BTree
     topology.subtopologies.iter().flat_map(of).collect()
 }
 
-/// Up to three names, and how many there are beyond.
+/// Formats up to three names, followed by the number of additional ones.
 fn named<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.collect();
     let first = names.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
@@ -96,10 +96,12 @@ fn invalid(why: String) -> Refusal {
     Refusal::new(ErrorCode::StreamsInvalidTopology, why)
 }
 
-/// Works out what the topology needs.
+/// Resolves the topology against the existing topics.
 ///
 /// # Errors
-/// STREAMS_INVALID_TOPOLOGY when no topics could ever satisfy it, or it has more than [`TASKS_MAX`] tasks.
+///
+/// Returns STREAMS_INVALID_TOPOLOGY if no set of topics could satisfy the topology, or if it has more than
+/// [`TASKS_MAX`] tasks.
 pub(super) fn configure(
     topology: &StreamsGroupTopologyValue<'_>,
     image: &MetadataImage,
@@ -142,7 +144,7 @@ pub(super) fn configure(
     })
 }
 
-/// Gives each repartition topic the partitions that it asks for, or as many as the topics have that feed it.
+/// Sets each repartition topic's partition count to the requested one, or else to that of its largest upstream topic.
 fn size_repartition_topics<'a>(
     topology: &'a StreamsGroupTopologyValue<'_>,
     counts: &mut BTreeMap<&'a str, i32>,
@@ -155,7 +157,7 @@ fn size_repartition_topics<'a>(
         if unknown.is_empty() {
             return Ok(());
         }
-        // The largest topic that feeds each of them, and whether all that feed it have a size.
+        // For each one: the largest upstream partition count, and whether all upstream counts are known.
         let mut fed: BTreeMap<&str, (i32, bool)> = BTreeMap::new();
         for of in &topology.subtopologies {
             let sizes = || inputs(of).map(|input| counts.get(input).copied());
@@ -172,14 +174,15 @@ fn size_repartition_topics<'a>(
                 named(unknown.into_iter())
             )));
         }
-        // Topics that feed each other take the size of what comes in from outside.
+        // Topics in a cycle take the partition count of the input from outside the cycle.
         let is_loop = fed.values().all(|(_, is_settled)| !is_settled);
         fed.retain(|_, (_, is_settled)| *is_settled || is_loop);
         counts.extend(fed.into_iter().map(|(name, (largest, _))| (name, largest)));
     }
 }
 
-/// Topics that are joined need equally many partitions; repartition topics of no size of their own take the others'.
+/// Enforces co-partitioning of joined topics. Repartition topics without a fixed partition count adopt that of the
+/// others.
 fn align<'a>(topology: &'a StreamsGroupTopologyValue<'_>, counts: &mut BTreeMap<&'a str, i32>) -> Result<(), String> {
     for of in &topology.subtopologies {
         for group in &of.copartition_groups {
@@ -224,7 +227,7 @@ fn runnable(
     Ok(all)
 }
 
-/// The internal topics by name, with their partitions.
+/// Returns the internal topics and their partition counts, by name.
 fn internal_topics<'a, 'b>(
     topology: &'a StreamsGroupTopologyValue<'b>,
     counts: &BTreeMap<&str, i32>,
@@ -234,7 +237,7 @@ fn internal_topics<'a, 'b>(
     for of in &topology.subtopologies {
         let tasks = subtopologies.get(&*of.subtopology_id).map_or(0, |of| of.tasks);
         for topic in internal(of) {
-            // A changelog may be a source topic too, which Kafka Streams then restores from.
+            // A source topic can also serve as a changelog, in which case Kafka Streams restores from it.
             let count = counts.get(&*topic.name).copied().unwrap_or(tasks);
             all.insert(&*topic.name, (topic, count));
         }
@@ -247,7 +250,7 @@ fn creatable(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTopic<'stat
     CreatableTopic {
         name: own(&topic.name),
         num_partitions,
-        // Neither 0 nor -1 is a wish: the cluster's default holds.
+        // Both 0 and -1 mean unspecified, so the cluster default applies.
         replication_factor: if topic.replication_factor == 0 { -1 } else { topic.replication_factor },
         configs: topic
             .topic_configs
@@ -262,10 +265,12 @@ fn creatable(topic: &TopicInfo<'_>, num_partitions: i32) -> CreatableTopic<'stat
     }
 }
 
-/// Refuses a topology that names topics which it may not have, or too many.
+/// Validates a topology's topics.
 ///
 /// # Errors
-/// STREAMS_INVALID_TOPOLOGY.
+///
+/// Returns STREAMS_INVALID_TOPOLOGY if there are too many topics, a name is invalid or belongs to a Kafka internal
+/// topic, or a changelog specifies a partition count.
 pub(super) fn check(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), Refusal> {
     let names = || {
         let sinks = |of: &'_ Subtopology<'_>| of.repartition_sink_topics.len();

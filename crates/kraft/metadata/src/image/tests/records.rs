@@ -1,4 +1,4 @@
-//! Every record type of Kafka 4.4: what it does to an image can be seen, and survives a snapshot.
+//! Tests that every Kafka 4.4 record type has a visible effect on the image and survives a snapshot.
 
 use super::{image, level, partition, topic};
 use crate::{Changes, MetadataImage};
@@ -33,7 +33,7 @@ use types::Uuid;
 
 type Record = MetadataRecord<'static>;
 
-/// A history that names every record type; each record changes what the ones before it made.
+/// Returns a history that includes every record type. Each record changes the state built by the earlier ones.
 fn history() -> Vec<Record> {
     [cluster(), topics(), clients_and_security(), removals()].concat()
 }
@@ -207,7 +207,7 @@ fn removals() -> Vec<Record> {
     ]
 }
 
-/// Written as a snapshot's frames and read again.
+/// Writes the image as snapshot frames and reads it back.
 fn through_a_snapshot(image: &MetadataImage) -> MetadataImage {
     let mut read = MetadataImage::default();
     for (record, version) in image.to_records() {
@@ -223,7 +223,7 @@ fn through_a_snapshot(image: &MetadataImage) -> MetadataImage {
 fn every_record_type_survives_a_snapshot() {
     let history = history();
     let named: BTreeSet<i16> = history.iter().map(MetadataRecord::id).collect();
-    // 6, 13 and 16 are no record types in Kafka either.
+    // Kafka has no record types 6, 13 and 16 either.
     let all: BTreeSet<i16> = (0..30).filter(|id| ![6, 13, 16].contains(id)).collect();
     assert_eq!(named, all);
     let mut before = MetadataImage::default();
@@ -242,7 +242,7 @@ fn every_record_type_survives_a_snapshot() {
 }
 
 #[test]
-fn found_by_fuzzing_a_snapshot_leaves_out_what_its_level_cannot_write() {
+fn found_by_fuzzing_snapshot_omits_fields_its_level_lacks() {
     let broker = RegisterBrokerRecord { broker_id: 1, is_migrating_zk_broker: true, ..RegisterBrokerRecord::default() };
     for (mv, kept) in [(7, false), (8, true), (33, true)] {
         let image = image(&[level(mv), broker.clone().into()]);
@@ -257,7 +257,7 @@ fn found_by_fuzzing_a_snapshot_leaves_out_what_its_level_cannot_write() {
 }
 
 #[test]
-fn found_by_fuzzing_names_and_ids_of_topics_stay_one_to_one() {
+fn found_by_fuzzing_topic_names_and_ids_stay_one_to_one() {
     for records in [[topic(1, "a"), topic(1, "b"), topic(1, "b")], [topic(1, "a"), topic(2, "a"), topic(3, "a")]] {
         let image = image(&records);
         assert_eq!((image.topics().len(), image.topics().iter().count()), (1, 1), "{records:?}");
@@ -265,7 +265,7 @@ fn found_by_fuzzing_names_and_ids_of_topics_stay_one_to_one() {
 }
 
 #[test]
-fn found_by_fuzzing_epochs_end_at_their_largest() {
+fn found_by_fuzzing_epochs_saturate_at_max() {
     let MetadataRecord::Partition(record) = partition(9, 0) else { panic!("a partition") };
     let record = PartitionRecord { leader_epoch: i32::MAX, partition_epoch: i32::MAX, ..record };
     let change = PartitionChangeRecord { topic_id: Uuid(9), leader: 1, ..PartitionChangeRecord::default() };

@@ -1,6 +1,6 @@
-//! A whole quorum in virtual time. The network loses, repeats and delays messages and cuts nodes off; nodes crash and
-//! lose what they had not synced, or their whole disk; voters come and go. A seed always gives the same run. A run
-//! panics at the first invariant that is broken, and names it.
+//! Simulates a whole quorum in virtual time. The network drops, duplicates and delays messages and partitions nodes;
+//! nodes crash and lose unsynced data or their whole disk; voters are added and removed. Runs are deterministic for a
+//! given seed. A run panics at the first violated invariant and names it.
 
 mod invariants;
 mod members;
@@ -28,20 +28,20 @@ struct Node {
     /// `None` while the node is down.
     quorum: Option<Quorum>,
     log: Vec<Entry>,
-    /// The number of batches that are synced. A crash takes the others.
+    /// The number of synced batches. A crash loses the rest.
     synced: usize,
     /// The snapshots, each with the number of batches that it covers.
     snapshots: BTreeMap<SnapshotId, usize>,
-    /// The number of batches that only snapshots have. They stay in `log` to be compared.
+    /// The number of batches that exist only in snapshots. They stay in `log` for comparison.
     trimmed: usize,
     /// The content of `quorum-state`.
     state: ElectionState,
-    /// The newest epoch that the node was ever in: a restart must not go back before it.
+    /// The highest epoch that the node has reached. A restart must not go below it.
     epoch: LeaderEpoch,
     sync_at: Option<u64>,
-    /// The id of its metadata directory: another one after its disk was replaced.
+    /// The ID of the node's metadata directory, which changes when its disk is replaced.
     directory: Uuid,
-    /// The voters that its configuration or its format names.
+    /// The initial voters, from the node's configuration or from `format`.
     first: VoterSet,
 }
 
@@ -68,12 +68,12 @@ enum Event {
         to: i32,
         message: Message,
     },
-    /// Nothing listens where `gone` was to be reached.
+    /// The connection to `gone` was refused.
     Refused {
         from: i32,
         gone: i32,
     },
-    /// The last part of a snapshot arrives, if the leader still has it.
+    /// The last chunk of a snapshot arrives, if the leader still has the snapshot.
     Load {
         node: i32,
         leader: i32,
@@ -85,17 +85,18 @@ enum Event {
     Heal,
 }
 
-/// The faults of a run. `lost` and `repeated` are for each message, `crash` and `cut` for each step, all in
-/// thousandths.
+/// Fault probabilities for a run, in thousandths. `lost` and `repeated` apply per message; `crash` and `cut` (network
+/// partition) apply per step.
 #[derive(Clone, Copy)]
 struct Chaos {
     lost: u64,
     repeated: u64,
     crash: u64,
     cut: u64,
-    /// The longest time that a message travels, and that a sync takes.
+    /// Maximum latency of a message and of a sync.
     delay_ns_max: u64,
-    /// The most batches in a fetch response. It is small, so that followers often hold a part of the leader's log.
+    /// Maximum number of batches in a fetch response. Kept small so that followers often have only part of the leader's
+    /// log.
     batches_max: u64,
 }
 
@@ -105,7 +106,7 @@ const MILLISECOND: u64 = 1_000_000;
 
 struct Simulation {
     nodes: BTreeMap<i32, Node>,
-    /// The voters of the beginning.
+    /// The initial voters.
     founders: VoterSet,
     now: u64,
     queue: BTreeMap<(u64, u64), Event>,
@@ -114,17 +115,16 @@ struct Simulation {
     seed: u64,
     chaos: Chaos,
     cut: BTreeSet<(i32, i32)>,
-    /// The node that each request came from, and the number that it was sent to: a node's, or that of a bootstrap
-    /// server.
+    /// The sender and destination of each request. The destination is a node ID or a bootstrap server's pseudo ID.
     askers: BTreeMap<u64, (i32, i32)>,
     fault: Option<TestFault>,
-    /// When a node last asked for other voters, or was asked.
+    /// When a voter change request was last sent or received.
     changed_at: u64,
     seen: invariants::Seen,
 }
 
 impl Simulation {
-    /// Nodes of a static quorum.
+    /// Creates a simulation of a static quorum.
     fn new(seed: u64, voters: i32, observers: i32, fault: Option<TestFault>) -> Self {
         let voter = |id| members::voter(id, Uuid::ZERO);
         let voters: BTreeMap<_, _> = (1..=voters).map(|id| (NodeId(id), voter(id))).collect();
@@ -278,7 +278,7 @@ impl Simulation {
         }
     }
 
-    /// The next thing that happens: a message arrives, a node's time has come, or a sync is done.
+    /// Runs the next event: a message delivery, a timer or a completed sync.
     fn advance(&mut self) {
         let due = |node: &Node| node.quorum.as_ref().and_then(Quorum::next_deadline).map(|at| at.0);
         let timer = self.nodes.iter().filter_map(|(id, node)| Some((due(node)?, *id))).min();
@@ -335,7 +335,7 @@ impl Simulation {
         }
     }
 
-    /// Copies a snapshot from its leader, with the batches that it covers.
+    /// Fetches a snapshot from the leader, along with the batches that it covers.
     fn load(&mut self, id: i32, leader: i32, snapshot: SnapshotId) {
         let source = &self.nodes[&leader];
         let covered = source.snapshots.get(&snapshot).filter(|_| source.is_up() && !self.cut.contains(&(leader, id)));
@@ -353,7 +353,7 @@ impl Simulation {
         self.step(id, Input::Loaded { snapshot, voters: (voters.kraft_version > 0).then_some(voters) });
     }
 
-    /// Takes a snapshot of what a node knows to be committed, and perhaps removes the batches that it covers.
+    /// Takes a snapshot of a node's committed records, and randomly trims the batches that it covers.
     fn snapshot(&mut self, id: i32) {
         let trims = self.chance(500);
         let node = self.nodes.get_mut(&id).unwrap();
@@ -368,7 +368,7 @@ impl Simulation {
         quorum.on_snapshot(snapshot, trims.then_some(snapshot));
     }
 
-    /// Crashes a node, cuts connections or appends a record, each with its probability.
+    /// Crashes a node, partitions the network or appends a record, each with its own probability.
     fn disturb(&mut self) {
         let ids: Vec<i32> = self.nodes.keys().copied().collect();
         let any = ids[self.rng.below(ids.len() as u64) as usize];
@@ -378,7 +378,7 @@ impl Simulation {
             self.later(down, Event::Restart { node: any });
         }
         if self.chance(self.chaos.cut) {
-            // A third of all connections, each in one direction: real partitions are not clean either.
+            // Block a third of all connections, each in one direction, because real partitions are not clean either.
             for from in &ids {
                 for to in &ids {
                     if from != to && self.rng.below(3) == 0 {
@@ -429,7 +429,7 @@ impl Simulation {
         }
     }
 
-    /// Runs until something is so, which has to be soon.
+    /// Runs until the condition holds. Panics after one simulated minute.
     fn run_until(&mut self, what: &str, is_so: impl Fn(&Simulation) -> bool) {
         let end = self.now + 60_000 * MILLISECOND;
         while !is_so(self) {
@@ -445,7 +445,7 @@ impl Simulation {
         leaders.last().map(|(id, _)| **id)
     }
 
-    /// Each node's epoch, the end of its log and its voters, for the text of a panic.
+    /// Formats each node's epoch, log end and voters for a panic message.
     fn described(&self) -> String {
         let node = |(id, node): (&i32, &Node)| {
             let voters = self.voters_of(*id);

@@ -1,4 +1,4 @@
-//! Arrays: one schema for all items, or one for each of the first ones and another for the rest.
+//! Array compatibility. An array has one schema for all items, or one for each leading item and another for the rest.
 
 use super::limits::{ARRAY_LOWER, ARRAY_UPPER};
 use super::{Check, Place, Shape, inside};
@@ -6,7 +6,7 @@ use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
 
-/// The items of an array, in whichever draft they are written.
+/// An array's item schemas, independent of the draft syntax.
 struct Items<'a> {
     all: Option<&'a Json>,
     first: &'a [Json],

@@ -1,11 +1,11 @@
-//! Limits of numbers, texts and sizes: a new one, or a tighter one, refuses old values.
+//! Compatibility of limits on numbers, strings and sizes. A new or tighter limit rejects old values.
 
 use super::{Check, inside};
 use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
 
-/// A limit's keyword, with the reasons for a new one and for a tighter one.
+/// A limit's keyword, and the error types for adding it and for tightening it.
 type Limit = (&'static str, &'static str, &'static str);
 
 const STRING_UPPER: &[Limit] = &[("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED")];
@@ -41,7 +41,7 @@ impl Check<'_> {
         let at = inside(path, "multipleOf");
         match (factor(new), factor(old)) {
             (Some(_), None) => self.add("MULTIPLE_OF_ADDED", &at, "has a new multipleOf"),
-            // Nothing is a multiple of 0, which is no limit that JSON Schema has, and some schemas have it.
+            // `multipleOf: 0` is invalid JSON Schema but occurs in practice, so equal values must not be divided.
             (Some(new), Some(old)) if new != old && old % new != 0.0 => {
                 let reason = if new % old == 0.0 { "MULTIPLE_OF_EXPANDED" } else { "MULTIPLE_OF_CHANGED" };
                 self.add(reason, &at, "has a different multipleOf");
@@ -74,7 +74,7 @@ fn number(object: &Object, keyword: &str) -> Option<f64> {
         _ => keyword,
     };
     match object.get(keyword) {
-        // Draft 4: the limit stands in the other keyword, which then means nothing by itself.
+        // Draft 4: this keyword is a flag, and the limit is in `minimum` or `maximum`.
         Some(Json::Bool(true)) => object.get(limit).and_then(Json::as_f64),
         value => value.and_then(Json::as_f64),
     }
@@ -84,9 +84,9 @@ fn number(object: &Object, keyword: &str) -> Option<f64> {
 mod tests {
     use crate::{Roles, Schema, SchemaType};
 
-    /// A schema with such a limit could not be registered a second time with another description.
+    /// Regression test: a schema with such a limit could not be registered again with a different description.
     #[test]
-    fn a_schema_goes_with_itself_whatever_it_limits() {
+    fn schema_with_multiple_of_is_compatible_with_itself() {
         for text in [r#"{"type":"integer","multipleOf":0}"#, r#"{"type":"number","multipleOf":0.1}"#] {
             let schema = Schema::parse(SchemaType::Json, text, &[]).expect("a schema");
             assert_eq!(schema.differences(&schema, Roles::BACKWARD), Some(Vec::new()), "{text}");

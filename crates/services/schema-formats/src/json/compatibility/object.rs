@@ -1,5 +1,5 @@
-//! Objects. The content of one is open when it may have properties that the schema does not name, closed when it may
-//! not, and partly open when those have a schema too.
+//! Object compatibility. A content model is open if undeclared properties are allowed, closed if they are not, and
+//! partially open if they must match a schema.
 
 use super::limits::{OBJECT_LOWER, OBJECT_UPPER};
 use super::{Check, Place, Shape, inside};
@@ -8,7 +8,7 @@ use serde_json::{Map, Value as Json};
 
 type Object = Map<String, Json>;
 
-/// The values that an object may hold under a name that is not among its properties.
+/// The values that an object allows for an undeclared property.
 pub(super) enum Content<'a> {
     Open,
     Closed,
@@ -46,7 +46,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// A property that the writer does not name.
+    /// Checks a property that only the reader declares.
     fn added(&mut self, name: &str, property: Place<'a>, new: &Object, old: (Place<'a>, &'a Object), path: &str) {
         let is_demanded = is_required(new, name) && !has_default(property.json);
         let Roles { reader, writer } = self.roles;
@@ -68,7 +68,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// A property that the reader does not name.
+    /// Checks a property that only the writer declares.
     fn removed(&mut self, name: &str, property: Place<'a>, new: (Place<'a>, &'a Object), path: &str) {
         match content(new, name) {
             Content::Open => {}
@@ -91,7 +91,7 @@ impl<'a> Check<'a> {
         for name in names.iter().filter_map(Json::as_str) {
             let property = part(new, "properties").and_then(|properties| properties.get(name));
             let was_named = part(old, "properties").is_some_and(|properties| properties.contains_key(name));
-            // One that is new as well is told of with the property.
+            // A required property that is also new is reported as an added property.
             let is_told = property.is_some() && !was_named;
             if !is_required(old, name) && !is_told && !property.is_some_and(has_default) {
                 self.add(
@@ -103,7 +103,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// `dependencies`, and what it is called since draft 2019-09.
+    /// Checks `dependencies` and the keywords that replaced it in draft 2019-09.
     fn dependencies(&mut self, new: (Place<'a>, &'a Object), old: (Place<'a>, &'a Object), path: &str) {
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
             for (name, reader) in part(new.1, keyword).into_iter().flatten() {
@@ -125,8 +125,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// The schema of whatever is not named: `additionalProperties` or `additionalItems`, which `true` and nothing leave
-    /// open.
+    /// Checks `additionalProperties` or `additionalItems`. A missing or `true` value means an open content model.
     pub(super) fn additional(
         &mut self,
         new_at: Place<'a>,

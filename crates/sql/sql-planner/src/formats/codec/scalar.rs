@@ -22,7 +22,7 @@ use serde_json::{Value as Json, json};
 
 const EPOCH: Date = date(1970, 1, 1);
 
-/// Writes a scalar of the format `kind` as the format `JSON` has it. `of` is its type in the schema.
+/// Converts a scalar from the format `kind` to the `JSON` format's representation. `of` is its type in the schema.
 pub(super) fn read(kind: SchemaType, json: &Json, of: &Type, to: &mut String) -> Option<()> {
     let part = |name: &str| json[name].as_i64();
     let value = match (kind, of) {
@@ -39,7 +39,7 @@ pub(super) fn read(kind: SchemaType, json: &Json, of: &Type, to: &mut String) ->
             let nanos = time.duration_since(EPOCH.at(0, 0, 0, 0)).as_nanos();
             Value::Timestamp(i64::try_from(nanos.div_euclid(1_000_000)).ok()?)
         }
-        // Protobuf's JSON has numbers of 64 bits in quotes.
+        // Protobuf JSON writes 64-bit integers as strings.
         (SchemaType::Protobuf, Type::BigInt) if json.is_string() => {
             to.push_str(json.as_str()?);
             return Some(());
@@ -53,7 +53,7 @@ pub(super) fn read(kind: SchemaType, json: &Json, of: &Type, to: &mut String) ->
     Some(())
 }
 
-/// Writes a value of the type `of` for a field of the type `field`.
+/// Writes a value of type `of` to a field of type `field`.
 pub(super) fn write(
     kind: SchemaType,
     value: &Value,
@@ -67,7 +67,7 @@ pub(super) fn write(
         (SchemaType::Avro, _, Type::Decimal(..)) => crate::cast::to_decimal(value).map(|one| one.to_string().into()),
         (SchemaType::Protobuf, _, Type::Decimal(precision, scale)) => decimal_message(value, *precision, *scale),
         (SchemaType::Protobuf, _, Type::Date | Type::Time | Type::Timestamp) => time_message(value, field),
-        // A STRING column can read any scalar, so it writes what it has read.
+        // A STRING column can read any scalar, so convert it back when writing.
         (_, Value::Text(text), Type::Boolean | Type::Int | Type::BigInt | Type::Double) => {
             crate::cast::read(text, field).and_then(|read| crate::to_json(&read, field).parse().ok())
         }
@@ -81,7 +81,7 @@ pub(super) fn write(
     Ok(())
 }
 
-/// The default value of a Protobuf type.
+/// Returns the default value of a Protobuf type.
 pub(super) fn zero(shape: &Shape) -> &'static str {
     match shape {
         Shape::Scalar(Type::Boolean) => "false",
@@ -92,7 +92,7 @@ pub(super) fn zero(shape: &Shape) -> &'static str {
     }
 }
 
-/// A negative scale stands for zeros before the point, as in Java's BigDecimal.
+/// Decodes a decimal. As in Java's `BigDecimal`, a negative scale multiplies by a power of ten.
 fn decimal(bytes: &[u8], scale: i64) -> Option<Value> {
     let (unscaled, digits) = (number_of(bytes)?, u32::try_from(scale.unsigned_abs()).ok()?);
     Some(Value::decimal(match scale < 0 {
@@ -101,7 +101,7 @@ fn decimal(bytes: &[u8], scale: i64) -> Option<Value> {
     }))
 }
 
-/// The message carries its scale, so a value with more digits than the field declares keeps them.
+/// Builds a Protobuf decimal message. It carries its own scale, so digits beyond the field's declared scale are kept.
 fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
     let number = crate::cast::to_decimal(value)?;
     let number = number.with_scale(scale.max(number.scale), Rounding::Down)?;
@@ -109,7 +109,8 @@ fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
     Some(json!({"value": base64(&shortest(number.unscaled)), "precision": precision, "scale": number.scale}))
 }
 
-/// `None` for a date without a month or a day, which `google.type.Date` allows and SQL reads as `NULL`.
+/// Converts a date to days since the Unix epoch. Returns `None` if the month or day is missing, which
+/// `google.type.Date` allows and SQL reads as `NULL`.
 fn days(year: i64, month: i64, day: i64) -> Option<Value> {
     let day = Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
     Some(Value::Date((day - EPOCH).get_days()))
@@ -135,17 +136,17 @@ fn time_message(value: &Value, field: &Type) -> Option<Json> {
     Some(json!({"hours": time.hour(), "minutes": time.minute(), "seconds": time.second(), "nanos": nanos}))
 }
 
-/// A text with a character for each byte.
+/// Encodes bytes as a string with one character per byte.
 fn letters(bytes: &[u8]) -> String {
     bytes.iter().copied().map(char::from).collect()
 }
 
-/// The bytes of such a text.
+/// Decodes a string with one character per byte.
 fn bytes_of(letters: &str) -> Option<Vec<u8>> {
     letters.chars().map(|letter| u8::try_from(u32::from(letter)).ok()).collect()
 }
 
-/// The shortest form of a number in two's complement.
+/// Returns the shortest two's-complement encoding of a number.
 fn shortest(number: i128) -> Vec<u8> {
     let bytes = number.to_be_bytes();
     let sign = if number < 0 { 0xff } else { 0 };
@@ -153,7 +154,8 @@ fn shortest(number: i128) -> Vec<u8> {
     bytes[(0..15).find(is_needed).unwrap_or(15)..].to_vec()
 }
 
-/// The opposite of [`shortest`]. No bytes are 0, and an Avro `fixed` may repeat the sign beyond 16 bytes.
+/// Decodes a two's-complement number; the inverse of [`shortest`]. Empty input is 0, and an Avro `fixed` may be
+/// sign-extended beyond 16 bytes.
 fn number_of(bytes: &[u8]) -> Option<i128> {
     let first = if bytes.first().is_some_and(|first| first & 0x80 != 0) { -1 } else { 0 };
     bytes.iter().try_fold(first, |number: i128, byte| number.checked_mul(256)?.checked_add(i128::from(*byte)))
@@ -164,7 +166,7 @@ mod tests {
     use super::{number_of, shortest};
 
     #[test]
-    fn numbers_are_in_twos_complement() {
+    fn twos_complement_round_trips() {
         for number in [0, 1, 127, 128, -1, -128, -129, 62_500_000, i128::MAX, i128::MIN] {
             assert_eq!(number_of(&shortest(number)), Some(number));
         }

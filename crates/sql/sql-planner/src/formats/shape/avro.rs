@@ -1,16 +1,16 @@
-//! The shape of an Avro schema.
+//! Maps an Avro schema to a shape.
 
 use super::{Field, Shape, Walk, decimal, number};
 use crate::types::Type;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// `schema` has the types of all its references written out.
+/// Returns the shape of `schema`, whose references to other schemas must already be resolved.
 pub(super) fn shape(schema: &Json, walk: &mut Walk) -> Shape {
     Names::default().shape(schema, "", walk)
 }
 
-/// The named types that were defined so far, by their full names.
+/// The named types defined so far, by full name.
 #[derive(Default)]
 struct Names<'a>(BTreeMap<String, &'a Json>);
 
@@ -33,7 +33,7 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// All branches are visited, since they may define types that later fields use.
+    /// Returns the shape of a union. Visits all branches, because they may define types that later fields use.
     fn union(&mut self, branches: &'a [Json], namespace: &str, walk: &mut Walk) -> Shape {
         let branches = branches.iter().filter(|branch| *branch != "null");
         let mut shapes: Vec<Shape> = branches.map(|branch| self.shape(branch, namespace, walk)).collect();
@@ -46,7 +46,7 @@ impl<'a> Names<'a> {
         walk.enter(Some(&full), |walk| self.complex(of, namespace, walk))
     }
 
-    /// A type that is written as an object.
+    /// Returns the shape of a type that is declared as a JSON object.
     fn complex(&mut self, of: &'a Json, namespace: &str, walk: &mut Walk) -> Shape {
         match (of["type"].as_str(), of["logicalType"].as_str()) {
             (Some("bytes" | "fixed"), Some("decimal")) => {

@@ -1,4 +1,4 @@
-//! The shape of a JSON Schema, with the hints about types and order that Kafka Connect writes into it.
+//! Maps a JSON Schema to a shape, honoring the type and field order hints that Kafka Connect adds.
 
 use super::{Field, Shape, Walk, decimal, number};
 use crate::types::Type;
@@ -8,7 +8,7 @@ pub(super) fn shape(schema: &Json, walk: &mut Walk) -> Shape {
     part(schema, schema, walk)
 }
 
-/// References into other schemas are not followed.
+/// Returns the shape of a subschema. Does not follow references to other schemas.
 fn part(root: &Json, of: &Json, walk: &mut Walk) -> Shape {
     if let Some(reference) = of["$ref"].as_str() {
         let target = reference.strip_prefix('#').and_then(|pointer| root.pointer(pointer));
@@ -76,7 +76,7 @@ fn is_nullable(of: &Json) -> bool {
     is_null(of) || is_among_types || choices(of).is_some_and(|choices| choices.iter().any(is_null))
 }
 
-/// The item, if there is exactly one.
+/// Returns the item if there is exactly one.
 fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }

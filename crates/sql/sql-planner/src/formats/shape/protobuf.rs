@@ -1,10 +1,10 @@
-//! The shape of a Protobuf message. Decimals, dates and times are the messages that Kafka Connect uses for them.
+//! Maps a Protobuf message to a shape. Decimals, dates and times use the same message types as Kafka Connect.
 
 use super::{Field, Shape, Walk, decimal};
 use crate::types::Type;
 use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
 
-/// The scale of a decimal field that declares none. Each value carries its own, which is rounded to this.
+/// Scale of a decimal field that declares none. Each value carries its own scale and is rounded to this one.
 const SCALE_UNDECLARED: u32 = 9;
 
 pub(super) fn record(message: &MessageDescriptor, walk: &mut Walk) -> Shape {
@@ -31,7 +31,7 @@ fn of_field(field: &FieldDescriptor, walk: &mut Walk) -> Shape {
     }
 }
 
-/// One value of a field.
+/// Returns the shape of a single value of a field.
 fn item(kind: &Kind, field: &FieldDescriptor, walk: &mut Walk) -> Shape {
     let Kind::Message(message) = kind else { return scalar(kind).map_or(Shape::Json, Shape::Scalar) };
     match message.full_name() {
@@ -45,7 +45,7 @@ fn item(kind: &Kind, field: &FieldDescriptor, walk: &mut Walk) -> Shape {
             let wrapped = message.get_field(1).and_then(|value| scalar(&value.kind()));
             wrapped.map_or(Shape::Json, Shape::Scalar)
         }
-        // Duration, Struct, Any and the other well-known types have JSON forms of their own.
+        // `Duration`, `Struct`, `Any` and the other well-known types have their own JSON representations.
         _ if message.package_name() == "google.protobuf" => Shape::Json,
         _ => record(message, walk),
     }
@@ -64,7 +64,7 @@ fn scalar(kind: &Kind) -> Option<Type> {
     })
 }
 
-/// A number among the `params` of the option `confluent.field_meta`.
+/// Reads a number from the `params` of the `confluent.field_meta` option.
 fn parameter(field: &FieldDescriptor, name: &str) -> Option<u32> {
     let options = field.options();
     let (_, meta) = options.extensions().find(|(extension, _)| extension.full_name() == "confluent.field_meta")?;

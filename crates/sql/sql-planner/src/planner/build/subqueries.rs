@@ -1,11 +1,11 @@
-//! Looks up each row of a running query in the table that keeps a subquery's result.
+//! Subqueries in continuous queries: each outer row is looked up in a table that materializes the subquery's result.
 
 use super::{Builder, Events, Flow, Key, Rows, key_of};
 use crate::planner::relation::{Probe, Subquery};
 use crate::value::{Row, Value};
 
 impl Builder<'_> {
-    /// The outer rows with their keys, and with one more column.
+    /// Returns the outer rows under their original keys, with the subquery's result as an additional column.
     pub(super) fn subquery(&mut self, subquery: &Subquery) -> Flow {
         let (table, outer) = self.joining(|builder| (builder.inner(subquery), builder.relation(&subquery.outer)));
         let width = subquery.outer.columns.len();
@@ -23,7 +23,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The subquery's rows under the keys by which they are looked up.
+    /// Builds the subquery's table, keyed by the lookup key.
     fn inner(&mut self, subquery: &Subquery) -> Rows {
         match (self.relation(&subquery.inner), &subquery.probe) {
             (flow, Probe::Contains { key, distinct: Some(item), .. }) => {
@@ -36,7 +36,7 @@ impl Builder<'_> {
     }
 }
 
-/// Appends `column` to each row. `width` is the number of columns before it; a row that is not used has none.
+/// Appends `column` to each row. `width` is the number of preceding columns; a row with no used columns arrives empty.
 fn look_up(
     outer: Flow,
     table: &Rows,
@@ -56,7 +56,7 @@ fn look_up(
     }
 }
 
-/// Events under the key that they look up. Their own key travels in a column after the others.
+/// Rekeys records by their lookup key. The original key is carried in an additional last column.
 fn by_probe(events: &Events, width: usize, probe: impl Fn(&Row) -> Option<Key> + Send + Sync + 'static) -> Events {
     events.flat_map(move |key, row| {
         let own = key.map_or(Value::Null, |key| Value::Bytes(key.as_slice().into()));

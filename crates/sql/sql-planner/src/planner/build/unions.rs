@@ -1,4 +1,4 @@
-//! The rows of several queries as one stream or table, and each row only once.
+//! `UNION` and `DISTINCT`: merges several queries into one stream or table, and removes duplicate rows.
 
 use super::{Builder, Events, Flow, Key, Rows};
 use crate::json::{self, Times};
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use streams_dsl::{Fault, KeyValueStore, Processor, ProcessorContext, Record};
 
 impl Builder<'_> {
-    /// All rows of these queries. It is a table if one of them is.
+    /// Merges the rows of all queries. The result is a table if any of them is a table.
     pub(super) fn union(&mut self, plans: &[Plan]) -> Flow {
         let mut flows: Vec<Flow> = plans.iter().map(|plan| self.query(plan)).collect();
         if flows.len() == 1 {
@@ -29,14 +29,15 @@ impl Builder<'_> {
         if is_table { Flow::Rows(all.to_table(self.store("rows"))) } else { Flow::Events(all) }
     }
 
-    /// All rows of these tables, each under a key such as `2:"ann"`: the number of its query, and its key there.
+    /// Merges the rows of several tables under keys such as `2:"ann"`, made of the query's number and the row's
+    /// original key.
     pub(super) fn keyed_union(&mut self, plans: &[Plan]) -> Flow {
         let changes = (1..).zip(plans).map(|(number, plan): (usize, &Plan)| {
             let Flow::Rows(rows) = self.query(plan) else { unreachable!("the planner passes only tables here") };
             let (layout, windowing) = (plan.result_key().clone(), plan.windowing());
             let text = move |key: &Key| {
                 let (bare, window) = without_window(key, windowing)?;
-                // An aggregate without GROUP BY has a key without bytes.
+                // An aggregate without `GROUP BY` has an empty key.
                 let shown = if layout.columns.is_empty() { String::new() } else { layout.json_of_bytes(bare)? };
                 let window = window.map(|(start, end)| format!("@{start}-{end}")).unwrap_or_default();
                 Some(format!("{number}:{shown}{window}").into_bytes())
@@ -47,7 +48,8 @@ impl Builder<'_> {
         Flow::Rows(with_key_column(&all.to_table(self.store("rows"))))
     }
 
-    /// Of equal events the first; of equal rows of a table one, for as long as there is any.
+    /// Removes duplicates. A stream keeps the first of equal records; a table keeps one row for as long as any equal
+    /// row exists.
     pub(super) fn distinct(&mut self, all: &Relation) -> Flow {
         let types: Vec<Type> = all.columns.iter().map(|column| column.of.clone()).collect();
         let key_of = move |row: &Row| Some(as_json(row, &types).into_bytes());
@@ -62,7 +64,7 @@ impl Builder<'_> {
         }
     }
 
-    /// A table with one of the rows for each key that `key_of` gives.
+    /// Builds a table with one row for each key that `key_of` returns.
     pub(super) fn distinct_rows(
         &mut self,
         flow: Flow,
@@ -84,7 +86,8 @@ fn merged(all: impl Iterator<Item = Events>) -> Events {
     all.reduce(|all, events| all.merge(&events)).expect("a union has at least one query")
 }
 
-/// Events as rows that never change, beside those of other queries. Their keys hold only until the process ends.
+/// Gives each stream record a unique key, so that it becomes an immutable row in a union with tables. The keys are
+/// valid only until the process exits.
 fn of_their_own(number: [u8; 2], events: &Events) -> Events {
     let count = AtomicU64::new(0);
     events.map(move |_, row| {
@@ -93,14 +96,14 @@ fn of_their_own(number: [u8; 2], events: &Events) -> Events {
     })
 }
 
-/// Appends the key, which is text, to each row.
+/// Appends the key to each row as a string column.
 fn with_key_column(rows: &Rows) -> Rows {
     rows.map_values(|key: &Key, row: &Row| {
         Row(row.0.iter().cloned().chain([Value::text(String::from_utf8_lossy(key))]).collect())
     })
 }
 
-/// A row as a JSON array. `NULL` equals `NULL` in it, as SQL's `DISTINCT` wants.
+/// Formats a row as a JSON array. In this form `NULL` equals `NULL`, as SQL's `DISTINCT` requires.
 fn as_json(row: &Row, types: &[Type]) -> String {
     let mut text = String::from("[");
     for (at, (value, of)) in row.0.iter().zip(types).enumerate() {
@@ -110,7 +113,7 @@ fn as_json(row: &Row, types: &[Type]) -> String {
     text + "]"
 }
 
-/// The state of equal rows is their number, followed by the columns.
+/// Returns an aggregator that counts equal rows. Its state is the count followed by the columns.
 fn counting(step: i64) -> impl Fn(&Key, &Row, Row) -> Row + Send + Sync + 'static {
     move |_, row, state| Row([Value::BigInt(count(&state) + step)].into_iter().chain(row.0.iter().cloned()).collect())
 }
@@ -119,7 +122,8 @@ fn count(state: &Row) -> i64 {
     state.0[0].as_i64().expect("the first state column is the count")
 }
 
-/// Forwards the first event of each key. An aggregate would not do: its cache may skip the first result.
+/// Forwards only the first record of each key. An aggregate cannot be used, because its cache may skip the first
+/// result.
 struct FirstOfEach {
     seen: KeyValueStore<Key, Row>,
 }

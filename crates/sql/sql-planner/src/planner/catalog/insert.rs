@@ -1,4 +1,4 @@
-//! Records that `INSERT INTO .. VALUES` writes.
+//! Builds the records for `INSERT INTO .. VALUES`.
 
 use super::{Catalog, Inserted};
 use crate::ast::{Expression, Kind as Written, Role};
@@ -23,7 +23,7 @@ impl Catalog {
         Ok(source.clone())
     }
 
-    /// A record of written values. `is_partial` leaves out columns that are not named.
+    /// Builds a record from the given values. Columns that are not listed are `NULL`.
     pub(super) fn insert(&self, name: &Name, columns: &[Name], values: &[Expression]) -> Result<Inserted> {
         let into = self.writable(name)?;
         let all: Vec<Name> =
@@ -49,7 +49,7 @@ impl Catalog {
         if into.is_table && keys.iter().any(Value::is_null) {
             return refuse(name.at, format!("cannot insert into table {}: the key is missing or NULL", name.text));
         }
-        // A source lives as long as the node, and its subjects may have got new schemas since its last record.
+        // A source lives as long as the node, so its subjects may have gained new schemas since the last insert.
         let write = |layout: &Layout, values| layout.with_columns(layout.columns.clone()).write(values);
         let key = if keys.iter().all(Value::is_null) { Ok(None) } else { write(&into.key, keys) };
         let key = key.or_else(|why| refuse(name.at, why))?;

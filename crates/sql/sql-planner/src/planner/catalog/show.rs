@@ -1,4 +1,4 @@
-//! Statements that only show something.
+//! Read-only statements: `SHOW`, `DESCRIBE` and `EXPLAIN`.
 
 use super::{About, Catalog, Outcome};
 use crate::ast::{Role, Statement};
@@ -77,7 +77,7 @@ impl Catalog {
         Ok(Outcome::Table { about, columns: vec!["Column", "Type", ""], rows })
     }
 
-    /// The steps of a query, without running it.
+    /// Describes a query's topology without running it.
     pub(super) fn explain(&mut self, statement: Statement, text: &str) -> Result<Outcome> {
         let (sources, types) = (self.sources.clone(), self.types.clone());
         let explained = self.run(statement, text);

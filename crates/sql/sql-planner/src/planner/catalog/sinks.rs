@@ -1,4 +1,4 @@
-//! Queries that write topics: the stream or table that each makes, and how its results become records.
+//! Persistent queries: derives the output stream or table, and how results are serialized to its topic.
 
 use super::{Catalog, Outcome};
 use crate::ast::{Create, Role, Select};
@@ -15,7 +15,7 @@ use crate::source::{Declared, Options, Source, Subject};
 use std::sync::Arc;
 
 impl Catalog {
-    /// A plan whose results go on for ever.
+    /// Plans a persistent query, rejecting clauses that need a finite result.
     fn endless(&self, select: &Select) -> Result<Plan> {
         if select.limit.is_some() || !select.order_by.is_empty() {
             return refuse(
@@ -65,7 +65,7 @@ impl Catalog {
         ))))
     }
 
-    /// The stream or table that a query makes, and how its records are written.
+    /// Derives a query's output stream or table and the writer for its records.
     fn sink(&self, create: &Create, select: &Select, mut plan: Plan) -> Result<(Source, Plan, Writer)> {
         let (name, defaults) = (&create.name, self.defaults()?);
         let options = Options::new(name.at, &create.settings)?;
@@ -147,7 +147,7 @@ impl Catalog {
         }
         let shown = plan.selected_keys(select.at)?;
         let values: Vec<usize> = (0..plan.columns.len()).filter(|at| !shown.contains(at)).collect();
-        // Numbers widen to the types of the stream.
+        // Widen numbers to the stream's column types.
         for (at, wanted) in values.iter().zip(&into.columns[into.keys()..]) {
             let value = &mut plan.columns[*at].value;
             if value.of.is_number() && is_implicit(&value.of, &wanted.of) {
@@ -173,7 +173,7 @@ impl Catalog {
     }
 }
 
-/// How a plan's results become records of `into`.
+/// Creates the writer that converts a plan's results to records of `into`.
 fn writer(plan: &mut Plan, into: &Source, shown: &[usize], values: &[usize]) -> Writer {
     let values: Vec<Expr> = values.iter().map(|at| plan.columns[*at].value.clone()).collect();
     let time = into.time.as_ref().and_then(|time| {

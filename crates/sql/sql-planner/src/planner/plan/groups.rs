@@ -1,4 +1,4 @@
-//! Groups and their aggregates.
+//! Plans `GROUP BY` and aggregate functions.
 
 use super::{Group, Named, Plan, empty_row, ordered_by, place};
 use crate::aggregates::{self, Call};
@@ -12,7 +12,7 @@ use crate::source::PSEUDO;
 use crate::types::Type;
 use crate::value::Value;
 
-/// If an aggregate function stands anywhere in an expression.
+/// Returns whether an expression contains an aggregate function.
 pub(super) fn has_aggregate(written: &Expression) -> bool {
     let mut has = matches!(&written.kind, Written::Call { name, .. } if aggregates::find(name).is_some());
     written.each_part(&mut |part| has |= has_aggregate(part));
@@ -20,7 +20,7 @@ pub(super) fn has_aggregate(written: &Expression) -> bool {
 }
 
 impl Plan {
-    /// Adds what the rows of its stores hold: columns, and the states of aggregates.
+    /// Appends a description of the state store contents: columns and aggregate states.
     pub(crate) fn describe_state(&self, text: &mut String) {
         self.relation.describe_state(text);
         if let Some(group) = &self.group {
@@ -30,13 +30,14 @@ impl Plan {
         }
     }
 
-    /// All that decides what the rows of its stores mean, for a comparison with another plan of this process.
+    /// Returns a fingerprint of everything that determines the meaning of the stored rows. Comparable only with other
+    /// plans in this process.
     pub(crate) fn meaning(&self) -> String {
         let group = self.group.as_ref().map(|group| (&group.by, &group.calls, &group.window));
         format!("{:?} {group:?}", self.relation)
     }
 
-    /// The one row that `SELECT COUNT(*)` has also where there is no record.
+    /// Returns the row that an ungrouped aggregate such as `SELECT COUNT(*)` yields for empty input.
     pub(crate) fn of_nothing(&self) -> Option<Vec<Value>> {
         let group = self.group.as_ref().filter(|group| group.by.is_empty() && group.window.is_none())?;
         let mut row = empty_row(2);
@@ -46,7 +47,7 @@ impl Plan {
     }
 }
 
-/// Reads expressions over groups: what they are grouped by, aggregates, and windows.
+/// Compiles expressions over groups, which can refer to grouping columns, aggregates and window bounds.
 struct Grouping<'a> {
     by: &'a [Expr],
     calls: Vec<Call>,
@@ -56,7 +57,7 @@ struct Grouping<'a> {
 }
 
 impl Grouping<'_> {
-    /// Aggregates are numbered as they are found, so windows and keys stand before them in the row.
+    /// Returns the number of key and window columns. They precede the aggregates, which are numbered as they are found.
     fn before_calls(&self) -> usize {
         self.by.len() + 2
     }
@@ -85,7 +86,8 @@ impl Grouping<'_> {
 }
 
 impl Grouping<'_> {
-    /// The condition of groups that have any rows: those whose rows have all moved stay in a table, and in no answer.
+    /// Adds a condition that excludes empty groups. A group whose rows have all moved stays in the table but must not
+    /// appear in query results.
     fn with_rows(&mut self, at: usize, having: Option<Expr>) -> Result<Expr> {
         let count = Call::new(at, aggregates::COUNT, Vec::new(), |_| None)?;
         let count = self.add(count);
@@ -98,7 +100,7 @@ impl Grouping<'_> {
         })
     }
 
-    /// The place of an aggregate in the rows of groups; equal ones have one.
+    /// Returns the column of an aggregate in the grouped row. Identical calls share one column.
     fn add(&mut self, call: Call) -> Expr {
         let known = self.calls.iter().position(|known| *known == call);
         let (at, of) = (known.unwrap_or(self.calls.len()), call.of.clone());
@@ -122,7 +124,7 @@ impl Calls for Grouping<'_> {
                 );
             }
         }
-        // A text or number that is grouped by stands for itself, so that its column is the key's.
+        // A literal that is grouped by resolves to the key column, like any other grouping expression.
         if let Ok(found) = compiler.compile(written) {
             if let Some(at) = self.by.iter().position(|by| *by == found) {
                 return Ok(Some(Expr::column(at, found.of)));
@@ -150,7 +152,7 @@ impl Calls for Grouping<'_> {
     }
 }
 
-/// The expressions whose values are equal within a group.
+/// Compiles the grouping expressions.
 fn grouped_by(
     sources: &dyn Sources,
     select: &Select,
@@ -159,7 +161,7 @@ fn grouped_by(
     keeps: bool,
 ) -> Result<Vec<Expr>> {
     let mut by: Vec<Expr> = Vec::new();
-    // Each row once is a group for each row.
+    // `DISTINCT` is planned as a grouping by all selected columns.
     let all = items.0.iter().map(|(_, _, written)| written).filter(|_| select.distinct);
     for one in select.group_by.iter().chain(all) {
         let one = selected(items, one, keeps)?;
@@ -175,7 +177,7 @@ fn grouped_by(
     Ok(by)
 }
 
-/// The selected expression that `GROUP BY` names, or counts from 1 in answers; else what stands there itself.
+/// Resolves a 1-based column position in the `GROUP BY` of a transient query. Returns any other expression unchanged.
 fn selected<'a>(items: &'a Named, one: &'a Expression, keeps: bool) -> Result<&'a Expression> {
     Ok(match &one.kind {
         Written::Int(number) if !keeps => &items.0[place(one.at, *number, items.0.len())?].2,
@@ -183,7 +185,7 @@ fn selected<'a>(items: &'a Named, one: &'a Expression, keeps: bool) -> Result<&'
     })
 }
 
-/// Whether the records of each group have its key already.
+/// Returns whether the records are already keyed by the grouping expressions.
 fn is_keyed_by(relation: &Relation, by: &[Expr]) -> bool {
     let is_key = |(equal, one): (&Vec<Expr>, &Expr)| equal.contains(one);
     relation.window.is_none()
@@ -193,7 +195,7 @@ fn is_keyed_by(relation: &Relation, by: &[Expr]) -> bool {
         && relation.keys.iter().zip(by).all(is_key)
 }
 
-/// How the key of groups is written: as that of the rows where it has a place in that format.
+/// Returns the layout of the group key: the input's key format if that can represent it, otherwise JSON.
 fn key_of(at: usize, format: Format, by: &[Expr]) -> Result<Layout> {
     let columns = by.iter().enumerate().map(|(at, one)| (format!("K{at}"), one.of.clone())).collect();
     let mut key = Layout::of_keys(format, columns);
@@ -204,7 +206,7 @@ fn key_of(at: usize, format: Format, by: &[Expr]) -> Result<Layout> {
     Ok(key)
 }
 
-/// A query with groups as a plan.
+/// Plans a query with grouping or aggregates.
 pub(super) fn grouped(
     sources: &dyn Sources,
     select: &Select,

@@ -1,4 +1,4 @@
-//! The conditions by which the rows of a join find each other.
+//! Analyzes the `ON` conditions of a join.
 
 use super::{Relation, Sources};
 use crate::ast::{Binary, Expression, Kind as Written};
@@ -7,17 +7,17 @@ use crate::error::{Refused, Result, refuse};
 use crate::expr::{Comparison, Expr, Kind};
 use crate::types::Type;
 
-/// The parts of `ON`, which all have to hold.
+/// The conjuncts of an `ON` clause.
 pub(super) struct Conditions<'a> {
     sources: &'a dyn Sources,
     left: &'a [Column],
     right: &'a [Column],
     all: Vec<Column>,
-    /// Expressions that are equal, each over its own row: by these the rows find each other.
+    /// The equi-join pairs, by which rows are matched. Each expression is over its own side's row.
     pub(super) pairs: Vec<[Expr; 2]>,
-    /// The others, over the rows of both sides.
+    /// The remaining conditions, over the combined row.
     pub(super) others: Vec<Expr>,
-    /// Why the first of the others is no pair.
+    /// The reason why the first remaining condition is not an equi-join pair.
     why: Option<Refused>,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Conditions<'a> {
         Ok(())
     }
 
-    /// The two sides of `=`, each over its own row.
+    /// Compiles the two operands of `=`, each over its own side's row.
     fn pair(&self, on: &Expression) -> Result<[Expr; 2]> {
         let Written::Binary(Binary::Equal, a, b) = &on.kind else {
             return refuse(on.at, "rows are joined by what is equal; write ON a.x = b.y");
@@ -82,7 +82,7 @@ impl<'a> Conditions<'a> {
         Ok([to(left), to(right)])
     }
 
-    /// The side whose columns stand in an expression.
+    /// Returns the side (0 for left, 1 for right) whose columns an expression uses.
     fn side(&self, written: &Expression) -> Result<usize> {
         let (mut is_left, mut is_right) = (false, false);
         self.compiler(&self.all).compile(written)?.each_column(&mut |at| {
@@ -97,8 +97,8 @@ impl<'a> Conditions<'a> {
         }
     }
 
-    /// Leaves one pair for each column of a table's key on the right, by which its row is found. The others are then
-    /// compared. Nothing changes where the key is not whole.
+    /// Keeps one pair for each key column of the right-hand table, for the lookup, and turns the other pairs into
+    /// ordinary conditions. Does nothing if the pairs do not cover the whole key.
     pub(super) fn find_by_key(&mut self, keys: &[Vec<Expr>]) {
         let place = |[_, right]: &[Expr; 2]| keys.iter().position(|equal| equal.contains(right));
         let (mut found, mut more) = (vec![None; keys.len()], Vec::new());
@@ -120,7 +120,7 @@ impl<'a> Conditions<'a> {
     }
 }
 
-/// The condition that all of these hold; `None` for none.
+/// Combines conditions with `AND`. Returns `None` if there are none.
 pub(super) fn all_of(conditions: Vec<Expr>) -> Option<Expr> {
     let both = |a: Expr, b: Expr| Expr { kind: Kind::And(Box::new(a), Box::new(b)), of: Type::Boolean };
     conditions.into_iter().reduce(both)

@@ -1,4 +1,4 @@
-//! The rows of queries in brackets, of one or of several beside each other.
+//! Relations built from subqueries in `FROM` and from unions.
 
 use super::{Node, Relation, Sources};
 use crate::ast::{From, Select};
@@ -12,7 +12,7 @@ use crate::planner::plan::{Plan, Selected, plan};
 use crate::types::Type;
 
 impl Relation {
-    /// `keeps` is true where the results are written to a topic.
+    /// Plans a subquery or a union of queries. `keeps` is true if the results are written to a topic.
     pub(super) fn of_queries(sources: &dyn Sources, from: &From, keeps: bool) -> Result<Relation> {
         let mut plans: Vec<Plan> = Vec::new();
         for select in &from.queries {
@@ -32,7 +32,7 @@ impl Relation {
         let (mut keys, mut key, mut window): (Vec<Vec<Expr>>, Layout, _) =
             (first.keys.iter().map(shows).collect(), first.result_key().clone(), first.windowing());
         if plans.len() > 1 {
-            // Their keys may mean different things.
+            // The keys of different queries may have different meanings.
             keys.clear();
             key.columns.clear();
             window = None;
@@ -52,7 +52,7 @@ impl Relation {
         Ok(if is_keyed_union { relation.with_own_key() } else { relation })
     }
 
-    /// Each row of a query once, for as long as it runs. Events have no key then, as after `UNION ALL`.
+    /// Plans `DISTINCT` for a continuous query. The resulting stream has no key, as after `UNION ALL`.
     pub(crate) fn distinct(sources: &dyn Sources, select: Select) -> Result<Relation> {
         let from = From::queries(Name { text: "QUERY".to_owned(), at: select.at }, vec![select]);
         let all = Relation::of_queries(sources, &from, false)?;
@@ -74,8 +74,8 @@ impl Relation {
         self
     }
 
-    /// Whether events are united with the rows of a table anywhere in it. Each event then needs a key of its own, and
-    /// none can be made that stays the same after a restart.
+    /// Returns whether the relation contains a union of a stream and a table. Each stream record would then need a
+    /// unique key, and no such key is stable across restarts.
     pub(crate) fn unites_events_and_rows(&self) -> bool {
         let is_mixed = |plans: &[Plan]| plans.iter().any(|plan| plan.is_table() != self.is_table);
         matches!(&self.node, Node::Queries(plans) if is_mixed(plans))
@@ -83,7 +83,7 @@ impl Relation {
     }
 }
 
-/// Refuses what is only for the last result.
+/// Rejects clauses that are allowed only in the outermost query.
 fn check(select: &Select) -> Result<()> {
     if let Some((by, _)) = select.order_by.first() {
         return refuse(by.at, "ORDER BY applies only to the final result; move it to the end");
@@ -97,7 +97,7 @@ fn check(select: &Select) -> Result<()> {
     Ok(())
 }
 
-/// The columns of a query with the types of another one, whose rows stand beside its own.
+/// Casts the columns of a query to the types of the first query in its union.
 fn alike(at: usize, first: &[Selected], other: &[Selected]) -> Result<Vec<Selected>> {
     if first.len() != other.len() {
         return refuse(

@@ -1,9 +1,9 @@
-//! Subqueries in the expressions of a query that keeps running: `x IN (SELECT ..)`, and `(SELECT ..)` as a value.
+//! Subqueries in the expressions of a continuous query: `x IN (SELECT ..)` and scalar `(SELECT ..)`.
 //!
-//! Each is kept as a table, and the outer rows get one more column with what they find in it. An event sees the table
-//! as it is when the event is processed. A row of a table is evaluated again whenever its finding changes.
+//! Each subquery is materialized as a table, and the lookup result is appended to the outer rows as a column. A stream
+//! record sees the table as of the time it is processed. A table row is reevaluated whenever its lookup result changes.
 //!
-//! A query that ends does not come here: its subqueries are answered first and replaced by their rows.
+//! Queries that terminate do not use this module: their subqueries are evaluated first and replaced by their rows.
 
 use super::{Node, Relation, Sources};
 use crate::ast::{Expression, From, Kind as Written, Select};
@@ -16,7 +16,8 @@ use crate::planner::build::Key;
 use crate::types::Type;
 use crate::value::Value;
 
-/// Each subquery encloses the relation of those before it, and costs a store and a repartition topic.
+/// Maximum number of subqueries. Each one wraps the relation of the previous ones and costs a state store and a
+/// repartition topic.
 const SUBQUERIES_MAX: usize = 20;
 
 #[derive(Debug)]
@@ -27,23 +28,24 @@ pub(crate) struct Subquery {
     pub(crate) probe: Probe,
 }
 
-/// How an outer row finds its row of the subquery.
+/// How an outer row looks up its row in the subquery's table.
 #[derive(Debug)]
 pub(crate) enum Probe {
     /// `IN`: the new column is true if there is a row for the value.
     Contains {
-        /// Over the outer row.
+        /// The value to look up, over the outer row.
         value: Expr,
         key: Layout,
-        /// Over the inner row. `None` if the subquery selects the key of a table, which is then looked up directly.
+        /// The expression to deduplicate by, over the inner row. `None` if the subquery selects a table's key, in which
+        /// case that table is looked up directly.
         distinct: Option<Expr>,
     },
-    /// A value: the new column is that of the only row, or `otherwise` while there is none.
+    /// A scalar subquery: the new column is the value of the only row, or `otherwise` while there is none.
     Only { key: Key, otherwise: Value },
 }
 
 impl Relation {
-    /// Replaces the subqueries in these expressions by columns, which it adds to the relation.
+    /// Replaces the subqueries in these expressions with columns, and adds those columns to the relation.
     pub(crate) fn with_subqueries<'e>(
         mut self,
         sources: &dyn Sources,
@@ -60,7 +62,7 @@ impl Relation {
                         format!("a continuous SELECT can have at most {SUBQUERIES_MAX} subqueries; {fix}"),
                     );
                 }
-                // The column belongs to no source, so it cannot be confused with one of theirs.
+                // The column belongs to no source, so it cannot clash with a source column.
                 let name = format!("subquery {count}");
                 let column = Written::Column { table: Some(String::new()), name: name.clone() };
                 let written = Expression { at: found.at, kind: std::mem::replace(&mut found.kind, column) };
@@ -90,7 +92,7 @@ impl Relation {
 }
 
 impl Subquery {
-    /// `wanted` covers the outer columns and the new one.
+    /// Marks the used columns. `wanted` covers the outer columns and the new one.
     pub(super) fn use_columns(&mut self, wanted: &[bool]) {
         let mut wanted = wanted[..self.outer.columns.len()].to_vec();
         if let Probe::Contains { value, .. } = &self.probe {
@@ -132,7 +134,8 @@ fn contains(at: usize, value: Expr, inner: &Relation) -> Result<Probe> {
     Ok(Probe::Contains { value, key, distinct: Some(cast_to(item, &common)) })
 }
 
-/// A query that keeps running cannot fail when a second row comes, so the statement has to rule that out.
+/// Plans a scalar subquery. A continuous query cannot fail when a second row arrives, so the statement itself must
+/// guarantee at most one row.
 fn only(at: usize, inner: &Relation) -> Result<Probe> {
     let Node::Queries(plans) = &inner.node else { unreachable!("a subquery is read as a query in brackets") };
     let plan = &plans[0];

@@ -1,15 +1,15 @@
-//! cachestat(2), since Linux 6.5: how many pages of a range are in the page cache, in one system call. Neither rustix
-//! nor the standard library has it, so this file makes the call itself.
+//! Wrapper for `cachestat(2)` (Linux 6.5 and later), which counts the cached pages of a range in one system call.
+//! Neither rustix nor the standard library provides it, so this module makes the call directly.
 #![expect(unsafe_code, reason = "a system call that no safe crate offers")]
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Its number, on every architecture; libc names it on some only.
+/// The system call number, identical on all architectures. libc defines it only for some.
 const SYS_CACHESTAT: libc::c_long = 451;
 
-/// The kernel counts in pages of its own size, which is no smaller than this.
+/// Minimum page size in bytes. The kernel counts in units of its own page size.
 const PAGE_BYTES_MIN: u64 = 4096;
 
 #[repr(C)]
@@ -28,8 +28,8 @@ struct Counts {
     recently_evicted: u64,
 }
 
-/// Whether all pages of a range are in the page cache; `None` where the kernel does not know the call or a sandbox
-/// forbids it.
+/// Returns whether all pages of a range are in the page cache, or `None` if the kernel lacks the system call or a
+/// sandbox blocks it.
 pub(super) fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> {
     static REFUSED: AtomicBool = AtomicBool::new(false);
     if len == 0 || REFUSED.load(Ordering::Relaxed) {

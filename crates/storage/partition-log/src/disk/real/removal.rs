@@ -1,16 +1,16 @@
-//! Removes large files bit by bit.
+//! Removes large files incrementally.
 //!
-//! Some file systems tell their device at once what is free (`discard`). A device can take half a millisecond for each
-//! MiB, and ends no sync meanwhile. The removal of a segment of 1 GiB would make every producer wait for half a second.
-//! So the name goes first, then the blocks, a few at a time. Beside a removal of 100 MiB on a virtual disk, the longest
-//! sync fell from 45 to 4 ms.
+//! Some file systems report freed blocks to the device immediately (`discard`). A device can take half a millisecond
+//! per MiB and completes no sync in the meantime, so removing a 1 GiB segment would stall every producer for half a
+//! second. The file is therefore unlinked first and then truncated in small steps. While removing 100 MiB on a virtual
+//! disk, this reduced the longest sync from 45 ms to 4 ms.
 
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Bytes that are given back at once.
+/// Bytes freed per step.
 const STEP: u64 = 1 << 20;
 
 /// Removes a file.
@@ -20,7 +20,7 @@ pub(super) fn remove_file(path: &Path) -> io::Result<()> {
     large.map_or(Ok(()), |file| give_back(&file))
 }
 
-/// Removes a folder with all that is in it.
+/// Removes a directory and its contents.
 pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
@@ -31,13 +31,13 @@ pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
     std::fs::remove_dir_all(path)
 }
 
-/// The file, if it takes more than a step. One that may not be written goes in one piece.
+/// Opens the file if it is larger than one step. A file that is not writable is removed in one piece.
 fn open_large(path: &Path) -> Option<File> {
     let taken = std::fs::symlink_metadata(path).ok().filter(|file| file.is_file())?.blocks() * 512;
     if taken > STEP { OpenOptions::new().write(true).open(path).ok() } else { None }
 }
 
-/// Gives back the blocks of a file whose name is gone, unless it has another one: a backup may be a hard link.
+/// Frees the blocks of an unlinked file step by step, unless it has another hard link, such as a backup.
 fn give_back(file: &File) -> io::Result<()> {
     let left = file.metadata()?;
     if left.nlink() > 0 {
@@ -53,7 +53,7 @@ mod tests {
     use test_util::Scratch;
 
     #[test]
-    fn a_large_file_is_gone_with_its_blocks_also_for_those_who_hold_it() {
+    fn large_file_blocks_are_freed_even_if_still_open() {
         let folder = Scratch::new("removal");
         let path = folder.join("large");
         std::fs::write(&path, vec![7; 3 * STEP as usize + 1]).unwrap();
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hard_link_keeps_every_byte() {
+    fn hard_linked_file_is_not_truncated() {
         let folder = Scratch::new("links");
         let (segments, backup) = (folder.join("topic-0"), folder.join("backup"));
         let bytes = vec![7; 2 * STEP as usize];
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_an_error_as_the_system_gives_it() {
+    fn missing_path_returns_not_found() {
         let folder = Scratch::new("missing");
         for removed in [remove_file(&folder.join("no")), remove_dir_all(&folder.join("no"))] {
             assert_eq!(removed.unwrap_err().kind(), std::io::ErrorKind::NotFound);

@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use test_util::Scratch;
 
 #[test]
-fn what_the_page_cache_let_go_is_noticed_and_brought_back() {
+fn evicted_range_is_detected_and_read_back() {
     let folder = Scratch::new("cold");
     assert!(RealDisk::new().open(&folder.join("f"), OpenMode::Existing).is_err(), "nothing is made");
     let file = RealDisk::new().open(&folder.join("f"), OpenMode::Write).unwrap();
@@ -15,8 +15,8 @@ fn what_the_page_cache_let_go_is_noticed_and_brought_back() {
     file.sync_data().unwrap();
     let fd = file.fd().unwrap();
     rustix::fs::fadvise(fd.as_fd(), 0, None, Advice::DontNeed).unwrap();
-    // A file system in memory lets nothing go, and one that cannot tell says yes; then only the second half says
-    // something.
+    // An in-memory file system evicts nothing, and one without support always reports data as cached. In those cases
+    // only the second half of the test is meaningful.
     let was_cold = !file.is_in_memory(0, bytes.len());
     file.read_ahead(0, bytes.len()).unwrap();
     assert!(file.is_in_memory(0, bytes.len()));
@@ -26,14 +26,14 @@ fn what_the_page_cache_let_go_is_noticed_and_brought_back() {
 }
 
 #[test]
-fn ranges_that_end_within_a_folio_leave_nothing_behind_in_memory() {
+fn drop_behind_evicts_ranges_that_end_within_a_folio() {
     const RANGE_BYTES: usize = 1_000_000;
     let folder = Scratch::new("folios");
     let file = RealDisk::new().open(&folder.join("f"), OpenMode::Write).unwrap();
     file.write_all_at(&[&vec![7; 8 * RANGE_BYTES]], 0).unwrap();
     file.sync_data().unwrap();
     file.drop_behind(0, 8 * RANGE_BYTES);
-    // A file system in memory lets nothing go.
+    // An in-memory file system evicts nothing.
     let stays = file.is_in_memory(0, 8 * RANGE_BYTES);
     let starts = || (0..8).map(|range| (range * RANGE_BYTES) as u64);
     starts().for_each(|start| file.read_ahead(start, RANGE_BYTES).unwrap());
@@ -44,19 +44,19 @@ fn ranges_that_end_within_a_folio_leave_nothing_behind_in_memory() {
 }
 
 #[test]
-fn a_watched_file_system_is_synced_by_the_descriptor_from_before() {
+fn watched_file_system_is_synced_via_original_descriptor() {
     let scratch = Scratch::new("watched");
     let (disk, folder, moved) = (RealDisk::new(), scratch.join("dir"), scratch.join("moved"));
     disk.create_dir(&folder).unwrap();
     disk.watch_filesystem(&folder).unwrap();
-    // Only who has kept a descriptor finds the folder now.
+    // After the rename, the directory is reachable only through the saved descriptor.
     disk.rename(&folder, &moved).unwrap();
     disk.sync_filesystem(&folder).unwrap();
     RealDisk::new().sync_filesystem(&folder).unwrap_err();
 }
 
 #[test]
-fn a_file_says_when_it_was_written_to() {
+fn modified_returns_last_write_time() {
     let folder = Scratch::new("modified");
     let (disk, path) = (RealDisk::new(), folder.join("f"));
     let file = std::fs::File::create(&path).unwrap();
@@ -69,7 +69,7 @@ fn a_file_says_when_it_was_written_to() {
 }
 
 #[test]
-fn large_writes_are_cut_at_multiples_of_a_slice_and_never_into_short_pieces() {
+fn large_writes_are_split_at_slice_boundaries_without_short_pieces() {
     let cuts = |kib: u64, len_kib: usize| {
         let (mut done, mut lens) = (0, Vec::new());
         while done < len_kib << 10 {

@@ -1,5 +1,5 @@
-//! A call that is not handed on would fall back to what the traits do by default, and still give an answer: so a target
-//! notes its calls.
+//! Tests that wrappers forward every call. A call that is not forwarded would silently use the trait's default
+//! implementation, so the target records the calls it receives.
 
 use super::{DiskFileWrapper, DiskWrapper};
 use crate::{Disk, DiskFile, DiskLock, Entry, FaultyMemDisk, OpenMode, Space};
@@ -11,7 +11,7 @@ use types::Timestamp;
 
 type Calls = Arc<Mutex<Vec<&'static str>>>;
 
-/// A disk, or a file, that notes each call and does nothing.
+/// A disk or file that only records each call.
 #[derive(Debug, Default)]
 struct Noting(Calls);
 
@@ -103,7 +103,7 @@ impl DiskFile for Noting {
     }
 }
 
-/// A wrapper that does nothing otherwise.
+/// A wrapper that overrides nothing.
 #[derive(Debug, Default)]
 struct Same(Noting);
 
@@ -120,7 +120,7 @@ impl DiskFileWrapper for Same {
 }
 
 #[test]
-fn every_call_of_a_disk_is_handed_on() {
+fn every_disk_call_is_forwarded() {
     let same = Same::default();
     let (disk, path): (&dyn Disk, &Path) = (&same, Path::new("/p"));
     disk.open(path, OpenMode::Read).unwrap();
@@ -157,7 +157,7 @@ fn every_call_of_a_disk_is_handed_on() {
 }
 
 #[test]
-fn every_call_of_a_file_is_handed_on() {
+fn every_file_call_is_forwarded() {
     let same = Same::default();
     let file: &dyn DiskFile = &same;
     file.read_at(&mut [], 0).unwrap();
@@ -188,7 +188,7 @@ fn every_call_of_a_file_is_handed_on() {
     assert_eq!(*same.0.0.lock().unwrap(), all);
 }
 
-/// A disk that opens nothing.
+/// A disk whose `open` always fails.
 #[derive(Debug)]
 struct Shut(FaultyMemDisk);
 
@@ -202,7 +202,7 @@ impl DiskWrapper for Shut {
 }
 
 #[test]
-fn nothing_gets_past_an_open_of_ones_own() {
+fn composed_methods_use_overridden_open() {
     let (mem, path) = (FaultyMemDisk::new(1), Path::new("/f"));
     mem.replace(path, b"bytes").unwrap();
     assert_eq!(mem.read(path).unwrap().as_deref(), Some(&b"bytes"[..]), "negative control");

@@ -1,4 +1,4 @@
-//! Small batches that wait in memory for their commit, and commits that give way.
+//! Tests buffered appends and low-priority commits.
 
 use super::*;
 use crate::{DiskFile, DiskFileWrapper, OpenFile, UnsyncedWrite};
@@ -17,7 +17,7 @@ fn written(disk: &FaultyMemDisk) -> u64 {
 }
 
 #[test]
-fn the_batches_after_a_rounds_first_cost_one_write_and_are_durable_with_its_commit() {
+fn buffered_batches_take_one_write_and_are_durable_after_commit() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     buffer(&mut log, 1);
@@ -31,9 +31,9 @@ fn the_batches_after_a_rounds_first_cost_one_write_and_are_durable_with_its_comm
     assert_eq!(read_all(&mut log, Offset::ZERO), (0..10).collect::<Vec<_>>());
 }
 
-/// A producer with acks=1 is answered after its append, and its record has to outlive the process from then on.
+/// A producer with `acks=1` is acknowledged after its append, so from then on its record must survive a process crash.
 #[test]
-fn a_read_or_an_append_that_is_not_buffered_writes_the_buffer() {
+fn read_or_unbuffered_append_writes_buffer() {
     let uses: [fn(&mut Log); 4] =
         [expect_prefix, |log| _ = append(log, 1, 4), |log| log.roll().unwrap(), |log| log.flush().unwrap()];
     for use_log in uses {
@@ -47,9 +47,9 @@ fn a_read_or_an_append_that_is_not_buffered_writes_the_buffer() {
     }
 }
 
-/// The disk works again after the failed write. Another try would hide that it has failed.
+/// The disk recovers after the failed write, so a retry would hide the failure.
 #[test]
-fn r25_a_write_of_the_buffer_that_failed_in_a_read_fails_the_next_commit() {
+fn buffer_write_failure_during_read_fails_next_commit() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     buffer(&mut log, 5);
@@ -61,7 +61,7 @@ fn r25_a_write_of_the_buffer_that_failed_in_a_read_fails_the_next_commit() {
     assert_eq!(disk.operations(), before);
 }
 
-/// A file that notes what it is asked to write back and to drop, and fails at the position `fails_at`.
+/// A file that records write-back and drop requests, and fails the write-back at position `fails_at`.
 #[derive(Debug)]
 struct Watched {
     file: Arc<dyn DiskFile>,
@@ -85,7 +85,7 @@ impl DiskFileWrapper for Watched {
 }
 
 #[test]
-fn r25_a_commit_that_gives_way_is_written_back_in_slices_and_fails_with_any_of_them() {
+fn low_priority_commit_writes_back_in_slices_and_fails_if_any_does() {
     let run = |gives_way, fails_at| {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
@@ -105,9 +105,9 @@ fn r25_a_commit_that_gives_way_is_written_back_in_slices_and_fails_with_any_of_t
     assert!(!run(true, Some(256 << 10)).0);
 }
 
-/// The sync used to write those bytes in one piece, which the syncs of others had to wait for.
+/// Regression test: the sync wrote those bytes in one piece, which delayed other syncs.
 #[test]
-fn bytes_that_were_appended_after_the_ticket_are_written_back_in_slices_too() {
+fn bytes_appended_after_ticket_are_also_written_back_in_slices() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();

@@ -1,8 +1,8 @@
-//! A follower writes the batches of one response together.
+//! Tests follower appends, which write the batches of one fetch response together.
 
 use super::*;
 
-/// Batches of one record each, as a leader has stamped them.
+/// Returns single-record batches with offsets and epochs assigned as by a leader.
 fn stamped(offsets: std::ops::Range<i64>) -> Vec<u8> {
     let at = |offset: i64| {
         let bytes = batch(offset, 1, 4);
@@ -13,7 +13,7 @@ fn stamped(offsets: std::ops::Range<i64>) -> Vec<u8> {
 }
 
 #[test]
-fn copied_batches_cost_one_write() {
+fn replicated_batches_take_one_write() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     log.append_as_follower(Timestamp(0), &stamped(0..1)).unwrap();
@@ -24,7 +24,7 @@ fn copied_batches_cost_one_write() {
 }
 
 #[test]
-fn copied_batches_reach_their_segments_across_rolls_and_before_a_bad_one() {
+fn replicated_batches_are_written_across_rolls_up_to_invalid_one() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     let refused = log.append_as_follower(Timestamp(0), &[stamped(0..100), stamped(101..102)].concat());
@@ -36,7 +36,7 @@ fn copied_batches_reach_their_segments_across_rolls_and_before_a_bad_one() {
 }
 
 #[test]
-fn r25_there_is_no_ticket_after_any_failed_call_of_a_copy() {
+fn no_sync_ticket_after_failed_follower_append() {
     for calls in 0.. {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -60,9 +60,9 @@ fn new_compacted_log(disk: &FaultyMemDisk) -> Log {
     log
 }
 
-/// Recovery took such a hole for the cleaner's work, so the follower never copied those records again.
+/// Regression test: recovery mistook such a gap for compaction, so the follower never refetched the missing records.
 #[test]
-fn r20_a_power_cut_leaves_no_hole_between_the_segments_of_a_compacted_log() {
+fn power_loss_leaves_no_gap_between_segments_of_compacted_log() {
     let mut with_several_segments = 0;
     for seed in 0..100 {
         let disk = FaultyMemDisk::new(seed);
@@ -76,9 +76,10 @@ fn r20_a_power_cut_leaves_no_hole_between_the_segments_of_a_compacted_log() {
     assert!(with_several_segments > 0);
 }
 
-/// The kernel tells of a failed write-back once. If the roll's sync hears of it, a commit beside it hears nothing.
+/// The kernel reports a failed write-back only once. If the roll's sync receives the error, a concurrent commit does
+/// not.
 #[test]
-fn r25_a_commit_counts_for_nothing_once_the_sync_of_a_roll_has_failed() {
+fn commit_is_invalid_after_sync_failure_during_roll() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_compacted_log(&disk);
     log.append_with_gaps(Timestamp(0), &stamped(0..3)).unwrap();
@@ -89,9 +90,9 @@ fn r25_a_commit_counts_for_nothing_once_the_sync_of_a_roll_has_failed() {
     assert_eq!(log.durable_end(&ticket), None);
 }
 
-/// A segment spans 2^31 offsets at most, and the cleaner may have left nothing of more than that.
+/// A segment spans at most 2^31 offsets, but compaction can leave a larger gap.
 #[test]
-fn a_gap_that_no_segment_can_span_is_copied() {
+fn gap_wider_than_segment_is_replicated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_compacted_log(&disk);
     let runs = [3_000_000_000..3_000_000_010, 9_000_000_000..9_000_000_010];

@@ -1,7 +1,8 @@
-//! Every byte cut and every bit turned of every file of a small log: what opens must read as it was written, or not at
-//! all.
+//! Truncates every file of a small log at every byte and flips every bit. A log that opens must return exactly what was
+//! written, or fail the read.
 //!
-//! Offset and leader epoch of a batch lie outside of its checksum, as in Kafka; their bits are left alone in segments.
+//! As in Kafka, a batch's CRC does not cover its base offset and leader epoch, so those bits are not flipped in
+//! segments.
 
 use super::{DIR, append, options};
 use crate::{Disk, FaultyMemDisk, Log, LogOptions, OpenMode, ReadError};
@@ -10,13 +11,13 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
-/// Records of the whole log.
+/// Number of records in the log.
 const RECORDS: i64 = 18;
 
 /// The last segment's name.
 const LAST: &str = "00000000000000000012";
 
-/// The files of a log of three segments, by name.
+/// Names and contents of the files of a three-segment log.
 type Files = Vec<(String, Vec<u8>)>;
 
 fn written(closed: bool) -> Files {
@@ -41,7 +42,7 @@ fn written(closed: bool) -> Files {
     files.into_iter().map(|e| (e.name.clone(), disk.read(&Path::new(DIR).join(&e.name)).unwrap().unwrap())).collect()
 }
 
-/// Opens a log of these files.
+/// Opens a log from `files`, with one file's contents replaced.
 fn open(files: &Files, changed: (usize, &[u8]), clean: bool, recovery_point: i64) -> Result<Log, crate::LogError> {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new(DIR)).unwrap();
@@ -53,7 +54,7 @@ fn open(files: &Files, changed: (usize, &[u8]), clean: bool, recovery_point: i64
     Log::open(Arc::new(disk), options).map(|(log, _)| log)
 }
 
-/// The values from `from` on as a consumer gets them that checks checksums; `None` once it finds damage.
+/// Reads values from `from` onward like a consumer that verifies CRCs. Returns `None` if it finds corruption.
 fn read_from(log: &mut Log, from: Offset) -> Option<Vec<i64>> {
     let (mut at, mut values) = (from, Vec::new());
     while at < log.log_end() {
@@ -82,7 +83,7 @@ fn read_from(log: &mut Log, from: Offset) -> Option<Vec<i64>> {
     Some(values)
 }
 
-/// How often damage was reported at the start, found by readers, cut away, and without effect.
+/// Counts of corruptions that were reported on open, found by readers, truncated, or harmless.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Seen {
     reported: u32,
@@ -92,8 +93,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Everything that opens is right: nothing at or above `least` is missing, and nothing is another value than was
-    /// written.
+    /// Checks that a log that opens extends at least to offset `least` and returns only the values that were written.
     fn judge(&mut self, opened: Result<Log, crate::LogError>, least: i64, what: &str) {
         let Ok(mut log) = opened else {
             self.reported += 1;
@@ -109,7 +109,7 @@ impl Seen {
             }
         }
         for value in 0..end {
-            // A look-up by time says where the first record with that time is, or that it cannot.
+            // A timestamp lookup must return the first matching record or fail.
             if let Ok(at) = log.offset_for_time(Timestamp(1_000 + value)) {
                 let at = at.map(|at| at.offset.0);
                 assert!(at == Some(value) || is_found, "{what}: the time of {value} is at {at:?}");
@@ -123,8 +123,8 @@ impl Seen {
     }
 }
 
-/// Whether a batch ends at this byte of a segment that is not the last. A segment that was cut there looks whole. Only
-/// a reader of all segments, as `storage verify` is, misses the offsets up to the next one. The last segment's end is
+/// Returns whether `at` is a batch boundary in a segment other than the last. A segment truncated there looks intact;
+/// only a scan of all segments, as in `storage verify`, notices the missing offsets. The end of the last segment is
 /// known.
 fn looks_whole(name: &str, bytes: &[u8], at: usize) -> bool {
     let mut end = 0;
@@ -134,7 +134,7 @@ fn looks_whole(name: &str, bytes: &[u8], at: usize) -> bool {
     name.ends_with(".log") && end == at && at > 0 && !name.starts_with(LAST)
 }
 
-/// Bytes of a file whose bits mean something that a checksum or an order can tell.
+/// Returns whether corruption of this byte can be detected by a checksum or an ordering check.
 fn is_covered(name: &str, bytes: &[u8], at: usize) -> bool {
     if !name.ends_with(".log") {
         return true;
@@ -143,7 +143,7 @@ fn is_covered(name: &str, bytes: &[u8], at: usize) -> bool {
     loop {
         let len = 12 + u32::from_be_bytes(bytes[batch + 8..batch + 12].try_into().unwrap()) as usize;
         if at < batch + len {
-            // How many offsets the last batch has is taken from it, and what it holds is looked at when it is read.
+            // The last batch's offset delta is trusted on open; its contents are checked only when it is read.
             let is_last = name.starts_with(LAST) && batch + len == bytes.len();
             let at = at - batch;
             return !((0..8).contains(&at) || (12..16).contains(&at) || is_last && (23..27).contains(&at));
@@ -176,19 +176,19 @@ fn every_damage(clean: bool, recovery_point: i64, least: impl Fn(&str) -> i64) -
 }
 
 #[test]
-fn r20_r26_after_a_crash_every_damage_above_the_recovery_point_is_cut_or_reported() {
+fn corruption_above_recovery_point_is_truncated_or_reported() {
     let seen = every_damage(false, 0, |name| if name.ends_with(".log") { 0 } else { RECORDS });
     assert!(seen.cut > 1_000 && seen.harmless > 100 && seen.found == 0, "{seen:?}");
 }
 
 #[test]
-fn r26_after_a_crash_every_damage_below_the_recovery_point_is_reported_or_harmless() {
+fn corruption_below_recovery_point_is_reported_or_harmless() {
     let seen = every_damage(false, RECORDS, |_| RECORDS);
     assert!(seen.cut == 0 && seen.reported > 500, "{seen:?}");
 }
 
 #[test]
-fn after_a_clean_stop_no_damage_is_read_as_if_it_were_none() {
+fn corruption_is_never_read_as_valid_after_clean_shutdown() {
     let seen = every_damage(true, RECORDS, |_| RECORDS);
     assert!(seen.cut == 0 && seen.found + seen.reported > 1_000 && seen.harmless > 100, "{seen:?}");
 }

@@ -1,4 +1,4 @@
-//! Disks that fail at each operation in turn, and readers of files that are rolled, retained or removed under them.
+//! Tests disk failures at each operation in turn, and readers whose files are concurrently rolled, expired or removed.
 
 use super::{
     Arc, DIR, Log, LogConfig, LogError, LogOptions, append, expect_prefix, new_log, options, read_all, reopen, sync,
@@ -9,7 +9,7 @@ use std::path::Path;
 use types::{LeaderEpoch, Offset, Timestamp};
 
 #[test]
-fn r24_an_index_that_cannot_be_written_after_its_log_leaves_no_offset_twice() {
+fn index_write_failure_never_duplicates_offsets() {
     let mut failed_in_index = false;
     for operations in 0..30 {
         let disk = FaultyMemDisk::new(1);
@@ -20,7 +20,7 @@ fn r24_an_index_that_cannot_be_written_after_its_log_leaves_no_offset_twice() {
         sync(&disk, &mut log);
         let durable = log.log_end();
         disk.fail_after(Some(operations));
-        // Appends that roll: the old segment's indexes are written between two batches.
+        // These appends roll the log, so the old segment's indexes are written between two batches.
         let mut end = durable;
         for _ in 0..10 {
             let bytes = super::batch(end.0, 2, 150);
@@ -43,7 +43,7 @@ fn r24_an_index_that_cannot_be_written_after_its_log_leaves_no_offset_twice() {
 }
 
 #[test]
-fn r20_recovery_that_dies_at_any_operation_is_finished_by_the_next() {
+fn recovery_interrupted_at_any_operation_completes_on_next_start() {
     for operations in 0..60 {
         let disk = FaultyMemDisk::new(operations);
         let mut log = new_log(&disk);
@@ -56,7 +56,7 @@ fn r20_recovery_that_dies_at_any_operation_is_finished_by_the_next() {
             append(&mut log, 3, 90);
         }
         assert!(log.segment_count() > 3);
-        // The names of the segments reach the disk before their bytes.
+        // The segments' directory entries reach the disk before their data.
         disk.sync_dir(Path::new(DIR)).unwrap();
         let first = disk.crash();
         first.fail_after(Some(operations));
@@ -72,7 +72,7 @@ fn r20_recovery_that_dies_at_any_operation_is_finished_by_the_next() {
 }
 
 #[test]
-fn r28_a_slice_keeps_its_bytes_while_the_log_rolls_and_retention_removes_its_segment() {
+fn slice_stays_readable_across_roll_and_retention() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..10 {
@@ -97,7 +97,7 @@ fn r28_a_slice_keeps_its_bytes_while_the_log_rolls_and_retention_removes_its_seg
 }
 
 #[test]
-fn r28_a_reader_sees_nothing_above_its_bound_whatever_is_appended_meanwhile() {
+fn reader_never_sees_records_above_its_bound() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..5 {
@@ -113,7 +113,7 @@ fn r28_a_reader_sees_nothing_above_its_bound_whatever_is_appended_meanwhile() {
 }
 
 #[test]
-fn r22_a_torn_epochs_file_is_an_error_that_names_it() {
+fn torn_epoch_checkpoint_error_names_file() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 20);
@@ -126,7 +126,7 @@ fn r22_a_torn_epochs_file_is_an_error_that_names_it() {
 }
 
 #[test]
-fn indexes_that_recovery_wrote_are_synced_before_the_recovery_point_makes_them_trusted() {
+fn rebuilt_indexes_are_synced_before_recovery_point_passes_them() {
     for seed in 0..40 {
         let disk = FaultyMemDisk::new(seed);
         let mut log = new_log(&disk);
@@ -150,7 +150,7 @@ fn indexes_that_recovery_wrote_are_synced_before_the_recovery_point_makes_them_t
 }
 
 #[test]
-fn a_new_folders_own_name_is_synced_with_its_first_records() {
+fn new_partition_directory_is_synced_with_first_records() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
         disk.create_dir(Path::new("/d")).unwrap();
@@ -164,7 +164,7 @@ fn a_new_folders_own_name_is_synced_with_its_first_records() {
 }
 
 #[test]
-fn found_by_fuzzing_a_log_without_segments_opens_twice_alike() {
+fn fuzz_log_without_segments_opens_consistently() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 3, 20);
@@ -173,7 +173,7 @@ fn found_by_fuzzing_a_log_without_segments_opens_twice_alike() {
     disk.remove_file(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
     let snapshot = Path::new(DIR).join("00000000000000000000.snapshot");
     disk.open(&snapshot, crate::OpenMode::Truncate).unwrap();
-    // The synced records must be there: a new log in their place would take the old one's offsets.
+    // Synced records must exist; a new log in their place would reuse their offsets.
     for clean in [false, true] {
         let refused = reopen(&disk, clean, Offset(3));
         assert!(matches!(refused, Err(LogError::Corrupt { .. })), "clean {clean}: {refused:?}");
@@ -182,17 +182,17 @@ fn found_by_fuzzing_a_log_without_segments_opens_twice_alike() {
     assert_eq!(disk.read(&snapshot).unwrap(), None, "producers of the log that is gone");
     log.begin_epoch(LeaderEpoch(5));
     sync(&disk, &mut log);
-    // The epochs of the log that is gone are gone too.
+    // The previous log's leader epochs are gone too.
     let (log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
     assert_eq!((log.log_end(), log.epochs().entries()), (Offset::ZERO, &[][..]));
-    // And where they cannot be read, the first start says so, not the second.
+    // An unreadable epoch checkpoint is reported on the first start, not the second.
     disk.remove_file(&Path::new(DIR).join("00000000000000000000.log")).unwrap();
     disk.overwrite(&Path::new(DIR).join("leader-epoch-checkpoint"), b"0\n3\n");
     assert!(matches!(reopen(&disk, false, Offset::ZERO), Err(LogError::Malformed { .. })));
 }
 
 #[test]
-fn found_by_fuzzing_a_base_offset_beyond_its_segment_is_damage() {
+fn fuzz_base_offset_beyond_segment_is_corruption() {
     for base_offset in [1_i64 << 40, i64::MAX, -1] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -208,7 +208,7 @@ fn found_by_fuzzing_a_base_offset_beyond_its_segment_is_damage() {
         bytes[last..last + 8].copy_from_slice(&base_offset.to_be_bytes());
         disk.overwrite(&path, &bytes);
         assert!(matches!(reopen(&disk, true, Offset(3)), Err(LogError::Corrupt { .. })), "{base_offset}");
-        // Not known to be on disk, it is a torn tail.
+        // Above the recovery point, it counts as a torn tail.
         let (mut log, recovery) = reopen(&disk, false, Offset::ZERO).unwrap();
         assert_eq!((log.log_end(), recovery.truncated_bytes), (Offset(2), last as u64 / 2));
         append(&mut log, 1, 20);
@@ -218,7 +218,7 @@ fn found_by_fuzzing_a_base_offset_beyond_its_segment_is_damage() {
 }
 
 #[test]
-fn large_batches_are_found_by_their_own_entry_unless_it_is_damaged() {
+fn large_batch_is_found_by_its_index_entry_unless_corrupt() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let config = Arc::new(LogConfig::default());
@@ -239,7 +239,7 @@ fn large_batches_are_found_by_their_own_entry_unless_it_is_damaged() {
     sync(&disk, &mut log);
     log.close().unwrap();
     drop(log);
-    // Entries that name a batch which is not theirs, or no batch.
+    // Index entries that point to the wrong batch, or to no batch.
     let path = Path::new(DIR).join("00000000000000000000.index");
     let sound = disk.read(&path).unwrap().unwrap();
     let (next, shifted) = (sound[4 * 8 + 4..5 * 8].to_vec(), 5_u32.to_be_bytes());
@@ -254,7 +254,7 @@ fn large_batches_are_found_by_their_own_entry_unless_it_is_damaged() {
 }
 
 #[test]
-fn found_by_fuzzing_a_cut_does_not_believe_a_damaged_index() {
+fn fuzz_truncation_does_not_trust_corrupt_index() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..20 {
@@ -263,7 +263,7 @@ fn found_by_fuzzing_a_cut_does_not_believe_a_damaged_index() {
     sync(&disk, &mut log);
     log.close().unwrap();
     drop(log);
-    // Every entry of the index says that offset 0 and what follows it stand at the last batch.
+    // Point every index entry at the last batch.
     let path = Path::new(DIR).join("00000000000000000000.index");
     let mut bytes = disk.read(&path).unwrap().unwrap();
     let last: [u8; 4] = bytes[bytes.len() - 4..].try_into().unwrap();
@@ -278,7 +278,7 @@ fn found_by_fuzzing_a_cut_does_not_believe_a_damaged_index() {
 }
 
 #[test]
-fn r22_a_topic_id_is_there_whole_or_not_at_all() {
+fn topic_id_file_is_written_atomically() {
     let (mut whole, mut none) = (0, 0);
     for seed in 0..60 {
         let disk = FaultyMemDisk::new(seed);
@@ -299,7 +299,7 @@ fn r22_a_topic_id_is_there_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_folder_that_is_renamed_before_its_sync_does_not_fail_the_log_dir() {
+fn directory_renamed_before_sync_does_not_fail_log_dir() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 20);
@@ -311,7 +311,7 @@ fn a_folder_that_is_renamed_before_its_sync_does_not_fail_the_log_dir() {
 }
 
 #[test]
-fn r25_after_a_failed_sync_recovery_goes_by_the_device_and_not_by_memory() {
+fn recovery_after_failed_sync_reads_device_not_page_cache() {
     let mut lost = 0;
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
@@ -323,7 +323,7 @@ fn r25_after_a_failed_sync_recovery_goes_by_the_device_and_not_by_memory() {
         disk.inject(crate::DiskFault::Sync, 0);
         crate::commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap_err();
         drop(log);
-        // The process is started again; memory still holds all of it, marked as written.
+        // The process restarts. The page cache still holds all the data, marked as clean.
         let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
         sync(&disk, &mut log);
         let shown = log.log_end();
@@ -336,7 +336,7 @@ fn r25_after_a_failed_sync_recovery_goes_by_the_device_and_not_by_memory() {
 }
 
 #[test]
-fn r25_a_cut_whose_sync_failed_leaves_no_old_bytes_after_later_records() {
+fn truncation_with_failed_sync_leaves_no_stale_bytes() {
     let mut undone = 0;
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
@@ -359,7 +359,7 @@ fn r25_a_cut_whose_sync_failed_leaves_no_old_bytes_after_later_records() {
 }
 
 #[test]
-fn found_by_fuzzing_a_batch_longer_than_its_segment_is_damage() {
+fn fuzz_batch_longer_than_segment_is_corruption() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..3 {
@@ -373,13 +373,13 @@ fn found_by_fuzzing_a_batch_longer_than_its_segment_is_damage() {
     let second = bytes.len() / 3;
     bytes[second + 8..second + 12].copy_from_slice(&i32::MAX.to_be_bytes());
     disk.overwrite(&path, &bytes);
-    // Two gigabytes were asked of the allocator for a look-up in it.
+    // Regression test: a lookup in this batch tried to allocate two gigabytes.
     let opened = reopen(&disk, true, Offset(3)).map(|(mut log, _)| log.offset_for_time(Timestamp(1_001)).map(|_| ()));
     assert!(matches!(opened, Err(LogError::Corrupt { .. }) | Ok(Err(ReadError::Corrupt(_)))), "{opened:?}");
 }
 
 #[test]
-fn found_by_fuzzing_a_batch_beyond_the_next_segments_base_is_damage() {
+fn fuzz_batch_beyond_next_segment_base_is_corruption() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..2 {
@@ -394,14 +394,14 @@ fn found_by_fuzzing_a_batch_beyond_the_next_segments_base_is_damage() {
     let second = bytes.len() / 2;
     bytes[second..second + 8].copy_from_slice(&900_i64.to_be_bytes());
     disk.overwrite(&path, &bytes);
-    // Nothing was known to be on disk: the log ends before it.
+    // Nothing is known to be synced, so the log is truncated before the corrupt batch.
     let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
     assert_eq!(log.log_end(), Offset(1));
     expect_prefix(&mut log);
 }
 
 #[test]
-fn a_log_at_rest_holds_no_file_open_after_a_recovery_nor_while_many_are_flushed() {
+fn idle_log_holds_no_open_files_after_recovery_or_during_flush() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..30 {
@@ -413,8 +413,8 @@ fn a_log_at_rest_holds_no_file_open_after_a_recovery_nor_while_many_are_flushed(
     let (mut log, recovery) = reopen(&disk, false, Offset::ZERO).unwrap();
     assert!(recovery.rebuilt_segments > 3);
     log.release_files();
-    // The log holds its disk. Ten thousand of them found the system out of descriptors when a start after a crash kept
-    // their indexes open.
+    // The only extra holder is the log's own disk handle. Regression test: ten thousand logs ran out of descriptors
+    // when recovery kept their indexes open.
     assert_eq!(disk.holders(), before + 1);
     append(&mut log, 3, 90);
     log.roll().unwrap();
@@ -424,7 +424,7 @@ fn a_log_at_rest_holds_no_file_open_after_a_recovery_nor_while_many_are_flushed(
     assert_eq!(disk.holders(), before + 1, "{ticket:?}");
 }
 
-/// A closed log of offsets 0 to 6 whose second segment, from 2 to 3, was emptied; where it ends.
+/// Creates a closed log with offsets 0 to 6 whose second segment (2 to 3) is emptied, and returns its end offset.
 fn with_an_emptied_segment(disk: &FaultyMemDisk) -> Offset {
     let mut log = new_log(disk);
     for _ in 0..3 {
@@ -440,7 +440,7 @@ fn with_an_emptied_segment(disk: &FaultyMemDisk) -> Offset {
 }
 
 #[test]
-fn found_by_fuzzing_compaction_may_leave_a_segment_empty_and_nothing_else_may() {
+fn fuzz_only_compaction_may_leave_segment_empty() {
     let disk = FaultyMemDisk::new(1);
     let end = with_an_emptied_segment(&disk);
     let open = |compact: bool| {
@@ -454,17 +454,17 @@ fn found_by_fuzzing_compaction_may_leave_a_segment_empty_and_nothing_else_may() 
     assert_eq!((log.log_end(), read_all(&mut log, Offset(4)).len()), (end, 3));
 }
 
-/// A topic was compacted, and its policy becomes `delete`. Kafka's cleaner keeps a segment of which nothing is left,
-/// and empties it.
+/// A compacted topic's cleanup policy changes to `delete`. Kafka's cleaner leaves an empty segment when it removes all
+/// of its records.
 #[test]
-fn a_segment_that_compaction_emptied_is_no_damage_when_the_topic_is_compacted_no_more() {
+fn segment_emptied_by_compaction_stays_valid_after_policy_change() {
     let read = |compacted_to: i64, clean: bool, recovery_point: i64| {
         let disk = FaultyMemDisk::new(1);
         with_an_emptied_segment(&disk);
         let (recovery_point, compacted_to) = (Offset(recovery_point), Offset(compacted_to));
         let found = LogOptions { recovery_point, compacted_to, ..options(clean) };
         let (mut log, _) = Log::open(Arc::new(disk), found)?;
-        // Readers begin at offset 0 and, where nothing is left of it, after the hole.
+        // Read from offset 0 and from the first offset after the gap.
         let values = [Offset(0), Offset(4)].map(|from| read_all(&mut log, from).len());
         Ok::<_, LogError>((values, log.log_end()))
     };
@@ -477,13 +477,13 @@ fn a_segment_that_compaction_emptied_is_no_damage_when_the_topic_is_compacted_no
 }
 
 #[test]
-fn a_segment_whose_file_is_gone_is_not_made_anew() {
+fn missing_segment_file_is_not_recreated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     append(&mut log, 2, 60);
     sync(&disk, &mut log);
     log.release_files();
-    // As when a topic of the name was deleted and made again.
+    // Simulate deleting and recreating a topic with the same name.
     disk.rename(Path::new(DIR), Path::new("/d/t-0.x-delete")).unwrap();
     disk.create_dir(Path::new(DIR)).unwrap();
     let end = log.log_end();

@@ -1,8 +1,8 @@
-//! A log against a model in memory: random appends, rolls, truncations, retention, faults, crashes and restarts.
+//! Model-based test of a log under random appends, rolls, truncations, retention, faults, crashes and restarts.
 //!
-//! Invariants: no durable record is lost, none is invented, and offsets are dense. Look-ups by offset and time agree
-//! with the model, producers and epochs with the surviving batches. proptest prints the seed and the steps of a run
-//! that fails.
+//! Invariants: no durable record is lost, no record is fabricated, and offsets are contiguous. Lookups by offset and
+//! timestamp match the model, and producer state and leader epochs match the surviving batches. proptest prints the
+//! seed and steps of a failing run.
 
 use super::DIR;
 use crate::{AppendError, Disk, FaultyMemDisk, Log, LogConfig, LogOptions, commit};
@@ -12,14 +12,14 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-/// A batch as the model knows it.
+/// A batch in the model.
 #[derive(Clone, Debug, PartialEq)]
 struct Known {
     first: i64,
-    /// Value, which is unique, and timestamp of each record.
+    /// The unique value and the timestamp of each record.
     records: Vec<(u64, i64)>,
     epoch: i32,
-    /// Producer and first sequence number.
+    /// Producer ID and base sequence.
     producer: Option<(i64, i32)>,
 }
 
@@ -50,12 +50,12 @@ impl Known {
 struct Run {
     disk: FaultyMemDisk,
     log: Log,
-    /// Every batch that was not cut off, those below the log's start too.
+    /// All batches that were not truncated, including those below the log start offset.
     batches: Vec<Known>,
-    /// A batch whose append failed: it may turn up after a restart.
+    /// A batch whose append failed. It may appear after a restart.
     doubtful: Option<Known>,
     start: i64,
-    /// Where the log may start after a crash, when a retention pass has failed.
+    /// Upper bound on the log start offset after a crash, following a failed retention check.
     start_max: i64,
     durable: i64,
     /// The value in the recovery point checkpoint.
@@ -149,7 +149,7 @@ impl Run {
         }
     }
 
-    /// R31: each of a producer's last five batches is answered again.
+    /// Checks that a retry of one of a producer's last five batches is deduplicated.
     fn retry(&mut self, what: u16) {
         let id = 1 + i64::from(what % 2);
         let own: Vec<_> = self.batches.iter().filter(|b| b.producer.is_some_and(|p| p.0 == id)).cloned().collect();
@@ -174,16 +174,16 @@ impl Run {
         self.log.truncate_to(Offset(to)).unwrap();
         self.batches.retain(|batch| batch.end() <= to);
         self.durable = self.durable.min(self.end());
-        // A node writes the checkpoint as soon as it has truncated, as Kafka does.
+        // A node writes the checkpoint right after truncating, as Kafka does.
         self.checkpoint = self.checkpoint.min(self.log.recovery_point());
         assert_eq!(self.log.log_end().0, self.end());
-        // A batch that the start lies within goes whole.
+        // A batch that contains the log start offset is removed whole.
         self.start = self.start.min(self.end());
     }
 
     fn retain(&mut self) -> Result<(), crate::ReadError> {
         let deletion = self.log.retain(Timestamp(self.clock), Offset(self.durable)).inspect_err(|_| {
-            // Some of what it was to drop may be gone.
+            // Some of the segments may already be deleted.
             self.start_max = self.durable.max(self.start);
         })?;
         assert!(self.log.log_start().0 <= self.durable.max(self.start), "R27");
@@ -194,7 +194,7 @@ impl Run {
         Ok(())
     }
 
-    /// Power is cut; perhaps once more while recovering.
+    /// Simulates a power loss, sometimes followed by another during recovery.
     fn crash(&mut self, what: u16) {
         self.disk = self.disk.crash();
         if what.is_multiple_of(3) {
@@ -225,7 +225,7 @@ impl Run {
         self.checkpoint = self.log.recovery_point();
     }
 
-    /// A step on a disk that fails somewhere in it, and the crash that follows.
+    /// Runs a step during which the disk fails, and then crashes.
     fn fault(&mut self, what: u16) {
         self.disk.fail_after(Some(u64::from(what % 9)));
         let failed = match what % 4 {
@@ -238,13 +238,13 @@ impl Run {
             let again = self.append(what);
             assert!(matches!(again, Err(AppendError::Offline(_))), "R21: nothing is taken after an error");
             self.doubtful.take();
-            // The first attempt is the one that may turn up; its values were drawn before the second's.
+            // Only the first attempt may appear, and its values were generated before those of the second.
             return self.crash_without_last(what);
         }
         self.crash(what);
     }
 
-    /// As a crash after which the batch that failed may be found: any batch beyond the model's end is cut off again.
+    /// Crashes, and truncates the failed batch if it appears beyond the model's end.
     fn crash_without_last(&mut self, what: u16) {
         let end = self.end();
         self.disk = self.disk.crash();
@@ -280,7 +280,7 @@ impl Run {
             }
             21 => {
                 self.log.flush().unwrap();
-                // A flush leaves nothing for a commit to do, but the model only counts what a commit confirmed.
+                // A flush makes everything durable, but the model counts only what a commit has acknowledged.
                 self.checkpoint = self.log.recovery_point();
             }
             22 => self.fault(what),
@@ -316,14 +316,14 @@ impl Run {
             let found = self.log.producers().iter().find(|(known, _)| known.0 == id);
             let found = found.and_then(|(_, entry)| entry.batches.back().map(|b| (b.last_sequence, b.last_offset.0)));
             let expected = last.map(|batch| (self.next_sequence(id) - 1, batch.end() - 1));
-            // A producer whose batches retention has deleted need not be remembered.
+            // A producer whose batches were deleted by retention need not be tracked.
             if found.is_some() || last.is_some_and(|batch| batch.first >= start) {
                 assert_eq!(found, expected, "producer {id}");
             }
         }
     }
 
-    /// Offset, value, timestamp and epoch of each record.
+    /// Returns the offset, value, timestamp and leader epoch of each record.
     fn read(&mut self, from: i64) -> Vec<(i64, u64, i64, i32)> {
         let (mut at, mut found) = (Offset(from), Vec::new());
         while at < self.log.log_end() {
@@ -351,7 +351,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, max_shrink_iters: 3_000, ..ProptestConfig::with_cases(300) })]
 
     #[test]
-    fn the_log_is_what_the_model_says(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u16>()), 1..120)) {
+    fn log_matches_model(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u16>()), 1..120)) {
         let mut run = Run::new(seed);
         for (kind, what) in steps {
             run.step(kind, what);

@@ -1,4 +1,4 @@
-//! Producers across restarts.
+//! Tests producer state across restarts.
 
 use super::{DIR, new_log, reopen};
 use crate::{AppendError, Appended, Disk, FaultyMemDisk, Log, commit};
@@ -26,7 +26,7 @@ fn restarted(disk: &FaultyMemDisk, mut log: Log) -> Log {
 }
 
 #[test]
-fn r31_after_a_clean_stop_each_of_the_last_five_batches_is_answered_again() {
+fn last_five_batches_are_deduplicated_after_clean_restart() {
     for others in [0, 3, 40] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -52,7 +52,7 @@ fn r31_after_a_clean_stop_each_of_the_last_five_batches_is_answered_again() {
 }
 
 #[test]
-fn r31_a_window_is_completed_with_batches_of_its_epoch_only() {
+fn dedup_window_is_restored_only_from_current_producer_epoch() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for i in 0..3 {
@@ -70,7 +70,7 @@ fn r31_a_window_is_completed_with_batches_of_its_epoch_only() {
 }
 
 #[test]
-fn r31_a_window_grows_on_after_a_restart_and_survives_another() {
+fn dedup_window_grows_after_restart_and_survives_another() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for i in 0..4 {
@@ -87,7 +87,7 @@ fn r31_a_window_grows_on_after_a_restart_and_survives_another() {
 }
 
 #[test]
-fn r23_a_snapshot_of_batches_that_were_cut_off_is_not_believed() {
+fn snapshot_of_truncated_batches_is_discarded() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for i in 0..5 {
@@ -101,14 +101,14 @@ fn r23_a_snapshot_of_batches_that_were_cut_off_is_not_believed() {
     }
     log.roll().unwrap();
     send(&mut log, 8, 0, 12).unwrap();
-    // The newest snapshot left is the one at offset 10, if it is still there: it was taken of other batches.
+    // If the snapshot at offset 10 still existed, it would be the latest one, although it covers different batches.
     log.truncate_to(Offset(14)).unwrap();
     let known: Vec<_> = log.producers().iter().map(|(id, entry)| (id.0, entry.last_sequence())).collect();
     assert_eq!(known, [(7, 3), (8, 9)]);
 }
 
 #[test]
-fn r23_an_emptied_log_forgets_its_producers() {
+fn full_truncation_clears_producer_state() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     send(&mut log, 7, 0, 0).unwrap();
@@ -119,7 +119,7 @@ fn r23_an_emptied_log_forgets_its_producers() {
 }
 
 #[test]
-fn r23_recovery_removes_every_torn_snapshot() {
+fn recovery_removes_every_torn_snapshot() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     let snapshot = |offset: i64| Path::new(DIR).join(format!("{offset:020}.snapshot"));
@@ -138,7 +138,7 @@ fn r23_recovery_removes_every_torn_snapshot() {
     }
 }
 
-/// Producer 7 has a batch in the first of three segments, and nothing was flushed.
+/// Creates an unflushed log in which producer 7 has a batch in the first of three segments.
 fn with_an_early_batch(disk: &FaultyMemDisk) -> Log {
     let mut log = new_log(disk);
     send(&mut log, 7, 0, 0).unwrap();
@@ -152,7 +152,8 @@ fn with_an_early_batch(disk: &FaultyMemDisk) -> Log {
     log
 }
 
-/// Drops all segments but the last, cuts the power, and says whether producer 7's batch is known when it comes again.
+/// Deletes all segments but the last, simulates a power loss, and returns whether a retry of producer 7's batch is
+/// deduplicated.
 fn is_remembered_without_its_segment(disk: &FaultyMemDisk, mut log: Log) -> bool {
     log.delete_records(log.log_end(), log.log_end()).unwrap();
     assert!(log.drop_deleted().unwrap().is_some());
@@ -162,18 +163,18 @@ fn is_remembered_without_its_segment(disk: &FaultyMemDisk, mut log: Log) -> bool
     send(&mut log, 7, 0, 0).unwrap().duplicate
 }
 
-/// Found by the simulator: the snapshot that stood for the dropped segments had never been synced.
+/// Found by the simulator: the snapshot that covered the deleted segments was never synced.
 #[test]
-fn i12_a_power_cut_forgets_no_producer_whose_segment_was_dropped() {
+fn i12_producer_of_deleted_segment_survives_power_loss() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
         assert!(is_remembered_without_its_segment(&disk, with_an_early_batch(&disk)), "seed {seed}");
     }
 }
 
-/// Recovery removes the snapshots that it does not trust, and used to leave those segments without one.
+/// Regression test: recovery removed untrusted snapshots and left those segments without one.
 #[test]
-fn i12_a_recovered_log_forgets_no_producer_whose_segment_is_dropped() {
+fn i12_producer_survives_segment_deletion_after_recovery() {
     for seed in 0..20 {
         let disk = FaultyMemDisk::new(seed);
         drop(with_an_early_batch(&disk));

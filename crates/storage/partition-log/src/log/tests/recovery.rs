@@ -1,4 +1,4 @@
-//! Recovery from the recovery point on: what it reads, and that it leaves what a recovery of everything would leave.
+//! Tests recovery from the recovery point: how much it reads, and that its result equals that of a full recovery.
 
 use super::{DIR, append, expect_prefix, new_log, options, read_all, reopen, sync};
 use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, ProducerEntry, RecoveryWatch, TxnEntry};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
-/// A log of one long segment.
+/// Creates a log with one large segment.
 fn long_log(disk: &FaultyMemDisk) -> Log {
     let mut log = new_log(disk);
     log.reconfigure(LogConfig { segment_bytes: 1 << 30, ..LogConfig::clone(&options(false).config) });
@@ -20,14 +20,14 @@ fn file(name: &str) -> std::path::PathBuf {
     Path::new(DIR).join(name)
 }
 
-/// The disk as a process that was killed leaves it.
+/// Returns a copy of the disk as a killed process would leave it.
 fn copy(disk: &FaultyMemDisk) -> FaultyMemDisk {
     disk.sync_filesystem(Path::new("/d")).unwrap();
     disk.crash()
 }
 
 #[test]
-fn only_what_lies_above_the_recovery_point_is_walked() {
+fn only_data_above_recovery_point_is_scanned() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
     for _ in 0..500 {
@@ -52,7 +52,7 @@ fn only_what_lies_above_the_recovery_point_is_walked() {
 }
 
 #[test]
-fn a_torn_tail_above_the_recovery_point_is_cut_and_nothing_else() {
+fn only_torn_tail_above_recovery_point_is_truncated() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
     for _ in 0..50 {
@@ -77,7 +77,7 @@ fn a_torn_tail_above_the_recovery_point_is_cut_and_nothing_else() {
     append(&mut log, 2, 20);
     expect_prefix(&mut log);
     drop(log);
-    // The last batch below it is damaged: it was synced, so it is not cut.
+    // Corrupt the last batch below the recovery point. It was synced, so it is not truncated.
     let mut damaged = whole;
     damaged[flushed - 5] ^= 1;
     disk.overwrite(&path, &damaged);
@@ -85,7 +85,7 @@ fn a_torn_tail_above_the_recovery_point_is_cut_and_nothing_else() {
 }
 
 #[test]
-fn r26_a_log_that_ends_below_its_recovery_point_is_reported() {
+fn log_ending_below_recovery_point_is_reported() {
     for kept in [0, 30] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -101,19 +101,19 @@ fn r26_a_log_that_ends_below_its_recovery_point_is_reported() {
         let path = file(&format!("{:020}.log", last.0));
         let whole = disk.read(&path).unwrap().unwrap();
         let batch = 12 + u32::from_be_bytes(whole[8..12].try_into().unwrap()) as usize;
-        // Cut where a batch ends, so that nothing looks torn.
+        // Truncate at a batch boundary, so that nothing looks torn.
         disk.overwrite(&path, &whole[..(size as usize / batch - 1) * batch * kept.min(1)]);
         let Err(LogError::Corrupt { what, .. }) = reopen(&disk, false, point) else {
             panic!("synced records are gone")
         };
         assert!(what.contains("recovery-point-offset-checkpoint"), "{what}");
-        // As it says: without the recovery point it goes on.
+        // As the message suggests, the log opens without the recovery point.
         let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
         expect_prefix(&mut log);
     }
 }
 
-/// Hears of a recovery.
+/// Records recovery progress.
 #[derive(Default)]
 struct Heard {
     left: AtomicI64,
@@ -132,7 +132,7 @@ impl RecoveryWatch for Heard {
 }
 
 #[test]
-fn whoever_watches_hears_of_every_segment_and_byte_also_of_those_that_are_cut() {
+fn progress_covers_all_segments_and_bytes_including_truncated() {
     for torn in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -157,7 +157,7 @@ fn whoever_watches_hears_of_every_segment_and_byte_also_of_those_that_are_cut() 
     }
 }
 
-/// Appends a batch of two records; of a transaction when it is `transactional`.
+/// Appends a batch of two records, optionally transactional.
 fn send(log: &mut Log, id: i64, sequence: i32, time: i64, transactional: bool) {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: ProducerId(id),
@@ -174,28 +174,28 @@ fn send(log: &mut Log, id: i64, sequence: i32, time: i64, transactional: bool) {
     log.append(Timestamp(time), &ValidBatch::internal(&builder.build()).unwrap(), epoch).unwrap();
 }
 
-/// Ends a producer's transaction, as the follower of a leader that did.
+/// Appends an abort marker for a producer, as a follower would.
 fn abort(log: &mut Log, id: i64) {
     let marker = ControlRecord::Abort(EndTxnMarker { coordinator_epoch: 3 });
     let mut marker = end_txn_batch(ProducerId(id), ProducerEpoch(0), Timestamp(9), &marker);
     let epoch = log.epochs().latest().unwrap_or(LeaderEpoch(0));
-    // Neither is part of the checksum.
+    // The CRC covers neither the base offset nor the leader epoch.
     marker[..8].copy_from_slice(&log.log_end().0.to_be_bytes());
     marker[12..16].copy_from_slice(&epoch.0.to_be_bytes());
     log.append_as_follower(Timestamp(9), &marker).unwrap();
 }
 
-/// Files of segments and indexes by name, aborted transactions, and what else there is as text.
+/// Segment and index files by name, aborted transactions, and the remaining state as text.
 type Everything = (Vec<(String, Vec<u8>)>, Vec<TxnEntry>, String);
 
-/// All that a recovered log is.
+/// Returns the complete state of a recovered log.
 fn everything(disk: &FaultyMemDisk, log: &mut Log) -> Everything {
     let is_compared = |name: &str| !name.ends_with("snapshot") && !name.ends_with("checkpoint");
     let names = disk.list(Path::new(DIR)).unwrap().into_iter().map(|entry| entry.name).filter(|name| is_compared(name));
     let files = names.map(|name| (name.clone(), disk.read(&file(&name)).unwrap().unwrap())).collect();
     let end = log.log_end();
     let aborted = log.aborted(Offset::ZERO, end).unwrap();
-    // Of each producer a snapshot keeps the last batch only, and of that not the time.
+    // A snapshot keeps only each producer's last batch, and not that batch's timestamp.
     let last = |p: &ProducerEntry| p.batches.back().map(|batch| (batch.first_sequence, batch.last_offset));
     let producers: Vec<_> =
         log.producers().iter().map(|(id, p)| (id, p.epoch, last(p), p.last_timestamp, p.txn_first_offset)).collect();
@@ -203,7 +203,7 @@ fn everything(disk: &FaultyMemDisk, log: &mut Log) -> Everything {
 }
 
 #[test]
-fn recovery_from_the_recovery_point_leaves_what_recovery_of_everything_leaves() {
+fn recovery_from_recovery_point_equals_full_recovery() {
     let (mut resumed, mut spared) = (0, 0);
     for seed in 0..300 {
         let mut rng = SeededRng::new(seed);
@@ -239,7 +239,7 @@ fn recovery_from_the_recovery_point_leaves_what_recovery_of_everything_leaves() 
         assert!(everything(&part, &mut from_point) == everything(&whole, &mut from_start), "seed {seed}");
         resumed += u32::from(some.scanned_bytes < all.scanned_bytes);
         spared += all.scanned_bytes - some.scanned_bytes;
-        // And it goes on alike.
+        // Both logs also behave the same afterward.
         for (disk, log) in [(&whole, &mut from_start), (&part, &mut from_point)] {
             (0..20).for_each(|i| send(log, 9, i * 2, 1_200, false));
             log.flush().unwrap();
@@ -251,7 +251,7 @@ fn recovery_from_the_recovery_point_leaves_what_recovery_of_everything_leaves() 
 }
 
 #[test]
-fn zeros_that_a_crash_leaves_in_an_aborted_transactions_file_are_no_transaction() {
+fn zeros_in_transaction_index_after_crash_are_ignored() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
     send(&mut log, 7, 0, 1_000, true);
@@ -275,7 +275,7 @@ fn zeros_that_a_crash_leaves_in_an_aborted_transactions_file_are_no_transaction(
 }
 
 #[test]
-fn an_index_that_does_not_lead_to_the_batch_it_names_is_made_anew() {
+fn index_that_points_to_wrong_batch_is_rebuilt() {
     for (name, at) in [("index", 7), ("index", 3), ("timeindex", 6), ("timeindex", 11)] {
         let disk = FaultyMemDisk::new(1);
         let mut log = long_log(&disk);
@@ -300,7 +300,7 @@ fn an_index_that_does_not_lead_to_the_batch_it_names_is_made_anew() {
 }
 
 #[test]
-fn zeros_that_kafka_allocates_ahead_in_an_index_are_no_entries() {
+fn zeros_preallocated_by_kafka_in_index_are_ignored() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
     for _ in 0..500 {
@@ -331,7 +331,7 @@ fn zeros_that_kafka_allocates_ahead_in_an_index_are_no_entries() {
 }
 
 #[test]
-fn older_records_after_a_clean_start_do_not_hide_newer_ones_before_it() {
+fn older_timestamps_after_restart_do_not_hide_newer_ones() {
     let disk = FaultyMemDisk::new(1);
     let mut log = long_log(&disk);
     send(&mut log, 7, 0, 5_000, false);
@@ -345,7 +345,7 @@ fn older_records_after_a_clean_start_do_not_hide_newer_ones_before_it() {
 }
 
 #[test]
-fn a_clean_start_reads_the_batches_after_the_last_index_entry_at_once() {
+fn clean_start_reads_batches_after_last_index_entry_in_one_read() {
     let reads_with = |batches: i64| {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);

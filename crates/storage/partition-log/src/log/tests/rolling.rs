@@ -1,4 +1,4 @@
-//! When a segment ends, as Apache Kafka 4.4.0 was seen to end its own.
+//! Tests segment rolling against the observed behavior of Apache Kafka 4.4.0.
 
 use super::{DIR, new_log, options};
 use crate::{AppendError, Appended, Disk, FaultyMemDisk, Log, LogConfig, LogOptions};
@@ -26,7 +26,7 @@ fn log_with(disk: &FaultyMemDisk, change: impl FnOnce(&mut LogConfig)) -> Log {
     log
 }
 
-/// The base offsets of the segments, and the length of each one's file of this kind.
+/// Returns each segment's base offset and the size of its file with this suffix.
 fn files(disk: &FaultyMemDisk, suffix: &str) -> Vec<(i64, u64)> {
     let all = disk.list(Path::new(DIR)).unwrap().into_iter();
     let of_kind = all.filter_map(|entry| {
@@ -36,9 +36,9 @@ fn files(disk: &FaultyMemDisk, suffix: &str) -> Vec<(i64, u64)> {
     of_kind.collect()
 }
 
-/// Kafka maps an active segment's indexes with `segment.index.bytes` bytes, and does not start when one is longer.
+/// Kafka maps `segment.index.bytes` bytes of each active index, and fails to start if one is larger.
 #[test]
-fn the_time_index_has_room_for_the_entry_that_closes_it() {
+fn time_index_has_room_for_final_entry() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| {
         config.segment_index_bytes = 1_200;
@@ -53,7 +53,7 @@ fn the_time_index_has_room_for_the_entry_that_closes_it() {
 }
 
 #[test]
-fn a_segment_of_records_without_a_time_ages_from_when_it_began() {
+fn segment_without_timestamps_ages_from_first_append() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| config.segment_ms = 1_000);
     for now in [5_000, 6_000, 6_001, 7_500] {
@@ -63,7 +63,7 @@ fn a_segment_of_records_without_a_time_ages_from_when_it_began() {
 }
 
 #[test]
-fn records_without_a_time_are_kept_for_retention_ms_after_they_were_written() {
+fn records_without_timestamps_are_retained_by_modification_time() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| config.retention_ms = 1_000);
     disk.set_time(Timestamp(5_000));
@@ -74,7 +74,7 @@ fn records_without_a_time_are_kept_for_retention_ms_after_they_were_written() {
     assert!(log.retain(Timestamp(6_000), log.log_end()).unwrap().is_none());
     log.retain(Timestamp(6_001), log.log_end()).unwrap().unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset(1), Offset(2)));
-    // Of a log that was opened again nothing is known but its files.
+    // A reopened log has only its files to go by.
     log.close().unwrap();
     let (mut log, _) = super::reopen(&disk, true, Offset::ZERO).unwrap();
     log.reconfigure(LogConfig { retention_ms: 1_000, ..LogConfig::clone(&options(false).config) });
@@ -84,7 +84,7 @@ fn records_without_a_time_are_kept_for_retention_ms_after_they_were_written() {
 }
 
 #[test]
-fn a_segment_that_compaction_emptied_does_not_hold_retention_up() {
+fn segment_emptied_by_compaction_does_not_block_retention() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |_| ());
     for i in 0..3 {
@@ -108,7 +108,7 @@ fn a_segment_that_compaction_emptied_does_not_hold_retention_up() {
 }
 
 #[test]
-fn a_batch_without_a_time_does_not_age_a_segment_that_has_one() {
+fn batch_without_timestamp_does_not_age_timestamped_segment() {
     let disk = FaultyMemDisk::new(1);
     let mut log = log_with(&disk, |config| config.segment_ms = 1_000);
     send(&mut log, 9_000, &one(1_000, 10)).unwrap();
@@ -119,7 +119,7 @@ fn a_batch_without_a_time_does_not_age_a_segment_that_has_one() {
 }
 
 #[test]
-fn a_repeated_batch_is_told_the_time_at_which_it_was_appended() {
+fn duplicate_batch_returns_original_log_append_time() {
     let sent = |append_time: bool| {
         let disk = FaultyMemDisk::new(1);
         let mut log = log_with(&disk, |_| ());
@@ -153,6 +153,6 @@ fn a_repeated_batch_is_told_the_time_at_which_it_was_appended() {
         })
     };
     assert_eq!(sent(true), [(false, 5_000), (true, 5_000)]);
-    // A topic of create times has no append time, for a repeated batch as for the first.
+    // With `CreateTime`, neither the first nor the duplicate batch has an append time.
     assert_eq!(sent(false), [(false, -1), (true, -1)]);
 }

@@ -1,5 +1,5 @@
-//! A log whose end is below the start that its checkpoint tells: what the start was moved past has not all reached the
-//! disk.
+//! Tests logs that end below their checkpointed log start offset, because that offset moved past records that never
+//! reached the disk.
 
 use super::{DIR, Log, LogOptions, append, batch, new_log, options, read_all, sync};
 use crate::{Disk, FaultyMemDisk, LogError};
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Timestamp};
 
-/// Where the checkpoint says that the log begins.
+/// The checkpointed log start offset.
 const START: Offset = Offset(100);
 
 fn open(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result<Log, LogError> {
@@ -16,7 +16,7 @@ fn open(disk: &FaultyMemDisk, recovery_point: Offset, clean: bool) -> Result<Log
     Log::open(Arc::new(disk.clone()), options).map(|(log, _)| log)
 }
 
-/// A log of several segments that ends below the start, and its recovery point.
+/// Creates a multi-segment log that ends below the log start offset, and returns its recovery point.
 fn ends_below(disk: &FaultyMemDisk, unsynced: i64) -> Offset {
     let mut log = new_log(disk);
     for _ in 0..25 {
@@ -37,7 +37,7 @@ fn add(log: &mut Log, first: i64) {
 }
 
 #[test]
-fn a_log_that_ends_below_its_start_begins_anew_there_and_hides_nothing_later() {
+fn log_ending_below_start_offset_restarts_there() {
     for clean in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let point = ends_below(&disk, 0);
@@ -46,7 +46,7 @@ fn a_log_that_ends_below_its_start_begins_anew_there_and_hides_nothing_later() {
         add(&mut log, START.0);
         sync(&disk, &mut log);
         drop(log);
-        // Neither checkpoint was written since.
+        // Neither checkpoint has been updated.
         let mut log = open(&disk.crash(), point, false).unwrap();
         assert_eq!((log.log_start(), log.log_end()), (START, Offset(110)));
         assert_eq!(read_all(&mut log, START), (100..110).collect::<Vec<_>>());
@@ -56,7 +56,7 @@ fn a_log_that_ends_below_its_start_begins_anew_there_and_hides_nothing_later() {
 }
 
 #[test]
-fn r20_a_power_cut_while_a_log_begins_anew_is_no_damage() {
+fn power_loss_during_restart_at_start_offset_causes_no_corruption() {
     let mut cuts = 0;
     for seed in 0..20 {
         for operation in 0.. {
@@ -85,7 +85,7 @@ fn r20_a_power_cut_while_a_log_begins_anew_is_no_damage() {
 }
 
 #[test]
-fn r26_a_log_that_lost_what_was_synced_is_reported_also_below_its_start() {
+fn lost_synced_records_are_reported_even_below_start_offset() {
     let disk = FaultyMemDisk::new(1);
     let point = ends_below(&disk, 0);
     let names = disk.list(Path::new(DIR)).unwrap();

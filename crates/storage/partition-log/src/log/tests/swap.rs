@@ -1,4 +1,4 @@
-//! A log dir that Apache Kafka left while it put segments in place of others: nothing of it is lost, wherever it was.
+//! Tests that no data is lost from a log directory that Apache Kafka left at any step of a segment swap.
 
 use super::{DIR, Log, append, new_log, options, read_all, sync};
 use crate::{Disk, FaultyMemDisk, LogError, LogOptions, OpenMode};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::Offset;
 
-/// How far Kafka was with its swap, in the order of its steps.
+/// The steps of Kafka's segment swap, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Cleaned,
@@ -36,7 +36,7 @@ fn rename(disk: &FaultyMemDisk, base: i64, from: &str, to: &str) {
     disk.rename(&file(base, from), &file(base, to)).unwrap();
 }
 
-/// A synced log of several segments, and where they begin.
+/// Creates a synced multi-segment log and returns its base offsets and end offset.
 fn log(disk: &FaultyMemDisk) -> (Vec<i64>, Offset) {
     let mut log = new_log(disk);
     for _ in 0..40 {
@@ -50,7 +50,8 @@ fn log(disk: &FaultyMemDisk) -> (Vec<i64>, Offset) {
     (names.iter().filter_map(|entry| base(&entry.name)).collect(), end)
 }
 
-/// The first two segments of a log in the midst of being replaced by one; how many segments there will be.
+/// Creates a log whose first two segments are being merged into one. Returns the segment count and end offset expected
+/// after recovery.
 fn left_at(disk: &FaultyMemDisk, step: Step) -> (usize, Offset) {
     let (bases, end) = log(disk);
     let second = bases[1];
@@ -98,7 +99,7 @@ fn expect_whole(disk: &FaultyMemDisk, end: Offset, segments: usize, clean: bool,
 }
 
 #[test]
-fn a_swap_that_kafka_did_not_finish_is_finished_or_taken_back() {
+fn interrupted_kafka_swap_is_completed_or_rolled_back() {
     for step in STEPS {
         for clean in [false, true] {
             let disk = FaultyMemDisk::new(1);
@@ -109,7 +110,7 @@ fn a_swap_that_kafka_did_not_finish_is_finished_or_taken_back() {
 }
 
 #[test]
-fn r20_a_power_cut_while_a_swap_is_finished_loses_nothing() {
+fn power_loss_while_completing_swap_loses_nothing() {
     let mut cuts = 0;
     for step in STEPS {
         for seed in 0..5 {
@@ -127,9 +128,9 @@ fn r20_a_power_cut_while_a_swap_is_finished_loses_nothing() {
     assert!(cuts > 200, "{cuts}");
 }
 
-/// KAFKA-6264: a segment is split in two; the later half is ready, the earlier one is or is not.
+/// KAFKA-6264: a segment is split in two. The second half is ready, and the first may or may not be.
 #[test]
-fn half_a_split_is_taken_back_and_a_whole_one_is_finished() {
+fn partial_split_is_rolled_back_and_full_split_is_completed() {
     for ready in [false, true] {
         let disk = FaultyMemDisk::new(1);
         let (bases, end) = log(&disk);
@@ -151,7 +152,7 @@ fn half_a_split_is_taken_back_and_a_whole_one_is_finished() {
 }
 
 #[test]
-fn r26_a_damaged_segment_that_was_to_take_its_place_is_reported_and_nothing_removed() {
+fn corrupt_swap_segment_is_reported_and_nothing_is_removed() {
     let disk = FaultyMemDisk::new(1);
     let (_, end) = left_at(&disk, Step::AllAreSwap);
     disk.flip_bit(&file(0, "log.swap"), 100, 1);

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Timestamp};
 
-/// Keeps nothing on the disk that it need not.
+/// Returns options for a tiered log with zero local retention.
 fn tiered(log_start: Offset, clean: bool) -> LogOptions {
     let before = options(clean);
     let config = LogConfig { tiered: true, retention_ms: 0, ..LogConfig::clone(&before.config) };
@@ -29,7 +29,7 @@ fn retain(log: &mut Log) {
 }
 
 #[test]
-fn r46_only_segments_that_tiered_storage_holds_are_dropped() {
+fn only_segments_in_tiered_storage_are_deleted_locally() {
     let disk = FaultyMemDisk::new(1);
     let mut log = filled(&disk);
     retain(&mut log);
@@ -37,7 +37,7 @@ fn r46_only_segments_that_tiered_storage_holds_are_dropped() {
     let closed = log.closed_segments(log.log_end()).unwrap();
     assert_eq!(closed[0].first, Offset::ZERO);
     assert!(closed.windows(2).all(|two| two[0].last.0 + 1 == two[1].first.0));
-    // One record of the second segment is missing there.
+    // Tiered storage lacks the last record of the second segment.
     log.set_tiered(Offset::ZERO, closed[1].last);
     retain(&mut log);
     assert_eq!((log.log_start(), log.local_start()), (Offset::ZERO, closed[1].first));
@@ -47,7 +47,7 @@ fn r46_only_segments_that_tiered_storage_holds_are_dropped() {
 }
 
 #[test]
-fn the_log_start_may_lie_in_tiered_storage_across_restarts() {
+fn log_start_offset_in_tiered_storage_survives_restart() {
     let disk = FaultyMemDisk::new(1);
     let mut log = filled(&disk);
     let closed = log.closed_segments(log.log_end()).unwrap();
@@ -59,10 +59,10 @@ fn the_log_start_may_lie_in_tiered_storage_across_restarts() {
     drop(log);
     let (mut log, _) = Log::open(Arc::new(disk.clone()), tiered(Offset(5), true)).unwrap();
     assert_eq!((log.log_start(), log.local_start(), log.tiered_to()), (Offset(5), closed[2].first, Offset::ZERO));
-    // Copies below offset 9 are lost.
+    // Remote segments below offset 9 are lost.
     log.set_tiered(Offset(9), closed[2].first);
     assert_eq!(log.log_start(), Offset(9));
-    // Deleted records of both.
+    // Delete records from both tiered and local storage.
     assert_eq!(log.delete_records(Offset(closed[2].first.0 + 1), end), Ok(Offset(closed[2].first.0 + 1)));
     assert_eq!(log.log_start(), log.local_start());
     log.reconfigure(LogConfig { tiered: false, ..log.config().clone() });
@@ -70,7 +70,7 @@ fn the_log_start_may_lie_in_tiered_storage_across_restarts() {
 }
 
 #[test]
-fn a_segment_is_copied_with_all_that_stands_beside_it() {
+fn segment_upload_includes_indexes_snapshot_and_epochs() {
     let disk = FaultyMemDisk::new(1);
     let mut log = filled(&disk);
     let closed = log.closed_segments(log.log_end()).unwrap();
@@ -84,7 +84,7 @@ fn a_segment_is_copied_with_all_that_stands_beside_it() {
 }
 
 #[test]
-fn a_replica_begins_where_tiered_storage_ends() {
+fn replica_starts_where_tiered_storage_ends() {
     let disk = FaultyMemDisk::new(1);
     let mut log = filled(&disk);
     let producers = crate::ProducerStates::default().to_snapshot();
@@ -99,16 +99,17 @@ fn a_replica_begins_where_tiered_storage_ends() {
     assert!(disk.list(Path::new(DIR)).unwrap().iter().any(|entry| entry.name.ends_with("500.snapshot")));
 }
 
-/// After a crash recovery read the epochs back from the segments that were left, and took no copy for the log's.
+/// Regression test: after a crash, recovery rebuilt the epochs from the local segments only, so no remote segment was
+/// recognized as belonging to the log.
 #[test]
-fn i16_the_epochs_of_records_that_left_the_disk_survive_a_crash() {
+fn i16_epochs_of_tiered_records_survive_crash() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let mut log = Log::create(Arc::new(disk.clone()), tiered(Offset::ZERO, false)).unwrap();
     for _ in 0..60 {
         append(&mut log, 3, 20);
     }
-    // Committed, and not flushed.
+    // Commit without flushing.
     let ticket = log.ticket().unwrap().unwrap();
     commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
     let closed = log.closed_segments(log.log_end()).unwrap();

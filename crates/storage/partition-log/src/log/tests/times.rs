@@ -1,11 +1,11 @@
-//! Looking records up by time in compressed batches.
+//! Tests timestamp lookups, including in compressed batches.
 
 use super::{append, new_log, options, sync};
 use crate::{Disk, FaultyMemDisk, LogConfig};
 use record::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord, ValidBatch};
 use types::{LeaderEpoch, Offset, Timestamp};
 
-/// Ten records of 400 bytes each, a millisecond apart.
+/// Returns a batch of ten 400-byte records, one millisecond apart.
 fn compressed(codec: Codec) -> Vec<u8> {
     let compression = Compression { codec, level: None };
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
@@ -29,7 +29,7 @@ fn max_decompressed_message_bytes_bounds_one_record_not_the_batch() {
 }
 
 #[test]
-fn only_what_this_process_appended_counts_as_recent() {
+fn only_data_appended_by_this_process_is_recent() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for _ in 0..2 {
@@ -47,13 +47,12 @@ fn only_what_this_process_appended_counts_as_recent() {
     assert_eq!(log.read(Offset(0), end, 1 << 20, true).unwrap().recent_from, u64::MAX);
 }
 
-/// The log is durable up to where it rolls, so the recovery point has passed the segment before its indexes were
-/// synced.
+/// The log is durable up to the roll, so the recovery point passed the segment before its indexes were synced.
 #[test]
-fn indexes_of_a_segment_that_ends_at_the_recovery_point_are_not_trusted_after_a_crash() {
+fn indexes_of_segment_ending_at_recovery_point_are_rebuilt() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
-    // Old records at the end, so that only the index tells that newer ones come before.
+    // End with old timestamps, so that only the index shows that a newer one comes earlier.
     for time in [1_000, 5_000, 1_001, 1_002, 1_003, 1_004, 1_005] {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(&NewRecord { timestamp: Timestamp(time), value: Some(&[7; 150]), ..NewRecord::default() });
@@ -63,7 +62,7 @@ fn indexes_of_a_segment_that_ends_at_the_recovery_point_are_not_trusted_after_a_
     log.roll().unwrap();
     let recovery_point = log.log_end();
     drop(log);
-    // A crash may leave it so: one index reached the disk and the other did not.
+    // Simulate a crash in which only one of the indexes reached the disk.
     disk.overwrite(&std::path::Path::new(super::DIR).join("00000000000000000000.timeindex"), &[]);
     let (mut log, _) = super::reopen(&disk, false, recovery_point).unwrap();
     assert_eq!((log.log_end(), log.segment_count()), (Offset(7), 2));
@@ -72,7 +71,7 @@ fn indexes_of_a_segment_that_ends_at_the_recovery_point_are_not_trusted_after_a_
 }
 
 #[test]
-fn a_log_that_was_flushed_before_it_is_closed_has_its_last_time_entry_too() {
+fn flush_before_close_still_writes_final_time_index_entry() {
     let entries = |flushes: bool| {
         let disk = FaultyMemDisk::new(1);
         let mut log = new_log(&disk);
@@ -87,7 +86,7 @@ fn a_log_that_was_flushed_before_it_is_closed_has_its_last_time_entry_too() {
     assert_eq!(entries(true), entries(false));
 }
 
-/// Appends a batch of one record for each of `times`.
+/// Appends one batch with a record for each of `times`.
 fn append_dated(log: &mut crate::Log, times: &[i64]) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for time in times {
@@ -96,9 +95,10 @@ fn append_dated(log: &mut crate::Log, times: &[i64]) {
     log.append(Timestamp(0), &ValidBatch::internal(&builder.build()).unwrap(), LeaderEpoch(0)).unwrap();
 }
 
-/// ListOffsets answered -1 when the segment's newest record was deleted, and others were left.
+/// Regression test: ListOffsets returned -1 if the segment's record with the largest timestamp was deleted while others
+/// remained.
 #[test]
-fn the_newest_record_is_one_that_was_not_deleted() {
+fn max_timestamp_ignores_deleted_records() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     log.reconfigure(LogConfig { segment_bytes: 1 << 20, ..log.config().clone() });
@@ -109,7 +109,7 @@ fn the_newest_record_is_one_that_was_not_deleted() {
         log.delete_records(Offset(start), log.log_end()).unwrap();
         log.max_timestamp().unwrap().map(|found| (found.timestamp.0, found.offset.0))
     };
-    // By log start: of each batch any part may be deleted.
+    // Expected results by log start offset, which can fall anywhere inside a batch.
     let wanted =
         [(9_000, 0), (8_000, 3), (8_000, 3), (8_000, 3), (4_000, 5), (4_000, 5), (3_900, 7), (3_900, 7), (3_900, 8)];
     for (start, wanted) in wanted.into_iter().enumerate() {
@@ -126,7 +126,7 @@ fn the_newest_record_is_one_that_was_not_deleted() {
 }
 
 #[test]
-fn a_look_up_by_time_reads_no_batch_that_was_deleted() {
+fn timestamp_lookup_skips_deleted_batches() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     log.reconfigure(LogConfig { segment_bytes: 1 << 20, ..log.config().clone() });

@@ -1,4 +1,5 @@
-//! Damage of the file itself: what was confirmed is put back or missed, and never passed over in silence.
+//! Tests corruption of the write-ahead file: acknowledged data is either replayed or reported, and never silently
+//! dropped.
 
 use super::super::block::SLOTS_AT;
 use super::super::live::runs;
@@ -11,7 +12,7 @@ fn path() -> PathBuf {
     Path::new("/d").join(WRITE_AHEAD_FILE)
 }
 
-/// Some rounds, each a block.
+/// Runs `count` rounds, each of which writes one block.
 fn rounds(disk: &FaultyMemDisk, write_ahead: &WriteAhead, logs: &mut [crate::Log], count: usize) {
     for _ in 0..count {
         append(logs, 10);
@@ -19,8 +20,8 @@ fn rounds(disk: &FaultyMemDisk, write_ahead: &WriteAhead, logs: &mut [crate::Log
     }
 }
 
-/// How many blocks are put back once the file has these bytes; the file is gone if they are, and is left if they are
-/// not.
+/// Replays a file with these contents and returns the block count. Checks that the file is removed on success and kept
+/// on failure.
 fn blocks_of(disk: &FaultyMemDisk, bytes: &[u8]) -> Result<u64, LogError> {
     drop(disk.open(&path(), OpenMode::Write).unwrap());
     disk.overwrite(&path(), bytes);
@@ -29,11 +30,11 @@ fn blocks_of(disk: &FaultyMemDisk, bytes: &[u8]) -> Result<u64, LogError> {
     replayed
 }
 
-/// Bytes of a slot of which each matters.
+/// Number of significant bytes in a control slot.
 const SLOT_BYTES: usize = 36;
 
 #[test]
-fn r26_a_flipped_bit_of_a_control_slot_costs_nothing() {
+fn bit_flip_in_one_control_slot_is_harmless() {
     for retired in [0, 1, 2] {
         let disk = FaultyMemDisk::new(1);
         let (write_ahead, mut logs) = logs(&disk, 5);
@@ -54,28 +55,28 @@ fn r26_a_flipped_bit_of_a_control_slot_costs_nothing() {
 }
 
 #[test]
-fn r26_blocks_without_any_control_are_reported_and_a_file_that_was_just_begun_is_not() {
+fn missing_control_is_reported_unless_file_has_no_blocks() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     rounds(&disk, &write_ahead, &mut logs, 1);
     let mut bad = file(&disk);
     SLOTS_AT.iter().for_each(|at| bad[*at as usize + 20] ^= 4);
     assert!(matches!(blocks_of(&disk, &bad), Err(LogError::Corrupt { .. })));
-    // One torn while the file was made: nothing was confirmed by it.
+    // A control record torn while the file was being created is harmless, because nothing was acknowledged yet.
     bad[AREAS_AT as usize..].fill(0);
     assert_eq!(blocks_of(&disk, &bad).unwrap(), 0);
     assert_eq!(blocks_of(&disk, &[]).unwrap(), 0);
 }
 
 #[test]
-fn r26_a_damaged_block_of_the_area_that_is_being_retired_is_reported() {
+fn corrupt_block_in_retiring_area_is_reported() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     rounds(&disk, &write_ahead, &mut logs, 2);
     let before = file(&disk);
     assert!(write_ahead.retire().unwrap());
     rounds(&disk, &write_ahead, &mut logs, 1);
-    // A power cut before the control said that the segments are synced.
+    // Simulate a power loss before the control record marks the segments as synced.
     let mut left = file(&disk);
     let (control, _) = before.split_at(AREAS_AT as usize);
     left[..control.len()].copy_from_slice(control);
@@ -88,17 +89,17 @@ fn r26_a_damaged_block_of_the_area_that_is_being_retired_is_reported() {
             assert!(matches!(found, Err(LogError::Corrupt { .. })), "block {block} byte {at}: {found:?}");
         }
     }
-    // The last block of all may be a torn one.
+    // The very last block may be torn.
     let mut torn = left.clone();
     torn[(AREAS_AT + AREA) as usize + 40] ^= 4;
     assert_eq!(blocks_of(&disk, &torn).unwrap(), 2);
-    // Retired blocks may hold anything.
+    // Retired blocks may contain anything.
     let mut retired = retired(&left);
     retired[AREAS_AT as usize + 40] ^= 4;
     assert_eq!(blocks_of(&disk, &retired).unwrap(), 1);
 }
 
-/// `left` with a control that says that its first area is retired.
+/// Returns `left` with a control record that marks its first area as retired.
 fn retired(left: &[u8]) -> Vec<u8> {
     let other = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&other, 5);
@@ -110,7 +111,7 @@ fn retired(left: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn many_headers_that_are_not_whole_cost_no_more_than_some_passes() {
+fn many_torn_headers_take_a_bounded_number_of_passes() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
     rounds(&disk, &write_ahead, &mut logs, 1);
@@ -128,7 +129,7 @@ fn many_headers_that_are_not_whole_cost_no_more_than_some_passes() {
 }
 
 #[test]
-fn r20_a_power_cut_while_a_control_is_written_leaves_one() {
+fn power_loss_during_control_write_leaves_valid_slot() {
     let mut found = Vec::new();
     for operation in 0..8 {
         for seed in 0..10 {

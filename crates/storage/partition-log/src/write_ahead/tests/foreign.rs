@@ -1,5 +1,5 @@
-//! A write-ahead file that was left behind, and another program that went on with the logs, as Apache Kafka may: what
-//! it wrote stays.
+//! Tests a leftover write-ahead file after another program, such as Apache Kafka, has continued the logs. That
+//! program's records must be kept.
 
 use super::super::{PASSED_BY_FILE, WRITE_AHEAD_FILE, replay};
 use super::{append, batch, logs, options, round, values};
@@ -10,7 +10,8 @@ use std::sync::Arc;
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const LOGS: usize = 4;
-/// Records of each log that are in its segment, and that are only in the write-ahead file.
+/// Number of records per log that are synced in the segment (`SYNCED`) and that are only in the write-ahead file
+/// (`LOGGED`).
 const SYNCED: i64 = 3;
 const LOGGED: i64 = 4;
 
@@ -23,8 +24,8 @@ fn open(disk: &FaultyMemDisk, at: usize) -> Log {
     Log::open(shared, options(dir(at), Offset::ZERO, false)).unwrap().0
 }
 
-/// A disk after a power cut: of each log the first records are in its segment, the others in the write-ahead file, and,
-/// as the seed will have it, torn in the segment or not there at all.
+/// Returns a disk after a power loss. Each log's first records are in its segment. The rest are in the write-ahead file
+/// and, depending on the seed, torn or missing in the segment.
 fn left_behind(seed: u64) -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(seed);
     let (write_ahead, mut logs) = logs(&disk, LOGS);
@@ -40,7 +41,7 @@ fn left_behind(seed: u64) -> FaultyMemDisk {
     left
 }
 
-/// Does to a log what another program does: recovers it without the file, and appends values from 1,000 on.
+/// Acts as another program: recovers a log without the write-ahead file and appends values starting at 1,000.
 fn go_on(disk: &FaultyMemDisk, at: usize, records: i64, rolls: bool) -> Vec<i64> {
     let mut log = open(disk, at);
     if rolls {
@@ -55,7 +56,7 @@ fn go_on(disk: &FaultyMemDisk, at: usize, records: i64, rolls: bool) -> Vec<i64>
 }
 
 #[test]
-fn what_another_program_has_written_since_is_not_overwritten() {
+fn records_of_another_program_are_not_overwritten() {
     let (mut kept, mut lost) = (0, 0);
     for seed in 0..60 {
         for rolls in [false, true] {
@@ -70,14 +71,14 @@ fn what_another_program_has_written_since_is_not_overwritten() {
                 let mut log = open(&disk, at);
                 assert_eq!(&values(&mut log), theirs, "seed {seed}, log {at}");
             }
-            // Where the crash had left everything in the segments there was nothing to put back.
+            // If the crash left all records in the segments, there was nothing to replay.
             let had_all = theirs.iter().filter(|values| values.len() as i64 == SYNCED + LOGGED + 2).count();
             assert!(replayed.passed_by.len() <= LOGS - had_all || rolls, "{replayed:?}");
             let is_kept = disk.read(&Path::new("/d").join(PASSED_BY_FILE)).unwrap().is_some();
             assert_eq!(is_kept, !replayed.passed_by.is_empty());
             assert_eq!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap(), None);
             kept += replayed.passed_by.len();
-            // Negative control: put back blindly, it takes the other program's records away.
+            // Negative control: an unchecked replay overwrites the other program's records.
             super::super::replay::replay_checked(&control, Path::new("/d"), false).unwrap();
             lost += (0..LOGS).filter(|at| values(&mut open(&control, *at)) != theirs[*at]).count();
         }
@@ -86,7 +87,7 @@ fn what_another_program_has_written_since_is_not_overwritten() {
 }
 
 #[test]
-fn a_log_that_another_program_only_cut_or_left_alone_gets_its_records_back() {
+fn log_only_truncated_by_another_program_is_restored() {
     let mut back = 0;
     for seed in 0..60 {
         let disk = left_behind(seed);
@@ -105,7 +106,7 @@ fn a_log_that_another_program_only_cut_or_left_alone_gets_its_records_back() {
 }
 
 #[test]
-fn a_log_that_ends_before_what_the_file_holds_is_passed_by() {
+fn log_ending_before_write_ahead_data_is_skipped() {
     let disk = left_behind(1);
     let path = dir(0).join("00000000000000000000.log");
     let whole = disk.read(&path).unwrap().unwrap();
@@ -120,7 +121,7 @@ fn a_log_that_ends_before_what_the_file_holds_is_passed_by() {
 }
 
 #[test]
-fn a_flipped_bit_in_a_topic_id_takes_no_record_of_the_file_away() {
+fn bit_flip_in_topic_id_does_not_drop_write_ahead_records() {
     let id = Uuid::random(&mut SeededRng::new(5));
     for at in [0, 12, 25, 35, 40] {
         let disk = FaultyMemDisk::new(9);
@@ -138,7 +139,8 @@ fn a_flipped_bit_in_a_topic_id_takes_no_record_of_the_file_away() {
         replay(&disk, Path::new("/d")).unwrap();
         assert_eq!(values(&mut open(&disk, 0)), [0], "byte {at}");
     }
-    // Damaged beyond that, nobody can say whose the folder is: the file stays, and so does the node's start.
+    // With worse corruption, the directory's owner is unknown, so the write-ahead file is kept and the node fails to
+    // start.
     let disk = FaultyMemDisk::new(9);
     let (write_ahead, mut logs) = logs(&disk, LOGS);
     append(&mut logs, 100);

@@ -1,9 +1,12 @@
-//! A whole log dir against a model: several logs, a write-ahead file, and power cuts at every operation, recovery's own
-//! too.
+//! Model-based test of a log directory with several logs and a write-ahead file, with power loss at any operation,
+//! including during recovery.
 //!
-//! Invariants after any crash: a confirmed record is there, at its offset. A record that is there was the last to be
-//! written there, and was not cut off, deleted or another topic's. A record that was found once stays, whatever happens
-//! next.
+//! Invariants after any crash:
+//!
+//! - Every acknowledged record is present at its offset.
+//! - Every present record was the last one written at its offset, and was not truncated, deleted or written to another
+//!   topic.
+//! - A record that survived one recovery survives all later ones.
 
 use super::{batch, options, values};
 use crate::write_ahead::{WRITE_AHEAD_FILE, WriteAhead, remove, replay};
@@ -21,21 +24,21 @@ use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 const ROOT: &str = "/d";
 const LOGS: usize = 5;
 
-/// The part that is broken on purpose.
+/// The mechanism that is deliberately broken, for negative controls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Broken {
     Nothing,
     /// The write-ahead file is never synced.
     NoSync,
-    /// The file is thrown away.
+    /// The write-ahead file is discarded without replay.
     NoReplay,
-    /// Cuts are not noted.
+    /// Truncations are not recorded.
     NoCuts,
-    /// Segments are not synced before the space is used again.
+    /// Segments are not synced before the space is reused.
     NoRetire,
 }
 
-/// A disk that forgets to sync some of its files.
+/// A disk that silently skips syncing some files.
 #[derive(Debug)]
 struct Lying {
     inner: FaultyMemDisk,
@@ -67,20 +70,20 @@ impl DiskWrapper for Lying {
     }
 }
 
-/// One partition as the model knows it.
+/// A partition in the model.
 struct Known {
     folder: String,
     id: Uuid,
     log: Option<Log>,
     /// The value at each offset.
     written: Vec<i64>,
-    /// The values before the step under way, to which a crash may go back.
+    /// The values before the current step, to which a crash may revert.
     before: Vec<i64>,
-    /// Up to where it was confirmed.
+    /// Number of acknowledged offsets.
     confirmed: usize,
     start: i64,
     checkpoint: Offset,
-    /// The checkpoint as the step under way has lowered it, before it did anything else.
+    /// The checkpoint as lowered at the start of the current step.
     lowered: Offset,
 }
 
@@ -88,7 +91,7 @@ struct Run {
     disk: FaultyMemDisk,
     broken: Broken,
     write_ahead: Arc<WriteAhead>,
-    /// Where cuts go when they are not to be noted.
+    /// A dummy write-ahead file that receives truncations when they must not be recorded.
     nowhere: Arc<WriteAhead>,
     logs: Vec<Known>,
     rng: SeededRng,
@@ -168,7 +171,8 @@ impl Run {
         for known in &mut self.logs {
             tickets.extend(known.log.as_mut().unwrap().ticket().unwrap());
         }
-        // The log dir is busy from its fourth round on, and then few segments go to the write-ahead file too.
+        // The log directory counts as busy from its fourth round on, after which rounds with few segments also use the
+        // write-ahead file.
         (0..4).for_each(|_| self.write_ahead.on_round(types::Monotonic::default()));
         let disk = self.faulty();
         commit(disk.as_ref(), Path::new(ROOT), Some(&self.write_ahead), &tickets).unwrap();
@@ -207,12 +211,12 @@ impl Run {
         let to = known.written.len().saturating_sub(usize::from(what % 12)).max(known.start as usize);
         let log = known.log.as_mut().unwrap();
         let fully = what.is_multiple_of(5) && to as i64 == known.start;
-        // A node lowers the checkpoint before it cuts a log.
+        // A node lowers the checkpoint before it truncates a log.
         let lowered = if fully { Offset::ZERO } else { log.recovery_point_for_cut(Offset(to as i64)) };
         known.checkpoint = known.checkpoint.min(lowered);
         known.lowered = known.checkpoint;
         if to as i64 == known.start {
-            // Midway there is no segment to tell where the log begins; a node has its checkpoint for that.
+            // Midway through, no segment indicates the log start offset; a real node has a checkpoint for that.
             known.confirmed = 0;
         }
         if fully {
@@ -226,7 +230,7 @@ impl Run {
         known.checkpoint = known.checkpoint.min(log.recovery_point());
     }
 
-    /// A topic is deleted and another one of its name is made.
+    /// Deletes a topic and recreates it with the same name.
     fn recreate(&mut self, at: usize) {
         let from = self.dir(at);
         let aside = from.with_extension(format!("{:032x}-delete", Uuid::random(&mut self.rng).0));
@@ -266,7 +270,8 @@ impl Run {
         }
     }
 
-    /// Opens what a crash left on `disk`, and checks it. The recovery may be cut short itself.
+    /// Recovers and checks the state that a crash left on `disk`. The recovery may itself be interrupted by a power
+    /// loss.
     fn recover(&mut self, disk: FaultyMemDisk, what: u16) -> Found {
         self.disk = disk;
         for attempt in 0..2 {
@@ -286,7 +291,7 @@ impl Run {
 
     fn open_all(&mut self) -> Result<(), crate::LogError> {
         let disk = self.faulty();
-        // As opening a log dir does.
+        // Sync first, as opening a log directory does.
         disk.sync_filesystem(Path::new(ROOT)).unwrap();
         if self.broken == Broken::NoReplay {
             remove(disk.as_ref(), Path::new(ROOT))?;
@@ -296,7 +301,7 @@ impl Run {
         for at in 0..LOGS {
             let known = &self.logs[at];
             let dir = self.dir(at);
-            // As a node does: a folder that is not there is made, one of another topic is put aside (R30).
+            // As a node does, create a missing directory and rename one that belongs to another topic.
             let id = crate::topic_id::topic_id(disk.as_ref(), &dir).ok().flatten();
             let log = if id == Some(known.id) {
                 Log::open(Arc::clone(&disk), options(dir, known.checkpoint, false))?.0
@@ -335,7 +340,7 @@ impl Run {
             known.written = known.before.clone();
         }
         known.written.truncate(end);
-        // Recovery has made the records durable before they are looked at.
+        // Recovery makes the records durable before they are read.
         known.confirmed = end;
         known.start = start as i64;
         known.checkpoint = known.checkpoint.min(log.recovery_point());
@@ -364,19 +369,19 @@ impl Run {
             24 => self.recreate(at),
             25 => self.retain(at, what / 5),
             26 => self.restart(),
-            // A killed process: the page cache is still there.
+            // Simulate a killed process, which leaves the page cache intact.
             27 => return self.recover(self.disk.clone(), what),
             28 => return self.recover(self.disk.crash(), what),
             _ => self.disk.cut_power_after(u64::from(what % 60)),
         }
         let Some(cut) = self.disk.take_cut() else { return Ok(()) };
-        // Somewhere in this step: only what was confirmed before it has to be there.
+        // Power was lost during this step, so only records acknowledged before it must survive.
         for (known, (confirmed, checkpoint)) in self.logs.iter_mut().zip(before) {
             known.confirmed = known.confirmed.min(confirmed);
             known.checkpoint = checkpoint.min(known.lowered);
         }
         for (known, id) in self.logs.iter_mut().zip(ids) {
-            // Deleted for good: the metadata said so before the folder was touched.
+            // The deletion is permanent, because the metadata recorded it before the directory was touched.
             if known.id != id {
                 (known.before, known.checkpoint) = (Vec::new(), Offset::ZERO);
             }
@@ -402,13 +407,13 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, max_shrink_iters: 2_000, ..ProptestConfig::with_cases(300) })]
 
     #[test]
-    fn r20_r30_a_log_dir_is_what_the_model_says(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u16>()), 1..100)) {
+    fn log_dir_matches_model(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u16>()), 1..100)) {
         let found = run(seed, Broken::Nothing, &steps);
         prop_assert!(found.is_ok(), "{}", found.unwrap_err());
     }
 }
 
-/// Whether a run of a few thousand finds the fault.
+/// Returns whether any of a few thousand random runs detects the defect.
 fn is_caught(broken: Broken) -> bool {
     (0..3_000).any(|seed| {
         let mut rng = SeededRng::new(seed);
@@ -425,7 +430,7 @@ fn negative_controls_are_caught() {
 }
 
 #[test]
-fn a_cut_of_power_while_a_log_is_cut_is_no_damage() {
+fn power_loss_during_truncation_causes_no_corruption() {
     let steps = [
         (236, 9347),
         (122, 0),
@@ -444,7 +449,7 @@ fn a_cut_of_power_while_a_log_is_cut_is_no_damage() {
 }
 
 #[test]
-fn a_batch_whose_offset_alone_was_torn_is_no_other_programs() {
+fn batch_with_torn_offset_is_not_mistaken_for_foreign_write() {
     let steps = [
         (248, 47611),
         (45, 0),
@@ -486,7 +491,7 @@ fn a_batch_whose_offset_alone_was_torn_is_no_other_programs() {
 }
 
 #[test]
-fn a_cut_of_power_while_a_log_that_begins_midway_is_emptied_is_no_damage() {
+fn power_loss_while_emptying_log_with_nonzero_start_is_safe() {
     let steps = [
         (0, 0),
         (0, 0),

@@ -1,5 +1,5 @@
-//! A store over s3s-fs, an S3 server that runs in the test's process and checks signatures and checksums. Before it
-//! stands a gate that counts requests and lets some of them fail.
+//! Tests against s3s-fs, an in-process S3 server that verifies signatures and checksums. A proxy in front of it counts
+//! requests and injects failures.
 
 use super::{open, run, segment};
 use crate::settings::{Backend, Secret};
@@ -20,30 +20,31 @@ use types::Offset;
 
 const BUCKET: &str = "tiers";
 const SECRET: &str = "the secret of the test";
-/// S3 takes no smaller part of an upload, but for the last.
+/// The minimum size that S3 accepts for any part except the last.
 const PART_BYTES: u64 = 5 << 20;
 
-/// The gate's decision on a request.
+/// The proxy's action for a request.
 enum Fate {
     Passes,
-    /// Refused with this status before the server sees it.
+    /// Reject the request with this status before it reaches the server.
     Refused(StatusCode),
-    /// The server carries it out, and the client is told of an error.
+    /// Execute the request, but return an error to the client.
     AnswerLost,
 }
 
-/// Decides by a request's number, from 1 on, and by its query.
+/// Chooses the action from a request's 1-based number and its query string.
 type Rule = fn(usize, &str) -> Fate;
 
 struct Gate {
     server: S3Service,
     rule: Rule,
-    /// Method and address of every request so far.
+    /// Method and URI of every request so far.
     seen: Mutex<Vec<(Method, String)>>,
 }
 
 impl Gate {
-    /// Serves an empty bucket. Returns the settings of a store that signs with `secret`.
+    /// Starts a server with an empty bucket. Returns the proxy and the settings of a store that signs requests with
+    /// `secret`.
     async fn open(folder: &Scratch, rule: Rule, secret: &str) -> (Arc<Gate>, StoreSettings) {
         std::fs::create_dir(folder.join(BUCKET)).unwrap();
         let mut server = S3ServiceBuilder::new(s3s_fs::FileSystem::new(&**folder).unwrap());
@@ -81,7 +82,7 @@ impl Gate {
         let status = match fate {
             Fate::Passes => return self.server.call(request).await,
             Fate::Refused(status) => {
-                // A connection that ends in the middle of an upload would be another fault.
+                // Drain the body, because closing the connection in the middle of an upload would be a different fault.
                 request.into_body().store_all_limited(usize::MAX).await.unwrap();
                 status
             }
@@ -96,7 +97,7 @@ impl Gate {
 }
 
 #[test]
-fn a_segment_goes_to_a_failing_s3_in_parts_and_comes_back() {
+fn multipart_upload_round_trips_despite_s3_failures() {
     let rule = |number: usize, query: &str| match number % 4 {
         1 => Fate::Refused(StatusCode::SERVICE_UNAVAILABLE),
         // An upload can be completed only once.
@@ -119,7 +120,7 @@ fn a_segment_goes_to_a_failing_s3_in_parts_and_comes_back() {
 }
 
 #[test]
-fn r46_half_an_upload_is_given_up_and_is_no_copy() {
+fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
     let rule = |_, query: &str| match query.contains("partNumber=2") {
         true => Fate::Refused(StatusCode::BAD_REQUEST),
         false => Fate::Passes,
@@ -137,9 +138,9 @@ fn r46_half_an_upload_is_given_up_and_is_no_copy() {
     });
 }
 
-/// The negative control of the others: the server does check signatures.
+/// Negative control for the other tests: the server does verify signatures.
 #[test]
-fn a_wrong_secret_is_refused_and_not_shown() {
+fn wrong_secret_is_rejected_and_not_disclosed() {
     run(async {
         let folder = Scratch::new("s3-secret");
         let (store, _) = open(Gate::open(&folder, |_, _| Fate::Passes, "another secret").await.1);
@@ -150,10 +151,10 @@ fn a_wrong_secret_is_refused_and_not_shown() {
     });
 }
 
-/// Reading ahead once evicted the chunks that other partitions were in the middle of, and each request costs money.
+/// Regression test: prefetching evicted chunks that other partitions were still reading, and every request is billed.
 #[test]
-fn partitions_that_are_read_in_turn_fetch_each_chunk_about_once() {
-    // As with the defaults: a fetch is a quarter of a chunk, and has many batches.
+fn interleaved_partitions_fetch_each_chunk_about_once() {
+    // As with the default settings, a fetch covers a quarter of a chunk and contains many batches.
     const CHUNK_BYTES: usize = 20_000;
     run(async {
         let folder = Scratch::new("s3-turns");

@@ -1,11 +1,12 @@
-//! The fetches of followers that wait on this node, and the partitions that rest in their sessions.
+//! Delayed follower fetches on this node, and the idle partitions in their fetch sessions.
 //!
-//! A waiting fetch watches only the partitions that it has looked at. Two things reach it from outside:
+//! A delayed fetch watches only the partitions that it has read. Two other events can wake it:
 //!
-//! - A resting partition changes. It wakes itself in the session, and the fetch then looks at it too.
-//! - The follower has another partition to copy, and cannot say so before it has its answer. It sends a *nudge*, a
-//!   Fetch without session and partitions, and gets the answer at once. Else a new leader's first acks=all could wait
-//!   for `replica.fetch.wait.max.ms`. Apache Kafka answers a nudge with nothing, and its followers send none.
+//! - An idle partition changes. It reactivates itself in the session, and the fetch then reads it too.
+//! - The follower has another partition to replicate, but cannot add it until its fetch completes. It sends a *nudge*,
+//!   a Fetch with no session and no partitions, which completes the delayed fetch immediately. Otherwise a new leader's
+//!   first acks=all write could wait for `replica.fetch.wait.max.ms`. Apache Kafka returns an empty response to a
+//!   nudge, and its followers never send one.
 
 use super::plan::{Plan, Target};
 use crate::Broker;
@@ -16,10 +17,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use types::{NodeId, Offset};
 
-/// So many sweeps pass a resting partition within `replica.lag.time.max.ms`, or half as many at least.
+/// The number of sweeps over an idle partition within `replica.lag.time.max.ms`. At least half as many are guaranteed.
 const SWEEPS: u32 = 6;
 
-/// The waiting fetches of followers. The limits on connections and on their pipelines bound the list.
+/// The delayed follower fetches. The connection and pipelining limits bound the list.
 #[derive(Default)]
 pub struct FollowerFetches(Mutex<Vec<Entry>>);
 
@@ -41,14 +42,14 @@ impl Drop for Listed {
     }
 }
 
-/// Lists the fetch of a follower that is about to wait for `signal`; `None` for a consumer's.
+/// Registers a follower fetch that is about to wait for `signal`. Returns `None` for a consumer fetch.
 pub(super) fn list(broker: &Arc<Broker>, plan: &Plan, signal: &Arc<Signal>) -> Option<Listed> {
     let entry = Entry { follower: plan.follower?.node, session: plan.kind.session(), signal: Arc::clone(signal) };
     broker.follower_fetches.0.lock().push(entry);
     Some(Listed { broker: Arc::clone(broker), signal: Arc::clone(signal) })
 }
 
-/// Ends the waits of a follower's fetches.
+/// Completes a follower's delayed fetches.
 pub(super) fn nudge(broker: &Broker, follower: NodeId) {
     for entry in broker.follower_fetches.0.lock().iter().filter(|entry| entry.follower == follower) {
         entry.signal.doubt();
@@ -56,11 +57,12 @@ pub(super) fn nudge(broker: &Broker, follower: NodeId) {
     }
 }
 
-/// Lets partitions rest of which the follower has everything. Each comes with the log start that the follower is told.
+/// Marks as idle the partitions on which the follower is fully caught up. Each comes with the log start offset sent to
+/// the follower.
 pub(super) fn rest(broker: &Arc<Broker>, plan: &Plan, quiet: &[(&Target, Offset)]) {
     let (Some(follower), Some(session), false) = (plan.follower, plan.kind.session(), quiet.is_empty()) else { return };
     let lag_max = Duration::from_millis(broker.context.config.number("replica.lag.time.max.ms").unsigned_abs());
-    // In the session first: a partition may change, and wake itself there, as soon as it has its signal.
+    // Update the session first: a partition may change, and reactivate itself there, as soon as it has its signal.
     let keys = quiet.iter().map(|(target, _)| &target.key);
     broker.sessions.lock().rest(session, keys, broker.context.clock.monotonic(), lag_max / SWEEPS);
     for (target, log_start) in quiet {

@@ -1,4 +1,4 @@
-//! The partitions that a Fetch asks for, after its session and its topics' names or ids are resolved.
+//! The partitions that a Fetch reads, after resolving its session and its topic names or IDs.
 
 use crate::Broker;
 use crate::request::caller::Caller;
@@ -13,7 +13,7 @@ use types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
 const READ_COMMITTED: i8 = 1;
 /// The replica id of consumers.
 const CONSUMER: i32 = -1;
-/// The first version whose consumers may be sent to a follower.
+/// The first version whose consumers may be redirected to a follower.
 const RACKS_SINCE: i16 = 11;
 
 /// A consumer's rack, and the listener that it uses.
@@ -23,7 +23,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Whether the broker serves in this rack, at an address that the consumer is told of.
+    /// Returns whether the broker is unfenced, in this rack and reachable on the consumer's listener.
     pub(super) fn has(&self, broker: &BrokerRegistration) -> bool {
         !broker.is_fenced()
             && broker.record.rack.as_deref() == Some(&self.rack)
@@ -36,7 +36,7 @@ pub(super) struct Target {
     pub(super) key: PartitionKey,
     pub(super) partition: Result<Arc<Partition>, Refusal>,
     pub(super) offset: Offset,
-    /// Where the log of the follower that asks starts.
+    /// The fetching follower's log start offset.
     pub(super) log_start: Offset,
     pub(super) bytes_max: usize,
     pub(super) current_leader_epoch: LeaderEpoch,
@@ -44,7 +44,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Whether no metadata name the partition, as after its topic's deletion.
+    /// Returns whether the partition is missing from the metadata, as after its topic's deletion.
     pub(super) fn is_unknown(&self) -> bool {
         let code = self.partition.as_ref().err().map(|refusal| refusal.code);
         matches!(code, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId))
@@ -58,18 +58,18 @@ pub(super) struct Plan {
     pub(super) bytes_min: usize,
     pub(super) bytes_max: usize,
     pub(super) max_wait_ms: i32,
-    /// The session's last answer told of the same partitions.
+    /// Whether the session's last response covered the same partitions.
     pub(super) is_repeated: bool,
-    /// A follower asks, and has the right to read everything.
+    /// Whether the fetcher is a follower that is authorized to read everything.
     pub(super) is_replica: bool,
     pub(super) isolation: Isolation,
-    /// The follower that asks; `None` for a consumer.
+    /// The fetching follower; `None` for a consumer.
     pub(super) follower: Option<Follower>,
-    /// Whether a consumer reads, and not a follower or a tool that only looks.
+    /// Whether the fetcher is a consumer, rather than a follower or a debugging tool.
     pub(super) is_consumer: bool,
-    /// Where the consumer is, if it is to read from a replica in its own rack (KIP-392).
+    /// The consumer's location, if it should read from a replica in its own rack (KIP-392).
     pub(super) place: Option<Place>,
-    /// Only the leader may answer.
+    /// Whether only the leader may serve the fetch.
     pub(super) from_leader: bool,
 }
 
@@ -88,7 +88,7 @@ impl Plan {
         let state = &request.replica_state;
         let (replica, epoch) =
             if version >= 15 { (state.replica_id, state.replica_epoch) } else { (request.replica_id, -1) };
-        // Below -1 it is a consumer, too: tools that look into a follower's log called themselves -2.
+        // IDs below -1 are not followers either: tools that inspect a follower's log use -2.
         let follower = (replica >= 0).then_some(Follower { node: NodeId(replica), broker_epoch: BrokerEpoch(epoch) });
         let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.answer_bytes_max(caller) };
         let bytes_max =
@@ -119,7 +119,7 @@ impl Plan {
         })
     }
 
-    /// Adds the partitions of a follower's session that have stopped resting since the plan was made.
+    /// Adds the partitions of a follower's session that have become active since the plan was created.
     pub(super) fn add_woken(&mut self, broker: &Broker) {
         let Some(session) = self.kind.session().filter(|_| self.is_replica) else { return };
         let woken = broker.sessions.lock().take_woken(session);
@@ -157,11 +157,12 @@ fn forgotten(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<PartitionKey> {
         .collect()
 }
 
-/// Whether the caller may read each topic. Partitions of a topic stand together, so it is asked for once.
+/// Checks whether the caller may read each topic. A topic's partitions are adjacent, so each topic is checked once.
 struct Authorization<'a> {
     broker: &'a Broker,
     caller: &'a Caller,
-    /// A replica may fetch everything, and a client that says it is one nothing (S24).
+    /// The result for a replica fetch. A real replica may fetch everything; a client that claims to be one may fetch
+    /// nothing (S24).
     as_replica: Option<Result<(), Refusal>>,
     last: Option<(SessionTopic, Result<(), Refusal>)>,
 }
@@ -204,7 +205,7 @@ fn target(broker: &Broker, allowed: Result<(), Refusal>, key: PartitionKey, aske
         offset: Offset(asked.fetch_offset),
         log_start: Offset(asked.log_start),
         bytes_max: usize::try_from(asked.bytes_max).unwrap_or(0),
-        // Any negative epoch is none, here and not in ListOffsets.
+        // Any negative epoch means no epoch here, unlike in ListOffsets.
         current_leader_epoch: LeaderEpoch(asked.current_leader_epoch.max(-1)),
         last_fetched_epoch: LeaderEpoch(asked.last_fetched_epoch),
     }
@@ -218,7 +219,7 @@ mod tests {
     use types::NodeId;
 
     #[test]
-    fn a_consumer_is_not_sent_to_a_broker_that_lacks_its_listener() {
+    fn consumer_is_not_redirected_to_broker_without_its_listener() {
         let end_points = vec![BrokerEndpoint { name: "INSIDE".into(), ..Default::default() }];
         let record = RegisterBrokerRecord { rack: Some("a".into()), fenced: false, end_points, ..Default::default() };
         let mut image = MetadataImage::default();

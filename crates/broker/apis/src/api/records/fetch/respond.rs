@@ -1,5 +1,5 @@
-//! Builds the answer of a Fetch: what the session has to be told, records as file ranges or, when they are few, as
-//! bytes.
+//! Builds a Fetch response: the partitions that the session requires, with records as file ranges or, if they are
+//! small, as bytes.
 
 use super::plan::{Plan, Target};
 use super::{Attempt, followers};
@@ -20,9 +20,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
 
-/// Records of at most this many bytes are copied into the response: cheaper than a system call of their own.
+/// Records up to this size are copied into the response, which is cheaper than a separate system call.
 const COPY_MAX: usize = 8 * 1024;
-/// The first version that tells a client which broker leads now.
+/// The first version that reports the current leader to the client.
 const LEADER_SINCE: i16 = 16;
 
 pub(super) fn encode(
@@ -68,7 +68,7 @@ pub(super) fn encode(
         };
         push(&mut response, target, data);
     }
-    // As in Kafka. Followers know where the brokers are.
+    // Only for consumers, as in Kafka. Followers already know the brokers' endpoints.
     if plan.follower.is_none() {
         response.node_endpoints = node_endpoints(broker, caller, &leaders);
     }
@@ -77,7 +77,7 @@ pub(super) fn encode(
     Ok(Outgoing { is_for_node: plan.follower.is_some(), ..answer })
 }
 
-/// Where the leaders are that the answer names, so that the client need not ask (KIP-951).
+/// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request (KIP-951).
 fn node_endpoints(broker: &Broker, caller: &Caller, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint<'static>> {
     let endpoints = broker.context.endpoints_of(caller.listener(), leaders).into_iter();
     endpoints
@@ -100,15 +100,15 @@ fn fetched(outcome: &Result<ReadOutcome, Refusal>) -> Fetched {
                 || read.fetched.is_some()
                 || read.diverging.is_some()
                 || read.nearer.is_some(),
-            // A follower takes no high watermark before its log goes on where the leader's does. Kafka counts it as
-            // told, and the follower shows less than it has until the next record comes.
+            // A follower ignores the high watermark until it has resolved the divergence. Kafka treats it as sent, so
+            // the follower's high watermark lags until the next record arrives.
             failed: read.diverging.is_some(),
         },
         Err(_) => Fetched { high_watermark: -1, log_start: -1, must_tell: true, failed: true },
     }
 }
 
-/// Adds a partition's data to its topic; partitions of a topic that follow each other share an entry.
+/// Adds a partition's data to the response. Consecutive partitions of a topic share one entry.
 fn push(response: &mut FetchResponse<'static>, target: &Target, data: PartitionData<'static>) {
     let same = |topic: &FetchableTopicResponse<'static>| match &target.key.0 {
         SessionTopic::Id(id) => topic.topic_id == *id,
@@ -183,10 +183,10 @@ fn partition_data(
     })
 }
 
-/// The answer for a partition that could not be read.
+/// Returns the response for a partition that could not be read.
 fn refused(broker: &Broker, caller: &Caller, target: &Target, refusal: &Refusal) -> PartitionData<'static> {
     let code = match refusal.code {
-        // Clients before version 6 do not know KAFKA_STORAGE_ERROR; this one makes them look their metadata up.
+        // Clients before version 6 do not know KAFKA_STORAGE_ERROR; this error makes them refresh their metadata.
         ErrorCode::KafkaStorageError if caller.version() <= 5 => ErrorCode::NotLeaderOrFollower,
         code => code,
     };
@@ -201,10 +201,10 @@ fn refused(broker: &Broker, caller: &Caller, target: &Target, refusal: &Refusal)
         ..PartitionData::default()
     };
     if target.partition.is_err() {
-        // Kafka says null of a partition that it read and an empty list of one that it does not have.
+        // Kafka returns null for a partition that it tried to read, and an empty list for one that it does not host.
         data.aborted_transactions = Some(Vec::new());
     }
-    // KIP-951: the leader travels along, which saves the client a look-up. Older versions cannot, or do not, carry it.
+    // KIP-951: including the leader saves the client a metadata lookup. Older versions cannot, or do not, carry it.
     if caller.version() >= LEADER_SINCE
         && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
         && let Some((leader, epoch)) = leader(broker, target)
@@ -215,7 +215,7 @@ fn refused(broker: &Broker, caller: &Caller, target: &Target, refusal: &Refusal)
     data
 }
 
-/// The leader of a partition that this node may not have.
+/// Returns the leader of a partition, which this node may not host.
 fn leader(broker: &Broker, target: &Target) -> Option<(NodeId, LeaderEpoch)> {
     match (&target.partition, &target.key.0) {
         (Ok(partition), _) => Some(partition.leader()),

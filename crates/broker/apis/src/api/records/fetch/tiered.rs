@@ -1,7 +1,7 @@
-//! The part of a Fetch whose records are in tiered storage only.
+//! The part of a Fetch whose records exist only in tiered storage.
 //!
-//! All of it is read at the same time, away from this loop. When the store takes longer than
-//! `remote.fetch.max.wait.ms`, the consumer gets no records of it, and its next fetch finds them in the cache.
+//! All remote reads run concurrently, off this event loop. If the store takes longer than `remote.fetch.max.wait.ms`,
+//! the consumer gets no remote records, and its next fetch finds them in the cache.
 
 use super::Attempt;
 use super::plan::Plan;
@@ -15,7 +15,7 @@ use types::{ErrorCode, Monotonic, Refusal};
 
 type Reading = Result<JoinHandle<Result<TieredRecords, Refusal>>, Refusal>;
 
-/// Fetches the records that the attempt lacks. `deadline` is the time that the client gives the whole request.
+/// Fetches the remote records that the attempt lacks. `deadline` is the client's deadline for the whole request.
 pub(super) async fn bring(
     broker: &Broker,
     timers: &Timers,
@@ -33,7 +33,7 @@ pub(super) async fn bring(
             continue;
         }
         let bytes_max = left.min(target.bytes_max);
-        // Of several partitions one has the first batch whatever its size, so that the consumer gets on.
+        // One partition returns its first batch regardless of size, so that the consumer makes progress.
         let at_least_one = attempt.bytes == 0 && readings.is_empty();
         if bytes_max > 0 || at_least_one {
             readings.push((at, begin(broker, plan, at, bytes_max, at_least_one)));

@@ -1,5 +1,5 @@
-//! Checks that records name a registered schema, where the topic requires it (`confluent.value.schema.validation` and
-//! `confluent.key.schema.validation`). One bad record rejects its whole batch.
+//! Checks that records reference a registered schema, where the topic requires it (`confluent.value.schema.validation`
+//! and `confluent.key.schema.validation`). One invalid record rejects its whole batch.
 //!
 //! A producer may use a schema right after registering it elsewhere. So before a batch is rejected, the registry's
 //! topic is read to its end and the batch is checked again.
@@ -18,7 +18,7 @@ use types::ErrorCode;
 /// The maximum number of record errors in the response for one batch.
 const RECORD_ERRORS_MAX: usize = 100;
 
-/// Sets or clears the schema error of each target, by the schemas that this node knows now.
+/// Sets or clears each target's schema error, based on the schemas that this node currently knows.
 pub(super) fn check(broker: &Broker, caller: &Caller, request: &ProduceRequest<'_>, targets: &mut [Resolved]) {
     // As in validation, one request may decompress no more than one batch may.
     let mut bytes_left = DECOMPRESSED_BATCH_BYTES_MAX;
@@ -58,7 +58,7 @@ pub(super) async fn check_again(
     }
 }
 
-/// Returns a rejection after which producers send the batch again.
+/// Returns a rejection that makes producers retry the batch.
 fn retriable(message: String) -> Rejection {
     Rejection { code: ErrorCode::NotEnoughReplicas, message, record_errors: Vec::new() }
 }
@@ -79,13 +79,13 @@ fn judged(
         if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     let record_bytes_max = partition.decompressed_bytes_max();
-    // Records that cannot be read are refused by the validation of the batch.
+    // Unreadable records are rejected later, by batch validation.
     let read = batch.for_each_record(&mut caller.scratch(), record_bytes_max, visit);
     if read.is_ok() && *bytes_left == 0 {
         let message = "the request has too much record data for schema validation; send smaller requests".to_owned();
         return Some(Rejection { code: ErrorCode::MessageTooLarge, message, record_errors: Vec::new() });
     }
-    // Damage on the way is told as such: the producer sends the batch again.
+    // Let corruption in transit be reported as such, so that the producer retries the batch.
     let first = record_errors.first().filter(|_| batch.verify_crc().is_ok())?;
     let message = format!("a record of {} is refused: {}", partition.tp, first.1);
     Some(Rejection { code: ErrorCode::InvalidRecord, message, record_errors })

@@ -16,7 +16,7 @@ use types::{ErrorCode, Refusal};
 
 /// From this version on, the leader adds the partition to the transaction for the client.
 const ADDS_SINCE: i16 = 12;
-/// From this version on, clients know TRANSACTION_ABORTABLE.
+/// The first version whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 11;
 
 /// Checks that the caller may use the request's transactional ID, if any batch is transactional.
@@ -88,14 +88,13 @@ fn needs_coordinator(context: &NodeContext, caller: &Caller) -> bool {
     caller.version() >= ADDS_SINCE || verifies()
 }
 
-/// The header of a batch that belongs to a transaction.
+/// Returns the batch's header if the batch is transactional.
 fn transactional(data: &PartitionProduceData<'_>) -> Option<BatchHeader> {
     let Records::Bytes(bytes) = &data.records else { return None };
     BatchHeader::parse(bytes).ok().filter(BatchHeader::is_transactional)
 }
 
-/// The client's error when the coordinator refuses: one that its version understands, and that makes it ask again where
-/// that helps.
+/// Maps a coordinator error to one that the client's version understands, and that it retries if retrying can help.
 fn refusal(code: ErrorCode, version: i16) -> Refusal {
     let told = match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,

@@ -1,4 +1,4 @@
-//! Reads the log for a member, and takes what it finds.
+//! Reads the log for a share group member and acquires the records found.
 
 use super::tiered::Brought;
 use super::{Plan, Target};
@@ -15,19 +15,19 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
-/// Bytes that are read at once to look at the batches in them.
+/// The read size for scanning batch headers.
 const LOOK_BYTES: usize = 4 * 1024;
-/// A batch that unpacks to more is not looked into for its keys.
+/// The maximum decompressed size of a batch whose keys are read.
 const BATCH_BYTES_MAX: usize = 64 << 20;
-/// How often a partition is read on when all that was found is of aborted transactions.
+/// The maximum number of reads of a partition while everything found belongs to aborted transactions.
 const READS_MAX: usize = 16;
 
-/// Whole batches.
+/// A range of complete batches.
 #[derive(Clone)]
 pub(super) enum Source {
-    /// In a segment of the log.
+    /// Batches in a local segment.
     Here(Slice),
-    /// From tiered storage: the batches in this part of the records.
+    /// Batches in this range of the records fetched from tiered storage.
     Brought { records: Records, from: usize, len: usize },
 }
 
@@ -39,7 +39,7 @@ impl Source {
         }
     }
 
-    /// Reads from `at` bytes after the beginning on; says how many bytes there were.
+    /// Reads into `buffer`, starting `at` bytes into the source. Returns the number of bytes read.
     pub(super) fn read_at(&self, at: usize, buffer: &mut [u8]) -> Result<usize, Refusal> {
         match self {
             Source::Here(slice) => slice.file.read_at(buffer, slice.position + at as u64).map_err(|error| {
@@ -49,7 +49,7 @@ impl Source {
         }
     }
 
-    /// A part of it.
+    /// Returns a subrange of the source.
     fn part(&self, at: usize, len: usize) -> Source {
         match self {
             Source::Here(slice) => {
@@ -60,25 +60,24 @@ impl Source {
     }
 }
 
-/// Records that were taken, and where they are.
+/// Acquired records and the batches that contain them.
 pub(super) struct Taken {
     pub(super) source: Source,
     pub(super) acquired: Vec<Acquired>,
 }
 
-/// The result of a look at each of a member's partitions.
+/// The result of one pass over a member's partitions.
 pub(super) struct Attempt {
-    /// For each partition of the plan, in its order.
+    /// One outcome per partition, in plan order.
     pub(super) outcomes: Vec<Result<Option<Taken>, Refusal>>,
-    /// The partition whose next records, from an offset on, have to be fetched from tiered storage before anything is
-    /// taken.
+    /// The partition and offset whose records must be fetched from tiered storage before anything is acquired.
     pub(super) lacks: Option<(Place, i64)>,
     pub(super) bytes: usize,
 }
 
 impl Attempt {
     pub(super) fn is_enough(&self, plan: &Plan) -> bool {
-        // A deleted topic does not end the wait for the others, or the member would ask for it without a pause.
+        // A deleted topic does not end the wait for the other partitions, or the member would poll it in a tight loop.
         let errors = || self.outcomes.iter().filter_map(|outcome| Some(outcome.as_ref().err()?.code));
         let is_lasting = |code| matches!(code, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
         let is_urgent = errors().count() == plan.targets.len() || !errors().all(is_lasting);
@@ -94,7 +93,7 @@ pub(super) struct Taker<'a> {
     lacks: Cell<Option<(Place, i64)>>,
 }
 
-/// Where a batch stands, from the beginning of its source.
+/// A batch and its position relative to the start of its source.
 struct Found {
     batch: LogBatch,
     at: usize,
@@ -106,8 +105,9 @@ impl<'a> Taker<'a> {
         Self { coordinators, plan, brought, lacks: Cell::new(None) }
     }
 
-    /// Takes records. Before the time `is_over`, none is taken as long as there are fewer bytes than were asked for:
-    /// the member would hold them while it waits. With `may_bring`, it stops at records that are only tiered.
+    /// Acquires records. Until `is_over`, nothing is acquired while fewer than the requested bytes are available,
+    /// because the member would hold the locks while it waits. With `may_bring`, stops at records that exist only in
+    /// tiered storage.
     pub(super) fn take(&self, is_over: bool, may_bring: bool) -> Attempt {
         let plan = self.plan;
         let mut attempt = Attempt { outcomes: Vec::with_capacity(plan.targets.len()), lacks: None, bytes: 0 };
@@ -127,7 +127,7 @@ impl<'a> Taker<'a> {
                 self.coordinators.context.metrics.shares.deliveries.add(records.unsigned_abs());
             }
             attempt.outcomes.push(outcome);
-            // The turn of this partition must not pass because others have records at hand.
+            // This partition must not lose its turn because other partitions have local records.
             attempt.lacks = self.lacks.take().filter(|_| attempt.bytes == 0 && may_bring);
             if attempt.lacks.is_some() {
                 break;
@@ -136,14 +136,14 @@ impl<'a> Taker<'a> {
         attempt
     }
 
-    /// Bytes that could be taken now.
+    /// Returns the number of bytes that could be acquired now.
     fn readable(&self) -> usize {
         let plan = self.plan;
         let of = |target: &Target| {
             let held = target.held.as_ref().ok()?;
             let (from, _) = self.wanted(held, &plan.wish).ok()??;
             let read = self.read(held, from, plan.bytes_min, false).ok()?;
-            // There are more of them than anybody asks for at once.
+            // Assume that tiered storage has more than any request's minimum.
             Some(if read.is_tiered { plan.bytes_min } else { read.len() })
         };
         plan.targets.iter().filter_map(of).sum()
@@ -214,7 +214,7 @@ impl<'a> Taker<'a> {
             if !acquired.is_empty() {
                 return Ok(Some(Taken { source: around(&source, &found, &acquired), acquired }));
             }
-            // Another member was faster, or there was nothing for anybody.
+            // Another member acquired the records first, or none were available.
             if self.wanted(held, wish)?.is_none_or(|next| next == (from, to)) {
                 return Ok(None);
             }
@@ -222,7 +222,8 @@ impl<'a> Taker<'a> {
         Ok(None)
     }
 
-    /// Records were deleted below a log's new start. Whether that changes anything.
+    /// Advances the share partition to the log start offset after records were deleted. Returns whether that is past
+    /// `from`.
     fn follow_log_start(&self, held: &Held, from: i64) -> Result<bool, Refusal> {
         let start = held.partition.earliest(held.epoch)?.offset;
         // `from` can also be past the log's end. Waking the waiters then would make this request spin.
@@ -230,8 +231,8 @@ impl<'a> Taker<'a> {
         Ok(start > from)
     }
 
-    /// The batches that were read here, or that were brought, with the aborted transactions among them. `None` for
-    /// none, also when they have to be brought first.
+    /// Returns the batches read locally or fetched from tiered storage, with their aborted transactions. Returns `None`
+    /// if there are none, or if they must be fetched first.
     fn source(&self, place: Place, from: i64, read: ReadOutcome) -> Result<Option<(Source, Vec<TxnEntry>)>, Refusal> {
         if !read.is_tiered {
             let slice = read.slice.filter(|slice| slice.len > 0);
@@ -248,7 +249,7 @@ impl<'a> Taker<'a> {
     }
 }
 
-/// The whole batches up to the one that `to` is in.
+/// Returns the complete batches up to the one that contains `to`.
 fn look(source: &Source, to: i64, aborted: &[TxnEntry]) -> Result<Vec<Found>, Refusal> {
     let mut found: Vec<Found> = Vec::new();
     let mut window = Vec::new();
@@ -279,7 +280,7 @@ fn look(source: &Source, to: i64, aborted: &[TxnEntry]) -> Result<Vec<Found>, Re
     Ok(found)
 }
 
-/// The records of these batches with their keys. Those of aborted transactions are left out.
+/// Returns the records of these batches with their key hashes, excluding aborted transactions.
 fn keyed(source: &Source, found: &[Found]) -> Result<Vec<Keyed>, Refusal> {
     let damaged = |error: &dyn std::fmt::Display| {
         Refusal::new(ErrorCode::KafkaStorageError, format!("failed to read record keys from a batch: {error}"))
@@ -305,7 +306,7 @@ fn keyed(source: &Source, found: &[Found]) -> Result<Vec<Keyed>, Refusal> {
     Ok(keyed)
 }
 
-/// The part of the source that these records are in.
+/// Returns the part of the source that contains the acquired records.
 fn around(source: &Source, found: &[Found], acquired: &[Acquired]) -> Source {
     let is_taken = |found: &&Found| {
         let LogBatch { first, last, .. } = found.batch;

@@ -1,4 +1,4 @@
-//! Builds the answer of a ShareFetch: records as file ranges or, when they are few, as bytes, and what became of the
+//! Builds a ShareFetch response: records as file ranges or, if they are small, as bytes, and the results of the
 //! acknowledgements.
 
 use super::read::{Attempt, Source, Taken};
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// Records of at most this many bytes are copied into the response: cheaper than a system call of their own.
+/// Records up to this size are copied into the response, which is cheaper than a separate system call.
 const COPY_MAX: usize = 8 * 1024;
 
 pub(super) fn encode(
@@ -33,7 +33,7 @@ pub(super) fn encode(
     let mut response = ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..ShareFetchResponse::default() };
     let (mut files, mut leaders, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
     let mut answers: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
-    // Partitions of a topic share an entry, wherever the session's turn was.
+    // Sort so that a topic's partitions share one entry, regardless of the session's rotation.
     answers.sort_by_key(|(target, _)| target.place);
     for (target, outcome) in answers {
         let said = told.remove(&target.place);
@@ -77,10 +77,10 @@ fn empty((_, partition_index): Place) -> PartitionData<'static> {
     PartitionData { partition_index, records: Records::Bytes(Cow::Borrowed(&[])), ..PartitionData::default() }
 }
 
-/// Adds a partition's data to its topic; partitions of a topic follow each other, but for those that were only
+/// Adds a partition's data to its topic. A topic's partitions are consecutive, except for those that were only
 /// acknowledged.
 fn push(response: &mut ShareFetchResponse<'static>, (topic_id, _): Place, data: PartitionData<'static>) {
-    // Spliced records are sent in the order of their files: they are always in the last topic.
+    // Spliced records are sent in the order of their files, so they always go into the last topic.
     let known = if matches!(data.records, Records::Spliced(_)) {
         response.responses.last_mut().filter(|topic| topic.topic_id == topic_id)
     } else {
@@ -133,7 +133,7 @@ fn refuse(
     refusal: &Refusal,
     leaders: &mut BTreeSet<i32>,
 ) {
-    // Java's share consumers end upon errors of a coordinator, and ask again after this.
+    // Java share consumers fail on coordinator errors, but retry on this one.
     let code =
         if refusal.code == ErrorCode::CoordinatorNotAvailable { ErrorCode::KafkaStorageError } else { refusal.code };
     data.error_code = code.code();

@@ -1,4 +1,4 @@
-//! Records that a share group has come to, and that are in tiered storage only.
+//! Share group reads of records that exist only in tiered storage.
 
 use super::Plan;
 use crate::Broker;
@@ -9,17 +9,17 @@ use share_coordinator::sessions::Place;
 use std::sync::Arc;
 use types::{ErrorCode, Offset, Refusal};
 
-/// Bytes that are brought at once; one batch comes whole, however large.
+/// The maximum bytes per remote read. The first batch is returned in full regardless of size.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Records of one partition from an offset on, or why there are none.
+/// The result of a remote read of one partition from an offset.
 pub(super) struct Brought {
     pub(super) place: Place,
     pub(super) from: i64,
     pub(super) read: Result<TieredRecords, Refusal>,
 }
 
-/// Fetches the records from an offset on: none when the store takes too long.
+/// Fetches records from tiered storage, starting at an offset. Returns no records if the store takes too long.
 pub(super) async fn bring(broker: &Broker, caller: &Caller, plan: &Plan, (place, from): (Place, i64)) -> Brought {
     let read = match begin(broker, plan, place, from) {
         Ok(reading) => match caller.timers().within(wait_max(&broker.manager), reading).await {

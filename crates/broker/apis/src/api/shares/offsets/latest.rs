@@ -1,4 +1,4 @@
-//! Where partitions end, on this node and on others: what a share group has left to read counts up to there.
+//! Looks up the latest offsets of partitions on this node and others, to compute a share group's lag.
 
 use crate::request::commits::Commits;
 use group_coordinator::share::Places;
@@ -15,12 +15,13 @@ use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const LATEST: i64 = -1;
-/// Asks for topics by name.
+/// A ListOffsets version that identifies topics by name.
 const VERSION: i16 = 9;
 
 type Ends = BTreeMap<Place, Result<i64, ErrorCode>>;
 
-/// Where the partitions end that `is_asked` for. Like ListOffsets, it waits for what acks=1 has confirmed.
+/// Returns the latest offsets of the partitions that match `is_asked`. Like ListOffsets, it waits for records
+/// acknowledged with acks=1.
 pub(super) async fn offsets(
     manager: &ReplicaManager,
     timers: &Timers,

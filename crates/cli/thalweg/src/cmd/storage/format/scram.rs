@@ -1,4 +1,4 @@
-//! `--add-scram`: users that can log in to a cluster that has just begun, in the words of `kafka-storage`.
+//! `--add-scram`: initial SCRAM users of a new cluster, in the syntax of `kafka-storage`.
 
 use auth::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, ScramCredential, ScramHash};
 use base64::Engine;
@@ -7,7 +7,7 @@ use network::random_text;
 use protocol::metadata_record::MetadataRecord;
 use std::num::NonZeroU32;
 
-/// A user with its credential.
+/// A user name and its SCRAM credential.
 #[derive(Clone, Debug)]
 pub(crate) struct NewUser {
     name: String,
@@ -21,11 +21,11 @@ impl NewUser {
     }
 }
 
-/// The words that may stand in a credential, each before its value.
+/// The keys allowed in a credential.
 const WORDS: [&str; 5] = ["name=", "password=", "iterations=", "salt=", "saltedpassword="];
 
-/// Reads `SCRAM-SHA-256=[name=alice,password=alice-secret,iterations=8192]`, or `salt` and `saltedpassword` in base64
-/// in place of the password.
+/// Parses `SCRAM-SHA-256=[name=alice,password=alice-secret,iterations=8192]`. Base64 `salt` and `saltedpassword` may
+/// replace the password.
 pub(super) fn parse(text: &str) -> Result<NewUser, String> {
     let wrong = || "it must be SCRAM-SHA-256=[name=NAME,password=PASSWORD] or the same with SCRAM-SHA-512".to_owned();
     let (mechanism, rest) = text.split_once('=').ok_or_else(wrong)?;
@@ -57,7 +57,8 @@ pub(super) fn parse(text: &str) -> Result<NewUser, String> {
     Ok(NewUser { name, hash, credential })
 }
 
-/// The words with their values. A comma ends a value only where another word follows: it may be part of a password.
+/// Splits `text` into keys and values. A comma ends a value only if a known key follows, because passwords may contain
+/// commas.
 fn values(text: &str) -> impl Iterator<Item = (&'static str, &str)> {
     let begins = |at: usize| WORDS.into_iter().find(|word| text[at..].starts_with(word));
     let commas = text.match_indices(',').map(|(at, _)| at + 1);
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_is_read_as_kafka_storage_does() {
+    fn parses_kafka_storage_scram_syntax() {
         let user = parse("SCRAM-SHA-256=[name=alice,iterations=8192,password=a,b=c]").expect("it is in order");
         assert_eq!((user.name.as_str(), user.credential.iterations), ("alice", 8192));
         let rounds = NonZeroU32::new(8192).expect("it is not 0");
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_without_the_password() {
+    fn parse_errors_do_not_reveal_the_password() {
         for wrong in [
             "alice",
             "PLAIN=[name=a,password=s3cret]",

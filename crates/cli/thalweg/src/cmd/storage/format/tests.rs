@@ -3,7 +3,7 @@ use protocol::metadata_record::MetadataRecord;
 use raft::SnapshotReader;
 use test_util::Scratch;
 
-/// Writes the configuration of a node with the log dirs `a` and `b` into `folder`.
+/// Writes a node configuration with the log directories `a` and `b` into `folder`.
 fn properties(folder: &Path, extra: &str) -> PathBuf {
     let path = folder.join("server.properties");
     let dirs = format!("{0}/a,{0}/b", folder.display());
@@ -42,7 +42,7 @@ fn sentence(result: Result<(), Failure>) -> String {
 }
 
 #[test]
-fn a_standalone_controller_gets_kafkas_files() {
+fn standalone_format_writes_kafka_compatible_files() {
     let scratch = Scratch::new("format-standalone");
     run(&args(properties(&scratch, BOOTSTRAP_SERVERS))).expect("formats");
     let meta =
@@ -60,9 +60,9 @@ fn a_standalone_controller_gets_kafkas_files() {
     assert!(!scratch.join("b/__cluster_metadata-0").exists());
 }
 
-/// Nodes that share a file, as in a cluster's pods, differ in what is set beside it.
+/// Nodes that share a config file, such as the pods of a cluster, differ only in their `--set` overrides.
 #[test]
-fn configs_that_are_set_lie_over_the_file() {
+fn set_overrides_the_config_file() {
     let scratch = Scratch::new("format-set");
     let set = vec![("node.id".to_owned(), "9".to_owned())];
     run(&FormatArgs { set, ..args(properties(&scratch, BOOTSTRAP_SERVERS)) }).expect("formats");
@@ -71,7 +71,7 @@ fn configs_that_are_set_lie_over_the_file() {
 }
 
 #[test]
-fn formatting_twice_needs_to_be_asked_for() {
+fn formatting_twice_requires_ignore_formatted() {
     let scratch = Scratch::new("format-twice");
     let config = properties(&scratch, BOOTSTRAP_SERVERS);
     run(&args(config.clone())).expect("formats");
@@ -83,7 +83,7 @@ fn formatting_twice_needs_to_be_asked_for() {
 }
 
 #[test]
-fn the_quorum_options_exclude_what_contradicts_them() {
+fn conflicting_quorum_and_feature_options_are_rejected() {
     let scratch = Scratch::new("format-options");
     let dynamic = properties(&scratch, BOOTSTRAP_SERVERS);
     let none = FormatArgs { standalone: false, ..args(dynamic.clone()) };
@@ -100,9 +100,9 @@ fn the_quorum_options_exclude_what_contradicts_them() {
     run(&FormatArgs { standalone: false, release_version: Some("3.7".to_owned()), ..args(fixed) }).expect("formats");
 }
 
-/// The top folder of a fresh ext4 volume was refused as neither empty nor formatted.
+/// Regression test: the root of a fresh ext4 volume was rejected as neither empty nor formatted.
 #[test]
-fn a_fresh_volume_is_formatted_by_the_server_and_a_folder_with_other_things_is_not() {
+fn server_formats_fresh_volume_but_not_non_empty_directory() {
     let scratch = Scratch::new("format-volume");
     let config = load_config(&properties(&scratch, BOOTSTRAP_SERVERS), &[]).expect("a configuration");
     std::fs::create_dir_all(scratch.join("b/lost+found")).expect("a volume");
@@ -115,7 +115,7 @@ fn a_fresh_volume_is_formatted_by_the_server_and_a_folder_with_other_things_is_n
 }
 
 #[test]
-fn initial_controllers_are_the_first_voters_and_give_this_node_its_directory_id() {
+fn initial_controllers_set_voters_and_directory_id() {
     let scratch = Scratch::new("format-initial");
     let named = "7@127.0.0.1:9093:AAAAAAAAQACAAAAAAAAABw,8@other.example:9193:AAAAAAAAQACAAAAAAAAACA";
     let config = properties(&scratch, BOOTSTRAP_SERVERS);

@@ -9,7 +9,7 @@ use protocol::wire::{Encode, Writer};
 use record::control::{ControlRecord, EndTxnMarker, LeaderChange, LeaderVoter, Voter, VoterEndpoint, Voters};
 use types::Uuid;
 
-/// A message after the number that a coordinator's records begin with.
+/// Encodes a message with the `i16` prefix that coordinator records start with.
 fn after(number: i16, version: i16, message: &impl Encode) -> Vec<u8> {
     let mut writer = Writer { buf: number.to_be_bytes().to_vec(), ..Writer::default() };
     message.encode(&mut writer, version).expect("encodes");
@@ -17,7 +17,7 @@ fn after(number: i16, version: i16, message: &impl Encode) -> Vec<u8> {
 }
 
 #[test]
-fn every_type_of_the_schemas_is_known() {
+fn every_field_type_in_the_schemas_is_supported() {
     const PLAIN: &[&str] =
         &["bool", "int8", "int16", "int32", "int64", "uint16", "uint32", "float64", "uuid", "string", "bytes"];
     let schemas = Schemas::new();
@@ -32,7 +32,7 @@ fn every_type_of_the_schemas_is_known() {
 }
 
 #[test]
-fn a_metadata_record_has_kafkas_fields() {
+fn metadata_record_uses_kafka_field_names() {
     let record = PartitionRecord {
         partition_id: 3,
         topic_id: Uuid(7),
@@ -82,7 +82,7 @@ fn a_committed_offset_and_its_tombstone_are_decoded() {
 }
 
 #[test]
-fn what_a_consumer_subscribed_to_is_decoded_and_other_bytes_are_kept() {
+fn consumer_subscription_is_decoded_and_other_bytes_stay_hex() {
     let subscription = ConsumerProtocolSubscription { topics: vec!["t".into()], ..Default::default() };
     let subscription = after(1, 1, &subscription);
     let member = |bytes: &[u8]| MemberMetadata {

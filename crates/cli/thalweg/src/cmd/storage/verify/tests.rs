@@ -21,16 +21,16 @@ fn faults(bytes: &[u8]) -> Vec<String> {
 }
 
 #[test]
-fn a_sound_segment_has_no_fault() {
+fn valid_segment_has_no_errors() {
     assert_eq!(faults(&[batch(0, 3), batch(3, 2)].concat()), Vec::<String>::new());
 }
 
 #[test]
-fn every_turned_bit_of_a_segment_is_noticed() {
+fn bit_flip_in_any_byte_is_detected() {
     let sound = [batch(0, 3), batch(3, 2)].concat();
     for at in 0..sound.len() {
-        // The checksum leaves out base offset, length and leader epoch; a changed epoch is a valid batch of another
-        // epoch, and a larger base offset is what compaction leaves.
+        // The CRC does not cover the base offset, length or leader epoch. A changed epoch is still a valid batch, and
+        // compaction can legitimately leave a larger base offset.
         let in_batch = at % batch(0, 3).len();
         if (12..16).contains(&in_batch) || in_batch < 8 {
             continue;
@@ -42,7 +42,7 @@ fn every_turned_bit_of_a_segment_is_noticed() {
 }
 
 #[test]
-fn offsets_that_go_back_and_torn_ends_are_noticed() {
+fn decreasing_offsets_and_torn_writes_are_detected() {
     let back = faults(&[batch(5, 3), batch(6, 2)].concat());
     assert!(back[0].contains("comes after 7"), "{back:?}");
     let sound = [batch(0, 3), batch(3, 2)].concat();
@@ -51,7 +51,7 @@ fn offsets_that_go_back_and_torn_ends_are_noticed() {
 }
 
 #[test]
-fn an_index_that_was_cut_is_noticed() {
+fn truncated_index_is_detected() {
     let dir = Scratch::new("verify-cut");
     std::fs::write(dir.join("00000000000000000000.log"), batch(0, 3)).expect("writes");
     for (extension, entry) in [("index", 8), ("timeindex", 12), ("txnindex", 34)] {
@@ -64,7 +64,7 @@ fn an_index_that_was_cut_is_noticed() {
 }
 
 #[test]
-fn a_folder_without_a_segment_is_not_sound() {
+fn directory_without_segments_is_an_error() {
     let refused = run(&Scratch::new("verify-none"), Format::Text);
     assert!(matches!(refused, Err(Failure::Said(why)) if why.contains("has no segment to check")));
 }

@@ -1,11 +1,11 @@
-//! A share group (KIP-932).
+//! Describes share groups (KIP-932).
 
 use super::{GroupDescription, GroupMember, Question, by_id};
 use crate::error::Error;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use std::borrow::Cow;
 
-/// `None` when the group is no share group.
+/// Describes a share group. Returns `None` if the group has another type.
 pub(super) async fn describe(question: &Question<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = ShareGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],

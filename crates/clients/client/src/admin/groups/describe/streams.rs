@@ -1,4 +1,4 @@
-//! A streams group (KIP-1071), told like the others: by the partitions that each member reads.
+//! Describes streams groups (KIP-1071). As for other group types, each member is shown with the partitions it consumes.
 
 use super::{GroupDescription, GroupMember, Question, by_id};
 use crate::error::Error;
@@ -7,7 +7,7 @@ use protocol::messages::streams_group_describe_response::{Member, Topology};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// `None` when the group is no streams group.
+/// Describes a streams group. Returns `None` if the group has another type.
 pub(super) async fn describe(question: &Question<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
@@ -29,7 +29,8 @@ pub(super) async fn describe(question: &Question<'_>) -> Result<Option<GroupDesc
     }))
 }
 
-/// A task reads the partition of its number in every topic of its subtopology.
+/// Converts a member's active tasks to partitions. Task N consumes partition N of every source topic of its
+/// subtopology.
 fn member(member: &Member<'_>, topology: Option<&Topology<'_>>) -> GroupMember {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for task in &member.assignment.active_tasks {
@@ -58,7 +59,7 @@ mod tests {
     use protocol::messages::streams_group_describe_response as m;
 
     #[test]
-    fn a_members_tasks_are_told_as_the_partitions_that_it_reads() {
+    fn member_tasks_are_mapped_to_partitions() {
         let subtopology =
             |id: &'static str, source: &'static str, repartitioned: Option<&'static str>| m::Subtopology {
                 subtopology_id: id.into(),

@@ -1,18 +1,18 @@
-//! Listeners that ask for TLS in the kernel. On a kernel without it, these tests show that rustls goes on;
-//! `tests/kernel-tls` runs them on one that has it.
+//! Tests of listeners with kernel TLS enabled. On a kernel without it, they verify the fallback to rustls.
+//! `tests/kernel-tls` runs them on a kernel that has it.
 
 use super::*;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const IN_KERNEL: (&str, &str) = ("thalweg.ssl.kernel.enable", "true");
 
-/// Ask after a handshake: the first one may load the module.
+/// Returns whether the kernel supports TLS. Call it after a handshake, because the first one may load the module.
 fn kernel_has_tls() -> bool {
     let protocols = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_available_ulp").expect("Linux lists them");
     protocols.split_whitespace().any(|protocol| protocol == "tls")
 }
 
-/// A file that counts how often it is sent by its descriptor.
+/// A file that counts how often it is sent through its descriptor.
 #[derive(Debug)]
 struct Watched(Arc<dyn SendFile>, AtomicUsize);
 
@@ -28,7 +28,7 @@ impl SendFile for Watched {
 }
 
 #[tokio::test]
-async fn every_cipher_carries_frames_and_files_by_sendfile() {
+async fn every_cipher_supports_frames_and_sendfile() {
     let folder = Scratch::new("ktls-frames");
     Authority::new().write(&folder);
     let content = content(3_000_000);
@@ -42,7 +42,7 @@ async fn every_cipher_carries_frames_and_files_by_sendfile() {
             serving(options, Rc::clone(&service), async |running: Running| {
                 let alice = client(&folder, Some("alice.pem"));
                 let mut stream = alice.connect("localhost", running.connect().await).await.expect("TLS begins");
-                // With TLS 1.3 this is in the socket before the listener has read the end of the handshake.
+                // With TLS 1.3, this reaches the socket before the listener has read the end of the handshake.
                 stream.write_all(&framed(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
                 assert_eq!(read(&mut stream).await.expect("an echo")[1..], content[..200_000], "{suite}");
                 let pieces = [(Arc::clone(&file) as Arc<dyn SendFile>, 5, 2_500_000), (os_file(&content), 0, 10)];
@@ -58,13 +58,13 @@ async fn every_cipher_carries_frames_and_files_by_sendfile() {
 }
 
 #[tokio::test]
-async fn a_client_that_says_goodbye_gets_its_answers_and_a_goodbye() {
+async fn close_notify_is_answered_after_pending_responses() {
     let folder = Scratch::new("ktls-goodbye");
     Authority::new().write(&folder);
     serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: Running| {
         let mut stream = client(&folder, None).connect("localhost", running.connect().await).await.expect("TLS begins");
         stream.write_all(&framed(b"e!")).await.expect("writes");
-        // The socket stays open: the alert alone must tell.
+        // The socket stays open, so only the alert signals the close.
         stream.get_mut().1.send_close_notify();
         stream.flush().await.expect("writes");
         assert_eq!(read(&mut stream).await.expect("an echo"), b"e!");
@@ -74,7 +74,7 @@ async fn a_client_that_says_goodbye_gets_its_answers_and_a_goodbye() {
 }
 
 #[tokio::test]
-async fn a_client_that_asks_for_new_keys_is_not_left_waiting() {
+async fn key_update_request_does_not_hang_client() {
     let folder = Scratch::new("ktls-new-keys");
     Authority::new().write(&folder);
     serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: Running| {
@@ -91,7 +91,7 @@ async fn a_client_that_asks_for_new_keys_is_not_left_waiting() {
 
 /// The kernel can only take over if rustls has read the handshake and nothing after it.
 #[tokio::test]
-async fn a_socket_is_read_a_record_at_a_time() {
+async fn handshake_reads_one_tls_record_at_a_time() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let mut sender = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("a connection");
     let records = [[22, 3, 3, 0, 2, 7, 7], [23, 3, 3, 0, 2, 8, 8]].concat();

@@ -1,5 +1,4 @@
-//! Transcripts of online migration: classic groups that become consumer groups under their members, members of both
-//! protocols in one group, and the way back.
+//! Tests of online migration: upgrading a live classic group, groups with members of both protocols, and downgrading.
 
 use crate::groups::classic::{self, ClassicGroup};
 use crate::groups::consumer::tests_support::image;
@@ -24,7 +23,7 @@ fn world() -> World {
     World::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6)]))
 }
 
-/// A subscription to `t` of a member that has these partitions of it. Tests are few and short: what they leak is small.
+/// Encodes a subscription to `t` with the given owned partitions. Leaks the bytes, which is negligible in tests.
 fn reads(owned: &[i32]) -> &'static [u8] {
     let owned_partitions = vec![subscription::TopicPartition { topic: "t".into(), partitions: owned.to_vec() }];
     let value = subscription::ConsumerProtocolSubscription {
@@ -66,7 +65,7 @@ fn consumers(world: &World) -> &ConsumerGroup {
     }
 }
 
-/// A stable classic group of one member that has everything; its id and generation.
+/// Creates a stable classic group with one member that owns all partitions. Returns its ID and the generation.
 fn one_classic(world: &mut World) -> (String, i32) {
     let (id, ticket) = world.join_new(&joins("", &[]));
     let generation = world.joined(ticket).generation_id;
@@ -75,7 +74,8 @@ fn one_classic(world: &mut World) -> (String, i32) {
     (id, generation)
 }
 
-/// A classic member `c` and a member `m` of the consumer protocol that share `t`; the classic one's id and the epoch.
+/// Creates a group in which a classic member and the consumer-protocol member `m` share `t`. Returns the classic
+/// member's ID and the epoch.
 fn mixed(world: &mut World) -> (String, i32) {
     let (id, generation) = one_classic(world);
     let joined = world.beat(&first_beat("m")).expect("the group is upgraded");
@@ -101,7 +101,7 @@ fn mixed(world: &mut World) -> (String, i32) {
 }
 
 #[test]
-fn a_classic_group_becomes_a_consumer_group_under_its_member() {
+fn classic_group_with_member_upgrades_online() {
     let mut world = world();
     let (id, epoch) = mixed(&mut world);
     assert_eq!(
@@ -119,7 +119,7 @@ fn a_classic_group_becomes_a_consumer_group_under_its_member() {
 }
 
 #[test]
-fn the_records_of_an_upgrade_are_in_kafkas_order() {
+fn upgrade_records_are_in_kafka_order() {
     let mut world = world();
     one_classic(&mut world);
     let mark = world.log.len();
@@ -133,7 +133,7 @@ fn the_records_of_an_upgrade_are_in_kafkas_order() {
 }
 
 #[test]
-fn whoever_waits_in_a_classic_group_is_told_to_join_the_consumer_group() {
+fn upgrade_tells_waiting_members_to_rejoin() {
     let mut world = world();
     let (id, generation) = one_classic(&mut world);
     let (_, second) = world.join_new(&joins("", &[]));
@@ -145,7 +145,7 @@ fn whoever_waits_in_a_classic_group_is_told_to_join_the_consumer_group() {
 }
 
 #[test]
-fn a_group_becomes_classic_again_when_its_last_consumer_leaves() {
+fn group_downgrades_when_last_consumer_member_leaves() {
     let mut world = world();
     let (id, epoch) = mixed(&mut world);
     let mark = world.log.len();
@@ -163,7 +163,7 @@ fn a_group_becomes_classic_again_when_its_last_consumer_leaves() {
 }
 
 #[test]
-fn a_downgraded_group_goes_on_after_its_coordinator_has_moved_r41() {
+fn downgraded_group_survives_coordinator_failover() {
     let mut world = world();
     let (id, epoch) = mixed(&mut world);
     world.beat(&beats("m", LEAVE)).expect("it leaves");
@@ -175,7 +175,7 @@ fn a_downgraded_group_goes_on_after_its_coordinator_has_moved_r41() {
 }
 
 #[test]
-fn a_group_becomes_classic_when_its_last_consumer_falls_silent() {
+fn group_downgrades_when_last_consumer_member_times_out() {
     let mut world = world();
     let (id, epoch) = mixed(&mut world);
     for _ in 0..5 {
@@ -186,7 +186,7 @@ fn a_group_becomes_classic_when_its_last_consumer_falls_silent() {
 }
 
 #[test]
-fn the_policy_says_which_way_a_group_may_go() {
+fn migration_policy_controls_upgrade_and_downgrade() {
     let image = || image(&[("t", 6)]);
     for (policy, up, down) in [
         (MigrationPolicy::Disabled, false, false),
@@ -218,7 +218,7 @@ fn the_policy_says_which_way_a_group_may_go() {
 }
 
 #[test]
-fn what_cannot_be_upgraded_stays_as_it_is() {
+fn non_upgradable_group_is_left_unchanged() {
     let mut world = world();
     let other = world.join(&Joining { protocol_type: "connect", version: 3, ..joining("") });
     drop(world.joined(other));
@@ -245,7 +245,7 @@ fn what_cannot_be_upgraded_stays_as_it_is() {
 }
 
 #[test]
-fn what_a_classic_member_says_of_itself_must_fit_a_record() {
+fn classic_member_metadata_must_fit_in_a_record() {
     let value = subscription::ConsumerProtocolSubscription {
         topics: vec!["t".into()],
         user_data: Some(vec![0; 20 << 20].into()),
@@ -267,7 +267,7 @@ fn what_a_classic_member_says_of_itself_must_fit_a_record() {
 }
 
 #[test]
-fn classic_members_are_fenced_by_generation_and_protocol_r43() {
+fn classic_members_are_fenced_by_generation_and_protocol() {
     let mut world = world();
     let (id, epoch) = mixed(&mut world);
     assert_eq!(world.heartbeat(&id, None, epoch - 1), ErrorCode::IllegalGeneration);
@@ -291,7 +291,7 @@ fn classic_members_are_fenced_by_generation_and_protocol_r43() {
 }
 
 #[test]
-fn a_classic_member_that_does_not_join_or_sync_in_time_is_out_r42() {
+fn classic_member_is_removed_after_join_or_sync_timeout() {
     let mut world = world();
     let (id, generation) = one_classic(&mut world);
     world.beat(&first_beat("m")).expect("the group is upgraded");
@@ -313,7 +313,7 @@ fn a_classic_member_that_does_not_join_or_sync_in_time_is_out_r42() {
 }
 
 #[test]
-fn a_classic_member_that_falls_silent_is_out_after_its_own_session() {
+fn classic_member_expires_after_its_own_session_timeout() {
     let mut world = world();
     let (_, epoch) = mixed(&mut world);
     world.pass(9_999);
@@ -325,7 +325,7 @@ fn a_classic_member_that_falls_silent_is_out_after_its_own_session() {
 }
 
 #[test]
-fn a_member_waits_until_what_it_shall_have_is_free_and_is_told_then() {
+fn classic_member_rejoins_when_its_partitions_are_released() {
     let mut world = world();
     world.beat(&first_beat("m")).expect("a new group");
     let id = {
@@ -349,7 +349,7 @@ fn a_member_waits_until_what_it_shall_have_is_free_and_is_told_then() {
 }
 
 #[test]
-fn members_of_both_protocols_leave_by_leave_group() {
+fn leave_group_removes_members_of_both_protocols() {
     let mut world = world();
     let (id, epoch) = mixed(&mut world);
     assert_eq!(world.leave(&[("stranger", None), (&id, Some("i"))]), [ErrorCode::UnknownMemberId; 2]);
@@ -361,7 +361,7 @@ fn members_of_both_protocols_leave_by_leave_group() {
 }
 
 #[test]
-fn an_empty_consumer_group_gives_way_to_a_classic_one_and_its_offsets_stay() {
+fn empty_consumer_group_becomes_classic_and_keeps_offsets() {
     let mut world = world();
     world.beat(&first_beat("m")).expect("a new group");
     assert_eq!(world.commit_offset("m", 2, 0, 5), ErrorCode::None);
@@ -376,7 +376,7 @@ fn an_empty_consumer_group_gives_way_to_a_classic_one_and_its_offsets_stay() {
 }
 
 #[test]
-fn a_static_classic_member_takes_the_place_of_the_last_consumer_without_a_rebalance() {
+fn static_replacement_downgrades_without_rebalance() {
     let mut world = world();
     world.beat(&Beat { instance: Some("i"), ..first_beat("m") }).expect("a new group");
     world.beat(&Beat { instance: Some("i"), ..beats("m", LEAVE_STATIC) }).expect("it leaves for a while");
@@ -389,7 +389,7 @@ fn a_static_classic_member_takes_the_place_of_the_last_consumer_without_a_rebala
     assert_eq!(partitions(&world.synced(synced).1).len(), 6, "what it had");
     world.reload();
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::None);
-    // And a consumer takes the place of the classic one.
+    // A consumer-protocol member can in turn replace the classic one.
     let again = world.beat(&Beat { instance: Some("i"), ..first_beat("n") }).expect("the group is upgraded");
     assert_eq!(again.assignment.map(|all| all.topic_partitions[0].partitions.len()), Some(6));
     assert_eq!(consumers(&world).members().keys().collect::<Vec<_>>(), ["n"]);
@@ -397,7 +397,7 @@ fn a_static_classic_member_takes_the_place_of_the_last_consumer_without_a_rebala
 }
 
 #[test]
-fn a_static_classic_member_that_reads_something_else_rebalances_the_group() {
+fn static_replacement_with_new_subscription_rebalances() {
     let mut world = World::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6), ("u", 1)]));
     world.beat(&Beat { instance: Some("i"), topics: Some(vec!["u"]), ..first_beat("m") }).expect("a new group");
     let joined = world.join(&joins("x", &[]));

@@ -1,4 +1,4 @@
-//! Hashes against Kafka's own: testdata/ConsumerVectors.java says how the file was made.
+//! Compares hashes with Kafka's. `testdata/ConsumerVectors.java` explains how the vectors were generated.
 
 use super::TopicHashes;
 use crate::groups::consumer::tests_support::{add_broker, add_topic, image, unescape};
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 const VECTORS: &str = include_str!("../../../../testdata/kafka-consumer.txt");
 
 #[test]
-fn hashes_are_those_of_kafka() {
+fn hashes_match_kafka() {
     let mut image = MetadataImage::default();
     let mut is_asked = false;
     let mut count = 0;
@@ -44,7 +44,7 @@ fn hashes_are_those_of_kafka() {
 }
 
 #[test]
-fn topics_that_do_not_exist_do_not_count() {
+fn nonexistent_topics_do_not_affect_the_hash() {
     let image = image(&[("a", 1)]);
     assert_eq!(TopicHashes::default().of_topics(&image, &BTreeSet::from(["b"])), 0);
     assert_eq!(

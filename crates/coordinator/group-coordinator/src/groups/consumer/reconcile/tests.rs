@@ -1,5 +1,5 @@
-//! Steps against Kafka's own (testdata/ConsumerVectors.java), and whole groups of honest members: no partition has two
-//! owners, and all get what they shall have.
+//! Compares reconciliation steps with Kafka's (`testdata/ConsumerVectors.java`), and simulates groups of well-behaved
+//! members to check that no partition has two owners and that all members reach their targets.
 
 use super::Reconciliation;
 use crate::Record;
@@ -38,7 +38,7 @@ fn member(words: &[&str]) -> Member {
 }
 
 #[test]
-fn every_step_is_the_one_that_kafka_takes() {
+fn reconciliation_steps_match_kafka() {
     let mut count = 0;
     for line in VECTORS.lines().filter_map(|line| line.strip_prefix("step ")) {
         let (given, expected) = line.split_once(" = ").expect("a step and what came of it");
@@ -71,13 +71,13 @@ fn every_step_is_the_one_that_kafka_takes() {
     assert!(count >= 2_000, "{count}");
 }
 
-/// A consumer that does what it is told, in its own time.
+/// A well-behaved consumer that applies its assignments with a delay.
 #[derive(Clone, Debug, Default)]
 struct Client {
     epoch: i32,
-    /// The partitions that it reads now.
+    /// The partitions that the client is consuming.
     has: TopicPartitions,
-    /// The partitions that the coordinator named last.
+    /// The last assignment received from the coordinator.
     told: TopicPartitions,
     subscribed: BTreeSet<Uuid>,
 }
@@ -103,7 +103,7 @@ impl Play {
         self.rng.below(one_in) == 0
     }
 
-    /// A new epoch with a target at random, for the members that there are.
+    /// Bumps the epoch and computes a random target for the current members.
     fn assign(&mut self) {
         let ids: Vec<String> = self.clients.keys().cloned().collect();
         let mut targets: BTreeMap<String, TopicPartitions> =
@@ -136,7 +136,7 @@ impl Play {
         self.assign();
     }
 
-    /// Says goodbye, or falls silent and is fenced: what it had is free at once.
+    /// Removes a member that left or was fenced. Its partitions are released immediately.
     fn leave(&mut self, id: &str) {
         self.clients.remove(id);
         for record in [records::no_current("g", id), records::no_target("g", id), records::no_member("g", id)] {
@@ -163,8 +163,8 @@ impl Play {
             self.append(&records::current("g", id, &next));
         }
         if is_full {
-            // A client that has reported a partition as not its own does not take it any more, unless it is told again:
-            // the coordinator may have given it to another member.
+            // Once a client has reported a partition as not owned, it does not take it unless it is assigned again: the
+            // coordinator may have given it to another member.
             let client = self.clients.get_mut(id).expect("it is a member");
             let has = client.has.clone();
             client.told.retain(|topic, of| {
@@ -172,7 +172,7 @@ impl Play {
                 !of.is_empty()
             });
         }
-        // The answer may be lost; the member asks again.
+        // The response may be lost, in which case the member retries.
         if self.chance(5) {
             return;
         }
@@ -180,7 +180,7 @@ impl Play {
         (client.epoch, client.told) = (next.epoch, plain(&next.assigned));
     }
 
-    /// A client gives up what it was not told to keep, and only then takes what is new.
+    /// Applies the last assignment. A client revokes partitions first and only then takes new ones.
     fn obey(&mut self, id: &str) {
         let client = self.clients.get_mut(id).expect("it is a member");
         let keeps = |topic: &Uuid, partition: &i32| client.told.get(topic).is_some_and(|told| told.contains(partition));
@@ -233,7 +233,7 @@ fn play(seed: u64) {
                 if !client.subscribed.remove(&topic) {
                     client.subscribed.insert(topic);
                 }
-                // With assignments put off (group.consumer.assignment.interval.ms) the target may be an old one.
+                // With delayed assignments (`group.consumer.assignment.interval.ms`), the target may be stale.
                 if at % 2 == 0 {
                     play.assign();
                 }
@@ -262,7 +262,7 @@ fn play(seed: u64) {
 }
 
 #[test]
-fn no_partition_has_two_owners_and_honest_members_reach_their_targets() {
+fn partitions_have_one_owner_and_members_reach_targets() {
     for seed in 0..300 {
         play(seed);
     }

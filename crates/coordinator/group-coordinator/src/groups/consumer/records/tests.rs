@@ -1,5 +1,5 @@
-//! Records against Kafka's own (testdata/ConsumerVectors.java): what is folded in from them is written again as the
-//! same bytes.
+//! Tests against records written by Kafka (`testdata/ConsumerVectors.java`): state replayed from them is encoded back
+//! to the same bytes.
 
 use super::{current, epoch, member, regex, target, target_epoch};
 use crate::Record;
@@ -16,7 +16,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     pairs.collect::<Result<_, _>>().expect("hex")
 }
 
-/// The group's part that `record` tells of, as a record again.
+/// Re-creates `record` from the group's state.
 fn again(group: &ConsumerGroup, record: &Record) -> Record {
     let of = |id: &str| &group.members()[id];
     match record {
@@ -49,7 +49,7 @@ fn records_are_kafkas_bytes_and_a_group_is_all_that_they_say() {
         } else {
             gone.push(record);
             if gone.len() == 7 {
-                // All tombstones of a group with one member and one expression: those of Kafka, in its order.
+                // The tombstones of a group with one member and one regex match Kafka's, in the same order.
                 assert_eq!(group.tombstones("g"), gone);
                 gone.drain(..).for_each(|record| group.apply(&record));
                 assert!(
@@ -88,7 +88,7 @@ fn fold(member_epoch: i32, assigned: value::TopicPartitions) -> ConsumerGroup {
 }
 
 #[test]
-fn partitions_without_epochs_have_the_members_and_never_a_negative_one() {
+fn missing_partition_epochs_default_to_member_epoch_or_zero() {
     let since = |epoch, listed| fold(epoch, listed).members()["m"].assigned.clone();
     assert_eq!(since(7, listed(&[0, 1], Some(&[3, 4]))), owned("1:0@3,1@4"));
     assert_eq!(since(7, listed(&[0, 1], None)), owned("1:0@7,1@7"));
@@ -97,7 +97,7 @@ fn partitions_without_epochs_have_the_members_and_never_a_negative_one() {
 }
 
 #[test]
-fn a_partition_that_has_a_new_owner_stays_its_own_when_the_old_one_goes() {
+fn removing_old_owner_keeps_partitions_new_owner() {
     let mut group = fold(5, listed(&[0], None));
     let Record::ConsumerCurrent(mut key, value) = current("g", "m", &group.members()["m"]) else {
         panic!("it is the record of a member's partitions")
@@ -110,7 +110,7 @@ fn a_partition_that_has_a_new_owner_stays_its_own_when_the_old_one_goes() {
 }
 
 #[test]
-fn tombstones_of_what_is_not_there_are_nothing() {
+fn tombstones_for_missing_entries_are_ignored() {
     let mut group = ConsumerGroup::default();
     group.apply(&super::no_current("g", "m"));
     group.apply(&super::no_member("g", "m"));

@@ -1,19 +1,19 @@
-//! Expressions are RE2's, as Kafka's coordinator reads them; this says them in the words of the `regex` crate.
+//! Translates RE2 syntax, which Kafka's coordinator uses, to the syntax of the `regex` crate.
 //!
-//! The two differ in details that clients meet: `\Q..\E`, braces that repeat nothing, brackets inside of classes, octal
-//! numbers, and `\w` that is ASCII. Syntax that RE2 refuses and `regex` would take for something else is refused here.
-//! This module does not know topics.
+//! The two differ in details that clients encounter: `\Q..\E`, literal braces, brackets inside character classes, octal
+//! escapes and an ASCII-only `\w`. Syntax that RE2 rejects but `regex` would interpret differently is rejected here.
+//! This module knows nothing about topics.
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// RE2 repeats at most this often.
+/// RE2's maximum repeat count.
 const REPEAT_MAX: u32 = 1_000;
-/// The general categories of RE2/J, by their only names.
+/// The Unicode general categories of RE2/J, which accepts only these names.
 pub(super) const CATEGORIES: &str =
     "C Cc Cf Co Cs L Ll Lm Lo Lt Lu M Mc Me Mn N Nd Nl No P Pc Pd Pe Pf Pi Po Ps S Sc Sk Sm So Z Zl Zp Zs";
-/// The scripts of RE2/J, by their only names.
+/// The Unicode scripts of RE2/J, which accepts only these names.
 pub(super) const SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum Batak Bengali Bopomofo Brahmi Braille Buginese Buhid Canadian_Aboriginal Carian \
     Cham Cherokee Common Coptic Cuneiform Cypriot Cyrillic Deseret Devanagari Egyptian_Hieroglyphs Ethiopic Georgian \
     Glagolitic Gothic Greek Gujarati Gurmukhi Han Hangul Hanunoo Hebrew Hiragana Imperial_Aramaic Inherited \
@@ -22,29 +22,30 @@ pub(super) const SCRIPTS: &str = "Arabic Armenian Avestan Balinese Bamum Batak B
     Old_Italic Old_Persian Old_South_Arabian Old_Turkic Oriya Osmanya Phags_Pa Phoenician Rejang Runic Samaritan Saurashtra \
     Shavian Sinhala Sundanese Syloti_Nagri Syriac Tagalog Tagbanwa Tai_Le Tai_Tham Tai_Viet Tamil Telugu Thaana Thai Tibetan \
     Tifinagh Ugaritic Unknown Vai Yi";
-/// Categories and scripts that no character has which `regex` knows.
+/// Categories and scripts that match no character in the `regex` crate.
 const OF_NOTHING: [&str; 2] = ["Cs", "Unknown"];
-/// The classes of RE2/J that are named within brackets.
+/// The POSIX class names that RE2/J accepts inside brackets.
 const NAMED: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "word",
     "xdigit",
 ];
 
-/// The longest of them with `^`, and the two characters that end it.
+/// Length of the longest class name, plus `^` and the closing `:]`.
 const NAMED_CHARS_MAX: usize = 9;
 const NO_RANGE: &str = "invalid character class range";
 
-/// The expression for `regex`, not yet checked otherwise.
+/// Translates an RE2 expression for the `regex` crate. The result is not otherwise validated.
 ///
 /// # Errors
-/// What RE2 refuses and `regex` would not.
+///
+/// Fails for syntax that RE2 rejects but `regex` would accept.
 pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
     let mut out = String::with_capacity(re2.len());
     let mut rest = re2.chars().peekable();
-    // Whether the last thing was a repetition: RE2 knows no repetition of one.
+    // Whether the previous token was a repetition operator. RE2 does not allow nested repetition.
     let mut is_repeated = false;
     let mut names = BTreeSet::new();
-    // Whether the end of a named class may be ahead: looked for in vain, it is not looked for again.
+    // Whether a closing `:]` may still follow. After one failed search, it is not searched for again.
     let mut has_named = true;
     while let Some(c) = rest.next() {
         let was_repeated = std::mem::take(&mut is_repeated);
@@ -58,7 +59,7 @@ pub(super) fn translate(re2: &str) -> Result<String, &'static str> {
                     continue;
                 }
                 flags(&rest)?;
-                // The question mark of a group repeats nothing.
+                // The `?` after an opening parenthesis is not a repetition operator.
                 out.extend(rest.next_if_eq(&'?'));
             }
             '*' | '+' | '?' if was_repeated => return Err("invalid nested repetition operator"),
@@ -116,7 +117,7 @@ fn escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: bool) -> R
         ('p' | 'P', _) => property(c == 'P', rest, out)?,
         ('x', _) => {
             out.extend(['\\', c]);
-            // Braces that name something repeat nothing.
+            // The braces of a hex escape are not a repetition.
             if rest.peek() == Some(&'{') {
                 out.extend(rest.by_ref().take_while(|c| *c != '}'));
                 out.push('}');
@@ -128,8 +129,8 @@ fn escape(rest: &mut Peekable<Chars<'_>>, out: &mut String, in_class: bool) -> R
     Ok(())
 }
 
-/// Translates the characters after `\p` or `\P`: a letter, or a name in braces that `^` negates once more. `regex`
-/// knows more names than RE2, and no `^`.
+/// Translates the characters after `\p` or `\P`: a letter, or a name in braces that `^` can negate again. `regex`
+/// accepts more names than RE2 but does not support `^`.
 fn property(negated: bool, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), &'static str> {
     let mut name = String::new();
     match rest.next().ok_or(NO_RANGE)? {
@@ -149,7 +150,7 @@ fn property(negated: bool, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> 
     Ok(())
 }
 
-/// Up to three octal digits; one alone, other than 0, would be a reference to a group.
+/// Translates an escape of up to three octal digits. A single nonzero digit would be a backreference and is rejected.
 fn octal(first: char, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), &'static str> {
     let digit = |c: char| c.to_digit(8);
     let mut number = digit(first).unwrap_or(0);
@@ -168,8 +169,8 @@ fn octal(first: char, rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Resul
     Ok(())
 }
 
-/// Translates the characters after an opening bracket. RE2's classes have no operations and hold no other classes but
-/// named ones.
+/// Translates a character class after its opening bracket. RE2 classes have no set operations and cannot nest, except
+/// for named classes.
 fn class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: &mut bool) -> Result<(), &'static str> {
     out.push('[');
     out.extend(rest.next_if_eq(&'^'));
@@ -197,13 +198,13 @@ fn class(rest: &mut Peekable<Chars<'_>>, out: &mut String, has_named: &mut bool)
     Err("missing closing ]")
 }
 
-/// Characters of `:alpha:]` after the bracket.
+/// Returns the length of a named class such as `:alpha:]` after the bracket, if there is one.
 fn named(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<Option<usize>, &'static str> {
     if !*has_named || rest.clone().next() != Some(':') {
         return Ok(None);
     }
     let text: String = rest.clone().skip(1).take(NAMED_CHARS_MAX).collect();
-    // RE2 looks for the end to the end, and refuses what stands before it then.
+    // RE2 searches the rest of the pattern for `:]`, and rejects the name if it finds one.
     let Some((name, _)) = text.split_once(":]") else {
         *has_named = rest.clone().skip(1).zip(rest.clone().skip(2)).any(|two| two == (':', ']'));
         return if *has_named { Err(NO_RANGE) } else { Ok(None) };
@@ -214,7 +215,7 @@ fn named(rest: &Peekable<Chars<'_>>, has_named: &mut bool) -> Result<Option<usiz
     Ok(Some(name.len() + 3))
 }
 
-/// Characters of `2,3}` after the brace, when it repeats.
+/// Returns the length of a repeat count such as `2,3}` after the brace, or `None` if the brace is a literal.
 fn counted(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'static str> {
     let mut ahead = rest.clone();
     let text: String = std::iter::from_fn(|| ahead.next_if(|c| c.is_ascii_digit() || *c == ',')).collect();
@@ -231,8 +232,8 @@ fn counted(rest: &Peekable<Chars<'_>>) -> Result<Option<usize>, &'static str> {
     Ok(Some(text.chars().count() + 1))
 }
 
-/// Takes `?P<name>` or `?<name>` after a parenthesis and says whether it was there. Names only have to be told apart:
-/// nobody asks for what a group has matched, and RE2 lets them begin with a digit, so `regex` does not see them.
+/// Consumes `?P<name>` or `?<name>` after a parenthesis and returns whether it was present. Names are only checked for
+/// uniqueness and are not passed to `regex`: captures are never used, and RE2 allows names that start with a digit.
 fn group_name(rest: &mut Peekable<Chars<'_>>, names: &mut BTreeSet<String>) -> Result<bool, &'static str> {
     let mut ahead = rest.clone();
     if ahead.next() != Some('?') {
@@ -253,7 +254,7 @@ fn group_name(rest: &mut Peekable<Chars<'_>>, names: &mut BTreeSet<String>) -> R
     Ok(true)
 }
 
-/// Refuses the flags that only `regex` has.
+/// Rejects flags that `regex` supports but RE2 does not.
 fn flags(rest: &Peekable<Chars<'_>>) -> Result<(), &'static str> {
     let mut ahead = rest.clone();
     if ahead.next() != Some('?') {

@@ -1,4 +1,4 @@
-//! Expressions against what Kafka's RE2/J makes of them: testdata/ConsumerVectors.java says how the file was made.
+//! Compares regex behavior with Kafka's RE2/J. `testdata/ConsumerVectors.java` explains how the vectors were generated.
 
 use super::{Follows, compile, follow, look_again, re2, resolve, resolve_all};
 use crate::groups::consumer::tests_support::{image, unescape};
@@ -22,7 +22,7 @@ fn matched(regex: &str, names: &[&str]) -> Option<String> {
 }
 
 #[test]
-fn expressions_match_what_they_match_in_kafka() {
+fn regexes_match_the_same_topics_as_in_kafka() {
     let names = VECTORS.lines().find_map(|line| line.strip_prefix("names ")).expect("the names");
     let names: Vec<&str> = names.split(' ').collect();
     let mut wrong = Vec::new();
@@ -40,7 +40,7 @@ fn expressions_match_what_they_match_in_kafka() {
 }
 
 #[test]
-fn every_category_and_script_of_re2_is_one_here() {
+fn all_re2_categories_and_scripts_compile() {
     for name in re2::CATEGORIES.split(' ').chain(re2::SCRIPTS.split(' ')) {
         for pattern in [format!(r"\p{{{name}}}"), format!(r"[a\P{{{name}}}]")] {
             assert!(compile(&pattern).is_ok(), "{pattern}");
@@ -48,9 +48,10 @@ fn every_category_and_script_of_re2_is_one_here() {
     }
 }
 
-/// At every bracket and brace the rest was read to its end: a second of the coordinator's time for one heartbeat.
+/// Regression test: each bracket and brace rescanned the rest of the pattern, so one heartbeat could take a second of
+/// coordinator time.
 #[test]
-fn a_long_expression_is_read_once() {
+fn long_regex_is_translated_in_one_pass() {
     for (repeated, end) in [("[", "]"), ("[[:alpha", "]"), ("(", ""), ("a{", ""), ("a{1", ""), ("(?P<a", "")] {
         let long = format!("{}{end}", repeated.repeat(30_000 / repeated.len()));
         drop(compile(&long));
@@ -58,7 +59,7 @@ fn a_long_expression_is_read_once() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_with_the_pattern_and_no_anchors() {
+fn invalid_regex_error_quotes_pattern_without_anchors() {
     for (regex, why) in
         [("a)|(?:b", "unopened group"), ("(", "unclosed group"), ("a**", "invalid nested repetition operator")]
     {
@@ -72,13 +73,13 @@ fn what_cannot_be_read_is_refused_with_the_pattern_and_no_anchors() {
 }
 
 #[test]
-fn an_expression_that_would_take_much_memory_is_refused() {
+fn oversized_regex_is_rejected() {
     let refusal = compile("((((a{1,100}){1,100}){1,100}){1,100})").expect_err("it is too large");
     assert_eq!(refusal.code, ErrorCode::InvalidRegularExpression);
 }
 
 #[test]
-fn no_pattern_breaks_the_translation() {
+fn translation_never_panics() {
     let mut rng = types::SeededRng::new(848);
     let alphabet: Vec<char> = r"ab\QEpx[]^-:{}(),12?*+|.$&~wWdDé😀".chars().collect();
     for _ in 0..20_000 {
@@ -90,7 +91,7 @@ fn no_pattern_breaks_the_translation() {
 }
 
 #[test]
-fn an_expression_stands_for_whole_names_of_the_topics_that_exist() {
+fn regex_matches_entire_names_of_existing_topics() {
     let image = image(&[("foo", 1), ("foo.bar", 1), ("xfoo", 1)]);
     let now = Now { mono: Monotonic(1), wall: Timestamp(77) };
     let resolved = resolve("foo.*", &image, now).expect("it is valid");
@@ -106,7 +107,7 @@ fn subscribed(regex: &str) -> Member {
     Member { topic_regex: Some(regex.to_owned()), ..Member::default() }
 }
 
-/// A group whose members subscribe by expressions, and the topics.
+/// Test fixture: a group with regex subscriptions, and its topics.
 struct Play {
     group: ConsumerGroup,
     sessions: Sessions,
@@ -122,7 +123,7 @@ struct Play {
 struct Said {
     follows: Follows,
     records: Vec<Record>,
-    /// The records of looking all expressions up, when that was asked for.
+    /// The records written by regex resolution, if it was scheduled.
     resolved: Option<Vec<Record>>,
 }
 
@@ -160,7 +161,7 @@ impl Play {
         (said, effects.records().cloned().collect())
     }
 
-    /// A heartbeat of `id` that says `regex`, and then what it asked for.
+    /// Sends a heartbeat from `id` with `regex`, then runs the resolution if one was scheduled.
     fn say(&mut self, id: &str, regex: &str, wall_ms: i64) -> Said {
         let (old, new) = (self.group.members().get(id).cloned().unwrap_or_default(), subscribed(regex));
         self.group.apply(&records::member("g", id, &new));
@@ -187,7 +188,7 @@ impl Play {
 }
 
 #[test]
-fn the_first_subscriber_resolves_and_the_last_one_takes_the_expression_along() {
+fn first_subscriber_resolves_regex_and_last_removes_it() {
     let mut play = Play::new();
     let said = play.say("m1", "foo.*", 0);
     assert_eq!((said.follows, said.records.len()), (Follows::Unresolved, 0));
@@ -206,7 +207,7 @@ fn the_first_subscriber_resolves_and_the_last_one_takes_the_expression_along() {
 }
 
 #[test]
-fn new_topics_are_found_ten_seconds_after_the_last_look_and_looked_for_once() {
+fn new_topics_trigger_one_resolution_after_ten_seconds() {
     let mut play = Play::new();
     play.say("m1", "foo.*", 0);
     play.add_topic("foo.bar");
@@ -227,7 +228,7 @@ fn new_topics_are_found_ten_seconds_after_the_last_look_and_looked_for_once() {
 }
 
 #[test]
-fn an_expression_that_comes_too_soon_after_a_look_waits_and_is_not_forgotten() {
+fn new_regex_within_refresh_limit_is_resolved_later() {
     let mut play = Play::new();
     play.say("m1", "foo.*", 0);
     let said = play.say("m2", "f.*", 5_000);
@@ -238,7 +239,7 @@ fn an_expression_that_comes_too_soon_after_a_look_waits_and_is_not_forgotten() {
 }
 
 #[test]
-fn an_expression_that_only_kafka_can_read_stops_no_other_member() {
+fn uncompilable_regex_from_kafka_does_not_block_others() {
     let mut play = Play::new();
     play.group.apply(&records::member("g", "m1", &subscribed("((((a{1,100}){1,100}){1,100}){1,100})")));
     play.say("m2", "foo.*", 0);
@@ -247,7 +248,7 @@ fn an_expression_that_only_kafka_can_read_stops_no_other_member() {
 }
 
 #[test]
-fn what_a_kafka_resolved_is_kept_until_it_is_due() {
+fn regex_resolved_by_kafka_is_kept_until_refresh() {
     let mut play = Play::new();
     play.group.apply(&records::member("g", "m1", &subscribed("f.*")));
     let resolved = ResolvedRegex { topics: ["foo", "gone"].map(str::to_owned).into(), version: 5, timestamp: 100 };

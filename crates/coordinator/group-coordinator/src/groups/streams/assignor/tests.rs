@@ -1,4 +1,4 @@
-//! Properties of an assignment, for random groups.
+//! Tests of assignment properties on random groups.
 
 use super::*;
 use types::SeededRng;
@@ -31,7 +31,7 @@ fn pick(rng: &mut SeededRng, below: usize) -> usize {
     usize::try_from(rng.below(below as u64)).expect("small")
 }
 
-/// The checks that hold for every assignment.
+/// Asserts the invariants of every assignment.
 fn check(members: &[Member], subtopologies: &[Subtopology], standbys: usize, targets: &BTreeMap<String, Tasks>) {
     let wanted: BTreeSet<Task> =
         subtopologies.iter().flat_map(|of| (0..of.tasks).map(|partition| (Arc::clone(&of.id), partition))).collect();
@@ -54,7 +54,7 @@ fn check(members: &[Member], subtopologies: &[Subtopology], standbys: usize, tar
 }
 
 #[test]
-fn tasks_are_shared_out_evenly_and_stay_where_they_are() {
+fn assignment_is_balanced_and_sticky() {
     for seed in 0..300 {
         let rng = &mut SeededRng::new(seed);
         let mut members: Vec<Member> = (0..=pick(rng, 8)).map(|id| member(id, pick(rng, 4))).collect();
@@ -76,7 +76,7 @@ fn tasks_are_shared_out_evenly_and_stay_where_they_are() {
             targets.iter().map(|(id, tasks)| (id.clone(), tasks.active.clone())).collect::<Vec<_>>()
         };
         assert_eq!(active(&again), active(&targets), "seed {seed}: nothing has changed, so nothing moves");
-        // A new member comes. The others give up only the tasks that it gets.
+        // A new member joins. The others give up only the tasks that it receives.
         members.push(member(100, 9));
         let targets = share_out(&members, &subtopologies, standbys);
         check(&members, &subtopologies, standbys, &targets);
@@ -88,10 +88,11 @@ fn tasks_are_shared_out_evenly_and_stay_where_they_are() {
 }
 
 #[test]
-fn a_task_goes_where_its_state_is() {
+fn task_is_assigned_to_member_with_its_state() {
     let task = |partition| (Arc::from("0"), partition);
     let mut members = vec![member(0, 0), member(1, 1), member(2, 2)];
-    // The owner of tasks 0 to 2 has gone. One has a copy of 0 that follows, one old state of 0 and newer of 1.
+    // The owner of tasks 0 to 2 has left. m0 has a standby of task 0, m1 has local state for tasks 0 and 1, and m2 has
+    // newer state for task 1.
     members[0].had.standby = BTreeSet::from([task(0)]);
     members[1].offsets = BTreeMap::from([(task(0), 900), (task(1), 10)]);
     members[2].offsets = BTreeMap::from([(task(1), 900)]);
@@ -101,7 +102,7 @@ fn a_task_goes_where_its_state_is() {
 }
 
 #[test]
-fn copies_are_kept_apart_by_tags() {
+fn standbys_are_spread_by_client_tags() {
     let members = [member(0, 0), member(1, 1), member(2, 2)];
     let zones = ["a", "a", "b"].map(|zone| BTreeMap::from([("zone", zone)]));
     let seats: Vec<Seat<'_>> = members

@@ -1,5 +1,5 @@
-//! Changes of a member's role in a task. How tasks move between members is in the transcripts, and for random groups in
-//! `tests/machine/streams.rs`.
+//! Tests of role changes within one member. Task movement between members is covered by the protocol tests, and for
+//! random groups by `tests/machine/streams.rs`.
 
 use super::*;
 use crate::groups::step::KeptGroup;
@@ -16,7 +16,7 @@ fn with(role: Role) -> Tasks {
     tasks
 }
 
-/// A group whose target is of epoch 3. `a` has the task in one role and `b`, of another process, in another.
+/// Creates a group with target epoch 3, in which `a` and `b` (in different processes) hold the task in the given roles.
 fn group(of_a: Option<Role>, of_b: Option<Role>) -> StreamsGroup {
     let mut group = StreamsGroup::default();
     for (id, role) in [("a", of_a), ("b", of_b)] {
@@ -36,7 +36,7 @@ fn step(group: &StreamsGroup, target: Role, owned: Option<Role>) -> Member {
 }
 
 #[test]
-fn a_standby_goes_on_until_it_can_take_the_task_over() {
+fn standby_keeps_running_until_it_can_be_promoted() {
     let waits = step(&group(Some(Role::Standby), Some(Role::Active)), Role::Active, Some(Role::Standby));
     assert_eq!((waits.state, waits.assigned), (MemberState::UnreleasedTasks, with(Role::Standby)));
     let takes = step(&group(Some(Role::Standby), None), Role::Active, Some(Role::Standby));
@@ -45,7 +45,7 @@ fn a_standby_goes_on_until_it_can_take_the_task_over() {
 }
 
 #[test]
-fn an_active_task_goes_on_as_a_standby_at_once_and_is_free_when_its_owner_says_so() {
+fn active_becomes_standby_and_is_released_when_revoked() {
     let next = step(&group(Some(Role::Active), None), Role::Standby, Some(Role::Active));
     assert_eq!((next.state, next.epoch), (MemberState::UnrevokedTasks, 2));
     assert_eq!((next.assigned, next.revoking), (with(Role::Standby), with(Role::Active)));
@@ -57,7 +57,7 @@ fn an_active_task_goes_on_as_a_standby_at_once_and_is_free_when_its_owner_says_s
 }
 
 #[test]
-fn a_member_of_a_newer_version_begins_anew() {
+fn member_in_unknown_state_must_rejoin() {
     let group = group(None, None);
     let member = Member { state: MemberState::Unknown, ..Member::default() };
     let (target, owned) = (Tasks::default(), with(Role::Active));

@@ -1,4 +1,4 @@
-//! The needs of topologies. The rules are those of Kafka Streams; the numbers are worked out by hand.
+//! Tests of topology resolution. The rules are those of Kafka Streams; the expected numbers were computed by hand.
 
 use super::super::tests_support::topic;
 use super::*;
@@ -35,7 +35,7 @@ fn joined(
 }
 
 #[test]
-fn a_repartition_topic_is_as_large_as_the_largest_topic_that_feeds_it() {
+fn repartition_topic_matches_largest_upstream_topic() {
     let mut counts = subtopology("2", &[], &[]);
     counts.repartition_source_topics = vec![info("second", 0)];
     counts.state_changelog_topics = vec![info("log", 0)];
@@ -53,7 +53,7 @@ fn a_repartition_topic_is_as_large_as_the_largest_topic_that_feeds_it() {
 }
 
 #[test]
-fn repartition_topics_that_feed_each_other_take_the_size_from_outside() {
+fn repartition_cycle_is_sized_by_external_input() {
     let mut looped = subtopology("0", &["a"], &["again"]);
     looped.repartition_source_topics = vec![info("again", 0)];
     let configured = configure(&of(vec![looped.clone()]), &image(&[("a", 3)])).unwrap();
@@ -65,14 +65,14 @@ fn repartition_topics_that_feed_each_other_take_the_size_from_outside() {
 }
 
 #[test]
-fn topics_that_are_joined_have_equally_many_partitions() {
+fn joined_topics_must_be_copartitioned() {
     let mut joins = subtopology("0", &["a", "b"], &[]);
     joins.copartition_groups = vec![joined(&[0, 1], &[])];
     let problem = |topology, topics: &[(&str, i32)]| configure(&topology, &image(topics)).unwrap().problem;
     let why = "Following topics do not have the same number of partitions: [{a=2, b=3}]".to_owned();
     assert_eq!(problem(of(vec![joins.clone()]), &[("a", 2), ("b", 3)]), Some(Problem::IncorrectlyPartitioned(why)));
     assert_eq!(problem(of(vec![joins]), &[("a", 2), ("b", 2)]), None);
-    // A repartition topic takes the size of the topic that it is joined with, not of what feeds it.
+    // A repartition topic takes the partition count of the topic it is joined with, not of its upstream topic.
     let mut joins = subtopology("1", &["b"], &[]);
     joins.repartition_source_topics = vec![info("a-again", 0)];
     joins.copartition_groups = vec![joined(&[0], &[0])];
@@ -81,7 +81,7 @@ fn topics_that_are_joined_have_equally_many_partitions() {
 }
 
 #[test]
-fn an_internal_topic_of_another_size_is_not_touched() {
+fn internal_topic_with_wrong_partition_count_is_reported() {
     let mut counts = subtopology("0", &["a"], &[]);
     counts.state_changelog_topics = vec![info("log", 0)];
     let configured = configure(&of(vec![counts]), &image(&[("a", 3), ("log", 2)])).unwrap();
@@ -90,14 +90,14 @@ fn an_internal_topic_of_another_size_is_not_touched() {
 }
 
 #[test]
-fn missing_source_topics_are_named_three_at_most() {
+fn at_most_three_missing_source_topics_are_listed() {
     let configured = configure(&of(vec![subtopology("0", &["d", "c", "b", "a", "e"], &[])]), &image(&[("e", 1)]));
     let why = "Source topics a, b, c and 1 additional topics are missing.".to_owned();
     assert_eq!(configured.unwrap().problem, Some(Problem::MissingSourceTopics(why)));
 }
 
 #[test]
-fn a_topology_has_no_more_tasks_than_a_coordinator_can_share_out() {
+fn topology_with_too_many_tasks_is_rejected() {
     let mut wide = subtopology("0", &["a"], &["wide"]);
     wide.repartition_source_topics = vec![info("wide", i32::MAX)];
     let refusal = configure(&of(vec![wide]), &image(&[("a", 1)])).unwrap_err();

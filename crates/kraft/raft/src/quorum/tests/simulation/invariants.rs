@@ -1,11 +1,11 @@
-//! The invariants, which are checked after every step of a simulation.
+//! Invariants that are checked after every simulation step.
 
 use super::{Entry, Quorum, Simulation};
 use crate::message::{Response, VoterOutcome};
 use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};
 
-/// Facts that later steps may not contradict.
+/// Observed facts that later steps must not contradict.
 #[derive(Default)]
 pub(super) struct Seen {
     /// The leader of each epoch.
@@ -14,13 +14,13 @@ pub(super) struct Seen {
     committed: Vec<Entry>,
     /// The high watermark of each node since its last start.
     high_watermarks: BTreeMap<i32, Offset>,
-    /// How many snapshots were copied from a leader.
+    /// The number of snapshots fetched from a leader.
     pub(super) loaded: usize,
     /// The highest high watermark of any leader.
     led: Offset,
-    /// The ends of the logs of voters that have lost their disk since.
+    /// The log end offsets of voters at the time they lost their disk.
     pub(super) lost: BTreeMap<(NodeId, Uuid), Offset>,
-    /// How often each answer was given to a change of voters.
+    /// The outcomes of all voter change requests.
     pub(super) changes: Vec<VoterOutcome>,
 }
 
@@ -29,7 +29,7 @@ impl Seen {
         self.high_watermarks.remove(&id);
     }
 
-    /// An operator has got an answer.
+    /// Records a response to the operator.
     pub(super) fn asked(&mut self, response: &Response) {
         let Response::ChangeVoters(outcome) = response else { panic!("the answer to another question: {response:?}") };
         self.changes.push(*outcome);
@@ -61,7 +61,7 @@ impl Simulation {
         }
     }
 
-    /// The leader is the first to know of a commit, so its voters decide.
+    /// Checks that a majority has `offset` on disk. The leader learns of a commit first, so its voter set applies.
     fn check_majority(&self, id: i32, offset: Offset) {
         let voters = self.voters_of(id).latest().clone();
         let held = |voter: &&NodeId| {
@@ -100,8 +100,8 @@ impl Simulation {
         self.check_logs();
     }
 
-    /// Checks two properties of Raft. Leader completeness: the leader of the newest epoch holds all committed batches.
-    /// Log matching: two logs that have a batch of the same epoch at the same offset are the same before it.
+    /// Checks two Raft properties. Leader completeness: the leader of the highest epoch has all committed batches. Log
+    /// matching: two logs with a batch of the same epoch at the same offset are identical before it.
     fn check_logs(&self) {
         let seed = self.seed;
         let newest = self.nodes.values().map(|node| node.epoch).max();

@@ -1,4 +1,4 @@
-//! Voters that come and go, and disks that are replaced.
+//! Simulates voter changes and disk replacements.
 
 use super::{Entry, Event, MILLISECOND, Simulation};
 use crate::message::{Request, VoterChange};
@@ -8,7 +8,7 @@ use record::BatchView;
 use record::control::{ControlType, Voter, VoterEndpoint};
 use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
-/// Asks for changes of the voters, and is no node.
+/// The pseudo node ID of the operator that requests voter changes.
 pub(super) const OPERATOR: i32 = 0;
 
 pub(super) fn voter(id: i32, directory_id: Uuid) -> Voter {
@@ -17,17 +17,17 @@ pub(super) fn voter(id: i32, directory_id: Uuid) -> Voter {
     Voter { node: NodeId(id), directory_id, endpoints: vec![endpoint], kraft_version_min, kraft_version_max }
 }
 
-/// The number by which nodes know a bootstrap server.
+/// Returns the pseudo node ID of a bootstrap server.
 pub(super) fn server(id: i32) -> NodeId {
     NodeId(-1 - id)
 }
 
-/// The node that has this number or listens as this bootstrap server.
+/// Maps a node ID or a bootstrap server's pseudo ID to the actual node.
 pub(super) fn real(id: i32) -> i32 {
     if id < 0 { -1 - id } else { id }
 }
 
-/// The voters of a dynamic quorum that begins with nodes 1 to `count`.
+/// Returns the voters of a dynamic quorum that starts with nodes 1 to `count`.
 pub(super) fn dynamic(count: i32) -> VoterSet {
     let voters = (1..=count).map(|id| (NodeId(id), voter(id, Uuid(id as u128))));
     VoterSet { kraft_version: 1, voters: voters.collect() }
@@ -45,7 +45,7 @@ fn note(voters: &mut VoterHistory, entry: &Entry) {
 }
 
 impl Simulation {
-    /// The voters as a node's disk names them.
+    /// Returns the voter history stored on a node's disk.
     pub(super) fn voters_of(&self, id: i32) -> VoterHistory {
         let node = &self.nodes[&id];
         let mut voters = VoterHistory::new(Offset::NONE, node.first.clone());
@@ -54,7 +54,7 @@ impl Simulation {
         voters
     }
 
-    /// Now and then an operator asks a leader for another voter, or a disk is replaced.
+    /// Occasionally requests a voter change from the leader, or replaces a disk.
     pub(super) fn change_members(&mut self, any: i32) {
         if self.chance(30) {
             let leads = |quorum: &Quorum| quorum.is_leader();
@@ -68,14 +68,14 @@ impl Simulation {
         }
     }
 
-    /// A node becomes a voter, or is one no longer.
+    /// Requests that `node` be added as a voter, or removed if it already is one.
     pub(super) fn ask_for_change(&mut self, leader: i32, node: i32) {
         let directory = self.nodes[&node].directory;
         let known = self.voters_of(leader).latest().voters.get(&NodeId(node)).map(|voter| voter.directory_id);
         let mut others = self.voters_of(leader).latest().clone();
         others.voters.remove(&NodeId(node));
         let change = match known {
-            // The leader notices only after a while that a voter has lost its disk.
+            // The leader takes a while to notice that a voter has lost its disk.
             Some(_) if !self.survives(&others, OPERATOR) => return,
             Some(directory_id) => VoterChange::Remove { node: NodeId(node), directory_id },
             None => VoterChange::Add { voter: voter(node, directory), ack_when_committed: true },
@@ -86,15 +86,15 @@ impl Simulation {
         self.step(leader, Input::Asked { from, id, request: Request::ChangeVoters(change) });
     }
 
-    /// Whether more than half of these voters have the disk that they voted with, also without that of `lost`.
+    /// Returns whether a majority of `voters` would still have their original disk if `lost` lost its own.
     fn survives(&self, voters: &VoterSet, lost: i32) -> bool {
         let is_whole =
             |voter: &&Voter| voter.node.0 != lost && self.nodes[&voter.node.0].directory == voter.directory_id;
         voters.voters.is_empty() || voters.voters.values().filter(is_whole).count() > voters.voters.len() / 2
     }
 
-    /// Whether a disk may be lost: no quorum survives the loss of a majority. A change of voters that is on its way may
-    /// make one of it.
+    /// Returns whether a node's disk may be lost. No quorum survives losing a majority, and an in-flight voter change
+    /// could make this disk part of one.
     fn may_lose(&self, id: i32) -> bool {
         let is_visible = self.now > self.changed_at + 2 * self.chaos.delay_ns_max;
         is_visible
@@ -104,7 +104,7 @@ impl Simulation {
             })
     }
 
-    /// The node begins anew with an empty disk, formatted with `--no-initial-controllers`.
+    /// Restarts the node with an empty disk, formatted with `--no-initial-controllers`.
     pub(super) fn replace_disk(&mut self, id: i32) {
         self.crash(id);
         let end = self.nodes[&id].log.last().map_or(Offset(0), |entry| entry.end);

@@ -1,12 +1,12 @@
-//! Runs of the simulation: random faults from many seeds, a few known histories step by step, and the negative
-//! controls, in which an injected fault must be found.
+//! Simulation runs: random faults over many seeds, scripted known histories, and negative controls in which an injected
+//! bug must be detected.
 
 use super::{CALM, Chaos, STORM, Simulation, TestFault, members};
 use crate::message::VoterOutcome;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use types::NodeId;
 
-/// Returns how many snapshots were copied.
+/// Runs with random faults and returns the number of snapshots fetched.
 fn storm(seed: u64, fault: Option<TestFault>) -> usize {
     let voters = [3, 3, 5, 4, 2][(seed % 5) as usize];
     let mut simulation = Simulation::new(seed, voters, (seed % 2) as i32, fault);
@@ -16,7 +16,7 @@ fn storm(seed: u64, fault: Option<TestFault>) -> usize {
     simulation.seen.loaded
 }
 
-/// Voters come and go, and lose their disks, under the same faults. Returns how many changes were confirmed.
+/// Adds and removes voters and replaces disks under random faults. Returns the number of acknowledged changes.
 fn comings_and_goings(seed: u64, fault: Option<TestFault>) -> usize {
     let (voters, others) = [(3, 2), (1, 4), (4, 1), (3, 3), (5, 0)][(seed % 5) as usize];
     let mut simulation = Simulation::with(seed, members::dynamic(voters), others, fault);
@@ -26,7 +26,7 @@ fn comings_and_goings(seed: u64, fault: Option<TestFault>) -> usize {
     simulation.seen.changes.iter().filter(|outcome| **outcome == VoterOutcome::Done).count()
 }
 
-/// Elections that overlap, because messages take as long as the election timeout, while one voter keeps restarting.
+/// Runs overlapping elections: message latency is close to the election timeout, and one voter keeps restarting.
 fn contested_elections(seed: u64, fault: Option<TestFault>) {
     let mut simulation = Simulation::new(seed, 3, 0, fault);
     simulation.chaos = Chaos { repeated: 300, delay_ns_max: 900_000_000, ..CALM };
@@ -39,25 +39,25 @@ fn contested_elections(seed: u64, fault: Option<TestFault>) {
     }
 }
 
-/// Leaders that crash soon after their election, while their logs are copied batch by batch.
+/// Crashes leaders soon after their election, while their logs replicate one batch at a time.
 fn falling_leaders(seed: u64, fault: Option<TestFault>) {
     let mut simulation = Simulation::new(seed, 3, 0, fault);
     simulation.chaos = Chaos { crash: 40, delay_ns_max: 300_000_000, batches_max: 1, ..CALM };
     simulation.run(800);
 }
 
-/// Cuts a node off from the others, gives it time to sync its log, and crashes it.
+/// Partitions a node from the others, lets it sync its log, and crashes it.
 fn isolate(simulation: &mut Simulation, id: i32) {
     simulation.cut.extend((1..=3).flat_map(|other| [(id, other), (other, id)]));
     simulation.run_for(100);
     simulation.crash(id);
 }
 
-/// Figure 8 of the Raft paper:
+/// Runs the scenario in Figure 8 of the Raft paper:
 /// 1. A leader appends a batch in its epoch and crashes before any follower has it.
-/// 2. A second leader is elected, appends batches of its own and crashes as well.
-/// 3. The first leader is elected again and copies its old batch to a majority. Then it crashes.
-/// 4. The second leader is elected again and replaces that batch. So the batch must not have been committed in step 3.
+/// 2. A second leader is elected, appends its own batches and also crashes.
+/// 3. The first leader is reelected, replicates its old batch to a majority, and crashes.
+/// 4. The second leader is reelected and overwrites that batch, so the batch must not have been committed in step 3.
 fn figure_8(seed: u64, fault: Option<TestFault>) {
     let mut simulation = Simulation::new(seed, 3, 0, fault);
     simulation.chaos = Chaos { batches_max: 1, ..CALM };
@@ -74,8 +74,7 @@ fn figure_8(seed: u64, fault: Option<TestFault>) {
     isolate(&mut simulation, second);
     simulation.cut.clear();
     simulation.start(first);
-    // Runs until the old batch is committed, which is the fault, or the third node holds it together with a later
-    // batch.
+    // Run until the old batch is committed (the bug), or the third node has it along with a later batch.
     loop {
         let counted = simulation.nodes[&first].quorum.as_ref().unwrap().high_watermark();
         let old = simulation.nodes[&first].log[length - 1].end;
@@ -91,7 +90,7 @@ fn figure_8(seed: u64, fault: Option<TestFault>) {
     simulation.heal();
 }
 
-/// Injects a fault and tries seeds until a run panics; returns the text of the panic.
+/// Injects a fault and tries seeds until a run panics. Returns the panic message.
 fn found<T>(fault: TestFault, run: impl Fn(u64, Option<TestFault>) -> T) -> Option<String> {
     (0..1_000).find_map(|seed| {
         let failure = catch_unwind(AssertUnwindSafe(|| run(seed, Some(fault)))).err()?;
@@ -99,26 +98,26 @@ fn found<T>(fault: TestFault, run: impl Fn(u64, Option<TestFault>) -> T) -> Opti
     })
 }
 
-/// Asserts that the fault is found, and that the panic names one of the invariants `said`.
+/// Asserts that the fault is detected and that the panic names one of the invariants in `said`.
 fn finds<T>(fault: TestFault, run: impl Fn(u64, Option<TestFault>) -> T, said: &[&str]) {
     let text = found(fault, run).unwrap_or_else(|| panic!("{fault:?} was not found"));
     assert!(said.iter().any(|said| text.contains(said)), "{fault:?} was found by something else: {text}");
 }
 
 #[test]
-fn safety_holds_in_storms_and_healed_quorums_go_on() {
+fn safety_holds_under_random_faults_and_healed_quorum_recovers() {
     let loaded: usize = (0..150).map(|seed| storm(seed, None)).sum();
     assert!(loaded > 10, "followers were to load snapshots, and only {loaded} were loaded");
 }
 
 #[test]
-fn kip_853_safety_holds_while_voters_come_and_go() {
+fn kip_853_safety_holds_during_voter_changes() {
     let changes: usize = (0..150).map(|seed| comings_and_goings(seed, None)).sum();
     assert!(changes > 300, "voters were to change, and did so only {changes} times");
 }
 
 #[test]
-fn safety_holds_in_contested_elections_and_when_leaders_fall() {
+fn safety_holds_in_contested_elections_and_leader_crashes() {
     for seed in 0..100 {
         contested_elections(seed, None);
         falling_leaders(seed, None);
@@ -132,8 +131,8 @@ fn r19_figure_8_of_the_raft_paper() {
     }
 }
 
-/// One follower and the leader cannot reach each other, and both reach the third node. Without pre-votes the follower
-/// would depose the leader.
+/// Partitions one follower from the leader, while both can reach the third node. Without pre-votes, the follower would
+/// depose the leader.
 fn half_cut_follower(seed: u64, fault: Option<TestFault>) {
     let mut simulation = Simulation::new(seed, 3, 0, fault);
     simulation.chaos = CALM;
@@ -148,14 +147,14 @@ fn half_cut_follower(seed: u64, fault: Option<TestFault>) {
 }
 
 #[test]
-fn kip_996_a_leader_that_a_majority_hears_is_not_deposed() {
+fn kip_996_leader_with_a_majority_is_not_deposed() {
     for seed in 0..20 {
         half_cut_follower(seed, None);
     }
 }
 
 #[test]
-fn a_leader_without_a_majority_resigns_and_the_others_elect_another() {
+fn leader_without_majority_resigns_and_is_replaced() {
     for seed in 0..20 {
         let mut simulation = Simulation::new(seed, 3, 0, None);
         simulation.run_for(10_000);
@@ -171,7 +170,7 @@ fn a_leader_without_a_majority_resigns_and_the_others_elect_another() {
 }
 
 #[test]
-fn r15_a_vote_that_is_not_persisted_is_found() {
+fn r15_unpersisted_vote_is_detected() {
     finds(
         TestFault::VoteNotPersisted,
         contested_elections,
@@ -180,7 +179,7 @@ fn r15_a_vote_that_is_not_persisted_is_found() {
 }
 
 #[test]
-fn r19_commits_of_earlier_epochs_by_counting_are_found() {
+fn r19_committing_earlier_epochs_by_counting_is_detected() {
     finds(
         TestFault::CommitOfEarlierEpochs,
         figure_8,
@@ -189,17 +188,17 @@ fn r19_commits_of_earlier_epochs_by_counting_are_found() {
 }
 
 #[test]
-fn counting_what_is_not_durable_is_found() {
+fn counting_unsynced_records_is_detected() {
     finds(TestFault::UnsyncedCounts, storm, &["have it on disk"]);
 }
 
 #[test]
-fn pre_votes_despite_a_leader_are_found() {
+fn granting_pre_votes_with_a_live_leader_is_detected() {
     finds(TestFault::PreVoteDespiteLeader, half_cut_follower, &["was deposed"]);
 }
 
 #[test]
-fn a_divergence_that_is_not_cut_is_found() {
+fn ignored_log_divergence_is_detected() {
     finds(
         TestFault::DivergenceIgnored,
         storm,
@@ -208,22 +207,22 @@ fn a_divergence_that_is_not_cut_is_found() {
 }
 
 #[test]
-fn kip_853_changes_of_voters_that_overlap_are_found() {
+fn kip_853_overlapping_voter_changes_are_detected() {
     let said = ["leader completeness", "a committed batch changed", "committed records cut", "two leaders in epoch"];
     finds(TestFault::ChangesOverlap, comings_and_goings, &said);
 }
 
 #[test]
-fn kip_853_a_voter_that_votes_without_its_disk_is_found() {
+fn kip_853_voting_after_disk_replacement_is_detected() {
     let said = ["leader completeness", "a committed batch changed", "committed records cut", "two leaders in epoch"];
     finds(TestFault::NewDiskVotes, comings_and_goings, &said);
 }
 
-/// The flaw that single changes of voters had when they were first described:
-/// 1. A leader of four voters adds a fifth, and crashes before anybody has the record.
-/// 2. The next leader removes that one. With the three that are left, two have the record, and it is committed.
-/// 3. The first leader is elected again by the fifth voter and the one that has heard of neither. So the second leader
-///    must not have begun before a record of its own epoch was committed, which takes all three.
+/// Reproduces the bug in the original description of single-voter changes:
+/// 1. The leader of four voters adds a fifth, and crashes before any other node has the record.
+/// 2. The next leader removes the first leader. Two of the three remaining voters have that record, so it is committed.
+/// 3. The first leader is reelected by the fifth voter and the voter that saw neither change. So the second leader must
+///    not start a change until a record of its own epoch is committed, which requires all three.
 fn forgotten_change(seed: u64, fault: Option<TestFault>) {
     let mut simulation = Simulation::with(seed, members::dynamic(4), 1, fault);
     simulation.run_for(10_000);
@@ -256,14 +255,14 @@ fn forgotten_change(seed: u64, fault: Option<TestFault>) {
 }
 
 #[test]
-fn kip_853_a_leader_changes_no_voters_before_its_epoch_is_committed() {
+fn kip_853_no_voter_change_before_leader_epoch_is_committed() {
     (0..20).for_each(|seed| forgotten_change(seed, None));
     let said = ["leader completeness", "a committed batch changed", "committed records cut"];
     finds(TestFault::EarlyChange, forgotten_change, &said);
 }
 
-/// The only node with the record that takes it out of the voters has to lead until that is committed, also when a
-/// restart has made it forget what is committed. False when another node was elected first.
+/// The only node that has its own removal record must lead until the record is committed, even if a restart made it
+/// forget the high watermark. Returns false if another node was elected first.
 fn removed_leader_restarts(seed: u64) -> bool {
     let mut simulation = Simulation::with(seed, members::dynamic(1), 1, None);
     simulation.run_for(5_000);
@@ -289,16 +288,16 @@ fn removed_leader_restarts(seed: u64) -> bool {
 }
 
 #[test]
-fn kip_853_a_removed_leader_that_restarts_finishes_its_removal() {
+fn kip_853_removed_leader_completes_its_removal_after_restart() {
     assert!((0..40).filter(|seed| removed_leader_restarts(*seed)).count() > 5);
 }
 
-/// Only an observer can lead:
-/// 1. A leader of three voters adds the observer, and is cut off before anybody has the record.
-/// 2. The next leader begins an epoch. Only the observer has its first record when it loses its disk.
-/// 3. The first leader counts on the observer's vote, and lacks that record. The last voter's log is behind both.
+/// Sets up a state in which only an observer can become leader:
+/// 1. The leader of three voters adds the observer, and is partitioned before any other node has the record.
+/// 2. The next leader starts an epoch and loses its disk while only the observer has its first record.
+/// 3. The first leader needs the observer's vote but lacks that record. The remaining voter's log is behind both.
 ///
-/// False when the observer has not found the second leader in time.
+/// Returns false if the observer did not discover the second leader in time.
 fn newest_log_of_an_observer(seed: u64) -> bool {
     let mut simulation = Simulation::with(seed, members::dynamic(3), 1, None);
     simulation.run_for(10_000);
@@ -310,7 +309,7 @@ fn newest_log_of_an_observer(seed: u64) -> bool {
     simulation.run_until("another one leads", |simulation| leads_later(simulation).is_some());
     let second = leads_later(&simulation).unwrap();
     let last = 6 - first - second;
-    // Only its answers are lost: a leader that no majority asks would resign.
+    // Drop only the leader's responses, because it would resign if a majority stopped fetching.
     simulation.cut.insert((second, last));
     let length = simulation.nodes[&4].log.len();
     simulation.run_for(3_000);
@@ -323,14 +322,14 @@ fn newest_log_of_an_observer(seed: u64) -> bool {
 }
 
 #[test]
-fn kip_853_an_observer_leads_when_only_it_can() {
+fn kip_853_observer_becomes_leader_if_no_voter_can() {
     assert!((0..40).filter(|seed| newest_log_of_an_observer(*seed)).count() > 5);
 }
 
-/// Both followers had their last response at the same moment. They used to stand for election together, and then each
-/// waited a whole election timeout for the vote of the silent leader.
+/// Both followers received their last response at the same time. They used to become candidates together, and each then
+/// waited a full election timeout for the unresponsive leader's vote.
 #[test]
-fn a_silent_leader_is_replaced_soon_after_the_fetch_timeout() {
+fn unresponsive_leader_is_replaced_soon_after_fetch_timeout() {
     for seed in 0..60 {
         let mut simulation = Simulation::new(seed, 3, 0, None);
         simulation.run_for(10_000);
