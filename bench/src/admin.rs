@@ -4,7 +4,7 @@ use crate::connection::Connection;
 use crate::wire::Reader;
 use crate::wire::batch;
 use crate::wire::requests;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::process::now;
 use std::time::Duration;
 

@@ -15,7 +15,7 @@ mod threads;
 
 use crate::connection::UNPACED;
 use crate::tls;
-use conformance::fault::{During, Fault, fail};
+use conformance::fault::{ErrorContext, Fault, fail};
 use conformance::process::Running;
 use log::Broker;
 use std::net::TcpListener;

@@ -6,7 +6,7 @@ use conformance::fault::{Fault, fail};
 use conformance::network::{Cut, Network};
 use conformance::node::Plan;
 use conformance::process::{CLIENT_DEADLINE, Running};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ impl Named for Cluster {
 impl Cluster {
     /// Formats and starts the nodes, each in its own namespace of `network` if one is given.
     pub fn start(
-        scene: &Scene<'_>,
+        scene: &ScenarioContext<'_>,
         name: &'static str,
         mut plans: Vec<Plan>,
         network: Option<Network>,
@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// Restarts a stopped node and waits until it is ready.
-    pub fn start_again(&self, scene: &Scene<'_>, id: i32) -> Result<(), Fault> {
+    pub fn start_again(&self, scene: &ScenarioContext<'_>, id: i32) -> Result<(), Fault> {
         let node = self.plans[&id].launch(scene)?;
         self.plans[&id].await_ready(&node)?;
         self.running.borrow_mut().insert(id, node);

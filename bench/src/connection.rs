@@ -2,7 +2,7 @@
 
 use crate::tls;
 use crate::wire::{CORRELATION_AT, int32};
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::process::CLIENT_DEADLINE;
 use rustix::net::{AddressFamily, SocketType};
 use std::io::{Read, Write};

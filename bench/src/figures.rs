@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The direction in which a metric is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Better {
+pub enum BetterDirection {
     /// Higher is better, as for rates.
     Higher,
     /// Lower is better, as for times, costs and memory.
@@ -15,153 +15,153 @@ pub enum Better {
 
 /// A measured metric.
 #[derive(Clone, Copy, Debug)]
-pub struct Figure {
+pub struct BenchMetric {
     /// The name, unique within a case.
     pub name: &'static str,
     /// The unit of the values.
     pub unit: &'static str,
     /// The direction in which values are better.
-    pub better: Better,
+    pub better: BetterDirection,
 }
 
-const fn higher(name: &'static str, unit: &'static str) -> Figure {
-    Figure { name, unit, better: Better::Higher }
+const fn higher(name: &'static str, unit: &'static str) -> BenchMetric {
+    BenchMetric { name, unit, better: BetterDirection::Higher }
 }
 
-const fn lower(name: &'static str, unit: &'static str) -> Figure {
-    Figure { name, unit, better: Better::Lower }
+const fn lower(name: &'static str, unit: &'static str) -> BenchMetric {
+    BenchMetric { name, unit, better: BetterDirection::Lower }
 }
 
 /// Throughput in batch bytes.
-pub const RATE: Figure = higher("rate", "MB/s");
+pub const RATE: BenchMetric = higher("rate", "MB/s");
 /// Requests per second, which equals batches where each request has one.
-pub const REQUESTS: Figure = higher("requests", "1/s");
+pub const REQUESTS: BenchMetric = higher("requests", "1/s");
 /// Records per second.
-pub const RECORDS: Figure = higher("records", "1/s");
+pub const RECORDS: BenchMetric = higher("records", "1/s");
 /// The contestant's user and system time per gigabyte (10^9 bytes).
-pub const CPU_BYTES: Figure = lower("CPU per GB", "s");
+pub const CPU_BYTES: BenchMetric = lower("CPU per GB", "s");
 /// The contestant's user and system time per request.
-pub const CPU_REQUEST: Figure = lower("CPU per request", "us");
+pub const CPU_REQUEST: BenchMetric = lower("CPU per request", "us");
 /// The contestant's user and system time per million records.
-pub const CPU_RECORDS: Figure = lower("CPU per million records", "s");
+pub const CPU_RECORDS: BenchMetric = lower("CPU per million records", "s");
 /// Median latency from the actual or intended send time to the response.
-pub const P50: Figure = lower("p50", "us");
+pub const P50: BenchMetric = lower("p50", "us");
 /// 99th percentile latency.
-pub const P99: Figure = lower("p99", "us");
+pub const P99: BenchMetric = lower("p99", "us");
 /// 99.9th percentile latency.
-pub const P999: Figure = lower("p99.9", "us");
+pub const P999: BenchMetric = lower("p99.9", "us");
 /// Resident memory after the round.
-pub const MEMORY: Figure = lower("memory", "MiB");
+pub const MEMORY: BenchMetric = lower("memory", "MiB");
 /// The latency of a 1 KiB append and fdatasync by the load generator itself, measured alongside the round.
-pub const FDATASYNC: Figure = lower("fdatasync p50", "us");
+pub const FDATASYNC: BenchMetric = lower("fdatasync p50", "us");
 /// The time from process start to the first response.
-pub const START: Figure = lower("first answer", "ms");
+pub const START: BenchMetric = lower("first answer", "ms");
 /// User and system time until the first response.
-pub const START_CPU: Figure = lower("CPU to first answer", "s");
+pub const START_CPU: BenchMetric = lower("CPU to first answer", "s");
 /// The time from SIGTERM to exit.
-pub const STOP: Figure = lower("stop", "ms");
+pub const STOP: BenchMetric = lower("stop", "ms");
 /// The time from the first JoinGroup until every group has all its members.
-pub const STABLE: Figure = lower("all groups stable", "ms");
+pub const STABLE: BenchMetric = lower("all groups stable", "ms");
 /// The time from process start until a group can fetch its committed offsets.
-pub const LOADED: Figure = lower("offsets loaded", "ms");
+pub const LOADED: BenchMetric = lower("offsets loaded", "ms");
 /// Heartbeat responses per second.
-pub const HEARTBEATS: Figure = higher("heartbeats", "1/s");
+pub const HEARTBEATS: BenchMetric = higher("heartbeats", "1/s");
 /// Median transaction commit latency.
-pub const COMMIT: Figure = lower("commit p50", "us");
+pub const COMMIT: BenchMetric = lower("commit p50", "us");
 /// The latency of one acks=all batch with nothing else in flight.
-pub const GROUP_COMMIT: Figure = lower("one acks=all", "us");
+pub const GROUP_COMMIT: BenchMetric = lower("one acks=all", "us");
 /// Commit responses per second.
-pub const COMMITS: Figure = higher("commits", "1/s");
+pub const COMMITS: BenchMetric = higher("commits", "1/s");
 /// The maximum acks=all latency that a client sees during a large operation.
-pub const SLOWEST_PRODUCE: Figure = lower("slowest acks=all", "us");
+pub const SLOWEST_PRODUCE: BenchMetric = lower("slowest acks=all", "us");
 /// The maximum commit latency during a large operation.
-pub const SLOWEST_COMMIT: Figure = lower("slowest commit", "us");
+pub const SLOWEST_COMMIT: BenchMetric = lower("slowest commit", "us");
 /// The maximum DescribeQuorum latency during a large operation.
-pub const SLOWEST_DESCRIBE: Figure = lower("slowest describe", "us");
+pub const SLOWEST_DESCRIBE: BenchMetric = lower("slowest describe", "us");
 /// The maximum group heartbeat latency during a large operation.
-pub const SLOWEST_HEARTBEAT: Figure = lower("slowest heartbeat", "us");
+pub const SLOWEST_HEARTBEAT: BenchMetric = lower("slowest heartbeat", "us");
 /// The time until all partitions of a new topic have accepted a batch.
-pub const MAKING: Figure = lower("making", "ms");
+pub const MAKING: BenchMetric = lower("making", "ms");
 /// The time from a topic deletion request until its directories are gone.
-pub const REMOVING: Figure = lower("removing", "ms");
+pub const REMOVING: BenchMetric = lower("removing", "ms");
 /// The time from a topic deletion request until 90% of its bytes are free on the file system.
-pub const FREEING: Figure = lower("space free again", "ms");
+pub const FREEING: BenchMetric = lower("space free again", "ms");
 /// The number of file descriptors that a node holds for deleted files.
-pub const DELETED_OPEN: Figure = lower("deleted files open", "descriptors");
+pub const DELETED_OPEN: BenchMetric = lower("deleted files open", "descriptors");
 /// The number of Fetch requests from a Java consumer after one of its topics was deleted.
-pub const FETCHES_JAVA: Figure = lower("fetches of Java", "requests");
+pub const FETCHES_JAVA: BenchMetric = lower("fetches of Java", "requests");
 /// The number of Fetch requests from a franz-go consumer after one of its topics was deleted.
-pub const FETCHES_GO: Figure = lower("fetches of franz-go", "requests");
+pub const FETCHES_GO: BenchMetric = lower("fetches of franz-go", "requests");
 /// CPU steal time: the share of time in which a virtual machine's host ran something else.
-pub const STOLEN: Figure = lower("taken by the host", "%");
+pub const STOLEN: BenchMetric = lower("taken by the host", "%");
 /// The read throughput for a log evicted from the page cache.
-pub const COLD_RATE: Figure = higher("cold read", "MB/s");
+pub const COLD_RATE: BenchMetric = higher("cold read", "MB/s");
 /// The time until a new replica is in sync, with as much data in tiered storage as on disk.
-pub const REPLICA_OF_ONE: Figure = lower("new replica, 1 x remote", "ms");
+pub const REPLICA_OF_ONE: BenchMetric = lower("new replica, 1 x remote", "ms");
 /// The time until a new replica is in sync, with five times as much data in tiered storage as on disk.
-pub const REPLICA_OF_FIVE: Figure = lower("new replica, 5 x remote", "ms");
+pub const REPLICA_OF_FIVE: BenchMetric = lower("new replica, 5 x remote", "ms");
 /// The time until a new replica is in sync, with twenty times as much data in tiered storage as on disk.
-pub const REPLICA_OF_TWENTY: Figure = lower("new replica, 20 x remote", "ms");
+pub const REPLICA_OF_TWENTY: BenchMetric = lower("new replica, 20 x remote", "ms");
 
 /// The time until a topic is compacted.
-pub const CLEANING: Figure = lower("cleaning", "s");
+pub const CLEANING: BenchMetric = lower("cleaning", "s");
 /// The contestant's user and system time until a topic is compacted.
-pub const CLEANING_CPU: Figure = lower("CPU of cleaning", "s");
+pub const CLEANING_CPU: BenchMetric = lower("CPU of cleaning", "s");
 /// The p99 latency of a client that produces during the operation.
-pub const P99_BESIDE: Figure = lower("p99 meanwhile", "us");
+pub const P99_BESIDE: BenchMetric = lower("p99 meanwhile", "us");
 /// The p99 latency alongside a process that only receives as many bytes and writes them to the same disk.
-pub const P99_BESIDE_FOLLOWER: Figure = lower("p99 beside a bare follower", "us");
+pub const P99_BESIDE_FOLLOWER: BenchMetric = lower("p99 beside a bare follower", "us");
 /// The p99 latency alongside a bare relay: a process that only reads as many bytes and sends them over loopback.
-pub const P99_BESIDE_RELAY: Figure = lower("p99 beside a bare relay", "us");
+pub const P99_BESIDE_RELAY: BenchMetric = lower("p99 beside a bare relay", "us");
 /// The throughput of the bare relay.
-pub const RATE_OF_RELAY: Figure = higher("rate of a bare relay", "MB/s");
+pub const RATE_OF_RELAY: BenchMetric = higher("rate of a bare relay", "MB/s");
 /// The rate of three threads that replicate batches over loopback and sync them, without a broker.
-pub const RATE_OF_REPLICAS: Figure = higher("rate of bare replicas", "MB/s");
+pub const RATE_OF_REPLICAS: BenchMetric = higher("rate of bare replicas", "MB/s");
 /// The p99 end-to-end latency from a producer to a waiting consumer.
-pub const P99_TAILING: Figure = lower("producer to consumer p99", "us");
+pub const P99_TAILING: BenchMetric = lower("producer to consumer p99", "us");
 /// The p99 end-to-end latency while the node runs a large operation for another client.
-pub const P99_TAILING_BESIDE: Figure = lower("producer to consumer p99 meanwhile", "us");
+pub const P99_TAILING_BESIDE: BenchMetric = lower("producer to consumer p99 meanwhile", "us");
 /// The time of one authorization decision with few ACLs.
-pub const DECISION: Figure = lower("a decision", "ns");
+pub const DECISION: BenchMetric = lower("a decision", "ns");
 /// The time of one authorization decision with ten thousand ACLs.
-pub const DECISION_OF_MANY: Figure = lower("a decision of many ACLs", "ns");
+pub const DECISION_OF_MANY: BenchMetric = lower("a decision of many ACLs", "ns");
 /// The memory used by an idle connection.
-pub const CONNECTION: Figure = lower("a connection", "KiB");
+pub const CONNECTION: BenchMetric = lower("a connection", "KiB");
 /// New connections per second, each with a full handshake.
-pub const HANDSHAKES: Figure = higher("handshakes", "1/s");
+pub const HANDSHAKES: BenchMetric = higher("handshakes", "1/s");
 /// The deviation of librdkafka's fetch rate from its quota over one minute.
-pub const OFF_RDKAFKA_READS: Figure = lower("librdkafka reads, off", "%");
+pub const OFF_RDKAFKA_READS: BenchMetric = lower("librdkafka reads, off", "%");
 /// The deviation of librdkafka's produce rate from its quota over one minute.
-pub const OFF_RDKAFKA_WRITES: Figure = lower("librdkafka writes, off", "%");
+pub const OFF_RDKAFKA_WRITES: BenchMetric = lower("librdkafka writes, off", "%");
 /// The deviation of the Java client's fetch rate from its quota over one minute.
-pub const OFF_JAVA_READS: Figure = lower("Java reads, off", "%");
+pub const OFF_JAVA_READS: BenchMetric = lower("Java reads, off", "%");
 /// The deviation of the Java client's produce rate from its quota over one minute.
-pub const OFF_JAVA_WRITES: Figure = lower("Java writes, off", "%");
+pub const OFF_JAVA_WRITES: BenchMetric = lower("Java writes, off", "%");
 /// The size of the retained records, including the active segment.
-pub const KEPT: Figure = lower("kept", "MB");
+pub const KEPT: BenchMetric = lower("kept", "MB");
 
 /// The longest time without an acknowledgement, among the partitions that the failed node led.
-pub const GAP_LED: Figure = lower("gap where it led", "ms");
+pub const GAP_LED: BenchMetric = lower("gap where it led", "ms");
 /// The longest time without an acknowledgement, among the partitions that other nodes led.
-pub const GAP_OTHERS: Figure = lower("gap where others led", "ms");
+pub const GAP_OTHERS: BenchMetric = lower("gap where others led", "ms");
 /// The number of records whose failure reached the application.
-pub const ERRORS: Figure = lower("errors", "records");
+pub const ERRORS: BenchMetric = lower("errors", "records");
 /// The maximum fetch latency during a large operation.
-pub const SLOWEST_FETCH: Figure = lower("slowest fetch", "us");
+pub const SLOWEST_FETCH: BenchMetric = lower("slowest fetch", "us");
 /// The replication throughput of a follower until it is back in sync.
-pub const CATCH_UP: Figure = higher("catching up", "MB/s");
+pub const CATCH_UP: BenchMetric = higher("catching up", "MB/s");
 /// The time from a node's failure until all its partitions have new leaders.
-pub const RELED: Figure = lower("led again", "ms");
+pub const RELED: BenchMetric = lower("led again", "ms");
 /// User and system time of nodes without clients.
-pub const IDLE: Figure = lower("idle", "% of a core");
+pub const IDLE: BenchMetric = lower("idle", "% of a core");
 
 /// The metrics of one round of one contestant.
 #[derive(Default)]
-pub struct Measure(pub Vec<(Figure, f64)>);
+pub struct Measure(pub Vec<(BenchMetric, f64)>);
 
 impl Measure {
     /// Adds a metric. A non-finite value, which means that no work was done, is omitted.
-    pub fn with(mut self, figure: Figure, value: f64) -> Measure {
+    pub fn with(mut self, figure: BenchMetric, value: f64) -> Measure {
         if value.is_finite() {
             self.0.push((figure, value));
         }
@@ -172,12 +172,12 @@ impl Measure {
 /// One metric over all rounds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Series {
-    /// [`Figure::name`].
+    /// [`BenchMetric::name`].
     pub name: String,
-    /// [`Figure::unit`].
+    /// [`BenchMetric::unit`].
     pub unit: String,
-    /// [`Figure::better`].
-    pub better: Better,
+    /// [`BenchMetric::better`].
+    pub better: BetterDirection,
     /// The values, in round order.
     pub rounds: Vec<f64>,
 }
@@ -187,8 +187,8 @@ impl Series {
     pub fn median(&self) -> f64 {
         let sorted = self.sorted();
         let middle = match self.better {
-            Better::Higher => sorted.len().saturating_sub(1) / 2,
-            Better::Lower => sorted.len() / 2,
+            BetterDirection::Higher => sorted.len().saturating_sub(1) / 2,
+            BetterDirection::Lower => sorted.len() / 2,
         };
         sorted.get(middle).copied().unwrap_or(f64::NAN)
     }
@@ -196,13 +196,13 @@ impl Series {
     /// Returns the best value.
     pub fn best(&self) -> f64 {
         let (low, high) = self.range();
-        if self.better == Better::Higher { high } else { low }
+        if self.better == BetterDirection::Higher { high } else { low }
     }
 
     /// Returns the worst value.
     pub fn worst(&self) -> f64 {
         let (low, high) = self.range();
-        if self.better == Better::Higher { low } else { high }
+        if self.better == BetterDirection::Higher { low } else { high }
     }
 
     /// Returns the lowest and the highest value.
@@ -220,17 +220,17 @@ impl Series {
 
 /// All rounds of one contestant.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Contest {
+pub struct ContestantResults {
     /// `ceiling`, `thalweg`, `thalweg pagecache` or `kafka`.
     pub contestant: String,
     /// The contestant's metrics.
     pub figures: Vec<Series>,
 }
 
-impl Contest {
+impl ContestantResults {
     /// Creates a contest with no rounds.
-    pub fn new(contestant: &str) -> Contest {
-        Contest { contestant: contestant.to_owned(), figures: Vec::new() }
+    pub fn new(contestant: &str) -> ContestantResults {
+        ContestantResults { contestant: contestant.to_owned(), figures: Vec::new() }
     }
 
     /// Adds a round.
@@ -266,7 +266,7 @@ pub struct Row {
     /// A description of what a response guarantees on each contestant.
     pub promise: String,
     /// The results, in the order in which the contestants ran.
-    pub contests: Vec<Contest>,
+    pub contests: Vec<ContestantResults>,
     /// The total duration of the case, including setup and teardown.
     #[serde(default)]
     pub seconds: f64,
@@ -277,7 +277,7 @@ impl Row {
     #[cfg(test)]
     pub fn of_one_round<const N: usize>(workload: &str, case: &str, round: [(&str, Measure); N]) -> Row {
         let contests = round.map(|(contestant, measure)| {
-            let mut contest = Contest::new(contestant);
+            let mut contest = ContestantResults::new(contestant);
             contest.add(measure);
             contest
         });
@@ -292,7 +292,7 @@ impl Row {
     }
 
     /// Returns a contestant's rounds.
-    pub fn contest(&self, contestant: &str) -> Option<&Contest> {
+    pub fn contest(&self, contestant: &str) -> Option<&ContestantResults> {
         self.contests.iter().find(|contest| contest.contestant == contestant)
     }
 
@@ -304,20 +304,20 @@ impl Row {
 
 #[cfg(test)]
 mod tests {
-    use super::{Better, Contest, Measure, P50, RATE, Series};
+    use super::{BetterDirection, ContestantResults, Measure, P50, RATE, Series};
 
     #[test]
     fn median_best_and_range_use_sorted_rounds() {
         let series =
             |better| Series { name: String::new(), unit: String::new(), better, rounds: vec![3.0, 1.0, 2.0, 9.0] };
-        assert_eq!((series(Better::Higher).median(), series(Better::Higher).best()), (2.0, 9.0));
-        assert_eq!((series(Better::Lower).median(), series(Better::Lower).best()), (3.0, 1.0));
-        assert_eq!(series(Better::Lower).range(), (1.0, 9.0));
+        assert_eq!((series(BetterDirection::Higher).median(), series(BetterDirection::Higher).best()), (2.0, 9.0));
+        assert_eq!((series(BetterDirection::Lower).median(), series(BetterDirection::Lower).best()), (3.0, 1.0));
+        assert_eq!(series(BetterDirection::Lower).range(), (1.0, 9.0));
     }
 
     #[test]
     fn rounds_accumulate_per_metric_and_skip_non_finite_values() {
-        let mut contest = Contest::new("x");
+        let mut contest = ContestantResults::new("x");
         contest.add(Measure::default().with(RATE, 5.0).with(P50, f64::NAN));
         contest.add(Measure::default().with(RATE, 7.0).with(P50, 1.0));
         assert_eq!(contest.figure("rate").expect("there").rounds, [5.0, 7.0]);

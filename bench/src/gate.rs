@@ -13,9 +13,9 @@ use crate::connection::Connection;
 use crate::load::bystander::pause;
 use crate::load::drain::fetched;
 use crate::wire::{batch, requests};
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::process::now;
-use conformance::rig::{Rig, Scene, workspace};
+use conformance::rig::{Rig, ScenarioContext, workspace};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,7 +47,7 @@ struct Baseline {
 
 /// A code path through the node.
 #[derive(Clone, Copy)]
-struct Route {
+struct MeasuredPath {
     name: &'static str,
     settings: &'static [(&'static str, &'static str)],
     work: Work,
@@ -63,10 +63,10 @@ enum Work {
 
 const PAGE_CACHE: &[(&str, &str)] = &[("log.durability", "pagecache")];
 
-const ROUTES: &[Route] = &[
-    Route { name: "produce, page cache", settings: PAGE_CACHE, work: Work::Produce(1) },
-    Route { name: "fetch of 64 KiB", settings: PAGE_CACHE, work: Work::Fetch },
-    Route { name: "produce, on disk", settings: &[], work: Work::Produce(-1) },
+const ROUTES: &[MeasuredPath] = &[
+    MeasuredPath { name: "produce, page cache", settings: PAGE_CACHE, work: Work::Produce(1) },
+    MeasuredPath { name: "fetch of 64 KiB", settings: PAGE_CACHE, work: Work::Fetch },
+    MeasuredPath { name: "produce, on disk", settings: &[], work: Work::Produce(-1) },
 ];
 
 /// Measures the counts, and compares them with the baseline or records them as the new one.
@@ -93,7 +93,7 @@ pub fn run(record: bool) -> Result<(), Fault> {
 }
 
 /// Measures every route with one tool.
-fn count(scene: &Scene<'_>, tool: Tool) -> Result<BTreeMap<String, f64>, Fault> {
+fn count(scene: &ScenarioContext<'_>, tool: Tool) -> Result<BTreeMap<String, f64>, Fault> {
     let mut found = BTreeMap::new();
     for route in ROUTES {
         let (busy, took) = once(scene, tool, route, tool.requests(), Duration::ZERO)?;
@@ -109,9 +109,9 @@ fn count(scene: &Scene<'_>, tool: Tool) -> Result<BTreeMap<String, f64>, Fault> 
 /// Runs the node under a tool, with a load that lasts for `at_least` or longer. Returns the counts and the load's
 /// duration.
 fn once(
-    scene: &Scene<'_>,
+    scene: &ScenarioContext<'_>,
     tool: Tool,
-    route: &Route,
+    route: &MeasuredPath,
     requests: usize,
     at_least: Duration,
 ) -> Result<(Counts, Duration), Fault> {

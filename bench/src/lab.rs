@@ -13,12 +13,12 @@ use crate::tls;
 use crate::usage;
 use crate::wire::batch;
 use crate::{admin, ceiling, load};
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::network::Network;
 use conformance::node::{Kind, Node};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, run, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -61,7 +61,7 @@ pub enum Ours {
 }
 
 /// A broker under test.
-pub struct Contestant {
+pub struct BrokerUnderTest {
     /// One of this module's contestant names.
     pub name: &'static str,
     /// `HOST:PORT`.
@@ -77,13 +77,13 @@ enum Process {
     Ceiling(Ceiling),
 }
 
-impl Named for Contestant {
+impl Named for BrokerUnderTest {
     fn name(&self) -> &'static str {
         self.name
     }
 }
 
-impl Contestant {
+impl BrokerUnderTest {
     /// Returns the broker's process ID.
     pub fn pid(&self) -> u32 {
         match &self.process {
@@ -157,9 +157,15 @@ impl Contestant {
         }
     }
 
-    fn node(name: &'static str, node: Node, data: &Path) -> Contestant {
+    fn node(name: &'static str, node: Node, data: &Path) -> BrokerUnderTest {
         let flushed = if node.kind == Kind::Kafka { FLUSHED } else { &[] };
-        Contestant { name, address: node.address.clone(), flushed, data: data.to_owned(), process: Process::Node(node) }
+        BrokerUnderTest {
+            name,
+            address: node.address.clone(),
+            flushed,
+            data: data.to_owned(),
+            process: Process::Node(node),
+        }
     }
 }
 
@@ -175,31 +181,31 @@ pub fn await_folders(log_dir: &Path, topic: &str, is_enough: impl Fn(usize) -> b
 }
 
 /// State that all workloads share.
-pub struct Lab<'a> {
+pub struct BenchContext<'a> {
     /// The working directory for files.
-    pub scene: &'a Scene<'a>,
+    pub scene: &'a ScenarioContext<'a>,
     /// The command line's options.
     pub options: &'a Options,
-    nodes: RefCell<BTreeMap<&'static str, Rc<Contestant>>>,
+    nodes: RefCell<BTreeMap<&'static str, Rc<BrokerUnderTest>>>,
     clusters: RefCell<BTreeMap<&'static str, Rc<Cluster>>>,
 }
 
-impl<'a> Lab<'a> {
+impl<'a> BenchContext<'a> {
     /// Creates a lab with no running nodes.
-    pub fn new(scene: &'a Scene<'a>, options: &'a Options) -> Lab<'a> {
-        Lab { scene, options, nodes: RefCell::default(), clusters: RefCell::default() }
+    pub fn new(scene: &'a ScenarioContext<'a>, options: &'a Options) -> BenchContext<'a> {
+        BenchContext { scene, options, nodes: RefCell::default(), clusters: RefCell::default() }
     }
 
     /// Returns the ceiling, the Thalweg nodes and, if requested, Kafka.
-    pub fn contestants(&self, work: ceiling::Work, ours: Ours) -> Result<Vec<Rc<Contestant>>, Fault> {
+    pub fn contestants(&self, work: ceiling::Work, ours: Ours) -> Result<Vec<Rc<BrokerUnderTest>>, Fault> {
         let mut found = vec![Rc::new(self.ceiling(work)?)];
         found.extend(self.nodes(ours)?);
         Ok(found)
     }
 
-    /// Returns the contestants like [`Lab::contestants`], but without a ceiling, for workloads that have no kernel-only
+    /// Returns the contestants like [`BenchContext::contestants`], but without a ceiling, for workloads that have no kernel-only
     /// equivalent.
-    pub fn nodes(&self, ours: Ours) -> Result<Vec<Rc<Contestant>>, Fault> {
+    pub fn nodes(&self, ours: Ours) -> Result<Vec<Rc<BrokerUnderTest>>, Fault> {
         let node = |name| match (ours, name) {
             (Ours::Tls, KAFKA) => self.secured(name, "kafka tls"),
             (Ours::Tls, OTHER) => self.secured(name, "other build tls"),
@@ -246,12 +252,12 @@ impl<'a> Lab<'a> {
     }
 
     /// Starts a ceiling in its own process.
-    pub fn ceiling(&self, work: ceiling::Work) -> Result<Contestant, Fault> {
+    pub fn ceiling(&self, work: ceiling::Work) -> Result<BrokerUnderTest, Fault> {
         let data = self.scene.path("ceiling");
         let pem = if work.shell == Shell::Tls { self.certificate()? } else { PathBuf::new() };
         let ceiling = Ceiling::start(work, &data, &self.scene.path("ceiling.log"), &pem)?;
         let address = ceiling.address.clone();
-        Ok(Contestant { name: CEILING, address, flushed: &[], data, process: Process::Ceiling(ceiling) })
+        Ok(BrokerUnderTest { name: CEILING, address, flushed: &[], data, process: Process::Ceiling(ceiling) })
     }
 
     /// Returns the launch plan for a node with this name.
@@ -267,19 +273,23 @@ impl<'a> Lab<'a> {
     }
 
     /// Starts a dedicated node for one workload.
-    pub fn start(&self, name: &'static str, plan: &conformance::node::Plan) -> Result<Contestant, Fault> {
+    pub fn start(&self, name: &'static str, plan: &conformance::node::Plan) -> Result<BrokerUnderTest, Fault> {
         if !plan.data.join("meta.properties").exists() {
             plan.format(self.scene, &[]).during(format!("formatting for {name}"))?;
         }
         let node = plan.start(self.scene).during(format!("starting {name}"))?;
-        Ok(Contestant::node(name, node, &plan.data))
+        Ok(BrokerUnderTest::node(name, node, &plan.data))
     }
 
     /// Runs `work`, which starts or stops a node, while every idle JVM is suspended. On few cores, the background work
     /// of a JVM with ten thousand partitions would distort the measurement. Their sessions may expire in the meantime,
     /// which is harmless because no load follows.
-    pub fn alone<T>(&self, others: &[Rc<Contestant>], work: impl FnOnce() -> Result<T, Fault>) -> Result<T, Fault> {
-        let shared: Vec<Rc<Contestant>> = self.nodes.borrow().values().map(Rc::clone).collect();
+    pub fn alone<T>(
+        &self,
+        others: &[Rc<BrokerUnderTest>],
+        work: impl FnOnce() -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        let shared: Vec<Rc<BrokerUnderTest>> = self.nodes.borrow().values().map(Rc::clone).collect();
         let idle = || shared.iter().chain(others).filter(|node| node.name == KAFKA);
         idle().try_for_each(|node| node.pause())?;
         let done = work();
@@ -304,8 +314,8 @@ impl<'a> Lab<'a> {
         Ok(pem)
     }
 
-    /// Returns a node like [`Lab::shared`], but with a TLS client listener. `kept` is its cache key.
-    fn secured(&self, name: &'static str, kept: &'static str) -> Result<Rc<Contestant>, Fault> {
+    /// Returns a node like [`BenchContext::shared`], but with a TLS client listener. `kept` is its cache key.
+    fn secured(&self, name: &'static str, kept: &'static str) -> Result<Rc<BrokerUnderTest>, Fault> {
         if let Some(found) = self.nodes.borrow().get(kept) {
             return Ok(Rc::clone(found));
         }
@@ -329,7 +339,7 @@ impl<'a> Lab<'a> {
         Ok(started)
     }
 
-    fn shared(&self, name: &'static str) -> Result<Rc<Contestant>, Fault> {
+    fn shared(&self, name: &'static str) -> Result<Rc<BrokerUnderTest>, Fault> {
         if let Some(found) = self.nodes.borrow().get(name) {
             return Ok(Rc::clone(found));
         }
@@ -358,7 +368,7 @@ impl<'a> Lab<'a> {
 }
 
 /// Produces and consumes small and large batches, so that a JVM has compiled those paths before it is measured.
-pub fn warm_up(on: &Contestant) -> Result<(), Fault> {
+pub fn warm_up(on: &BrokerUnderTest) -> Result<(), Fault> {
     let topic = "warm-up";
     admin::create(&on.address, topic, 2, &[])?;
     for (partition, size) in [(0, 1 << 10), (1, 64 << 10)] {

@@ -23,7 +23,7 @@ mod workloads;
 use conformance::fault::{Fault, ensure};
 use conformance::process::now;
 use conformance::rig::Rig;
-use lab::Lab;
+use lab::BenchContext;
 use options::{Options, Task};
 use report::Report;
 use report::conditions::Conditions;
@@ -69,7 +69,7 @@ fn measure(options: &Options) -> Result<(), Fault> {
     let mut report = Report { conditions: Conditions::observe(options)?, rows: Vec::new(), failures: Vec::new() };
     let rig = Rig::new()?;
     let scene = rig.scene("bench")?;
-    let lab = Lab::new(&scene, options);
+    let lab = BenchContext::new(&scene, options);
     for (number, entry) in chosen.iter().enumerate() {
         println!("{}/{} {} (after {} s)", number + 1, chosen.len(), entry.case, (now() - started).as_secs());
         one(entry, &lab, &mut report);
@@ -93,7 +93,7 @@ fn measure(options: &Options) -> Result<(), Fault> {
 }
 
 /// Runs a case and adds it to the report. If it fails, the other results are kept but the run fails.
-fn one(entry: &Entry, lab: &Lab<'_>, report: &mut Report) {
+fn one(entry: &Entry, lab: &BenchContext<'_>, report: &mut Report) {
     let started = now();
     let ran = entry.run(lab);
     let took = (now() - started).as_secs_f64();

@@ -10,7 +10,7 @@ pub mod text;
 
 use crate::figures::Row;
 use conditions::Conditions;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 

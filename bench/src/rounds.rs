@@ -1,8 +1,8 @@
 //! Runs a case: one load on each contestant in turn, round by round, so that a busy host slows all of them equally.
 
-use crate::figures::{Contest, Measure, Row};
+use crate::figures::{ContestantResults, Measure, Row};
 use crate::options::Options;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::now;
 use std::rc::Rc;
 use std::time::Duration;
@@ -51,7 +51,8 @@ pub fn interleave<C: Named>(
     // A very slow contestant must not use up the time of the later workloads.
     let patience = (options.time.mul_f64(PATIENCE) + AROUND) * options.rounds as u32;
     let mut spent = vec![Duration::ZERO; contestants.len()];
-    let mut contests: Vec<Contest> = contestants.iter().map(|one| Contest::new(one.name())).collect();
+    let mut contests: Vec<ContestantResults> =
+        contestants.iter().map(|one| ContestantResults::new(one.name())).collect();
     for number in 0..=options.rounds {
         let at = Round { number, checked: number == 1 };
         for place in order(contestants.len(), number) {
@@ -90,7 +91,8 @@ pub fn take_turns<C: Named>(
     rounds: impl Fn(&C) -> usize,
     mut round: impl FnMut(&C, usize) -> Result<Measure, Fault>,
 ) -> Result<Row, Fault> {
-    let mut contests: Vec<Contest> = contestants.iter().map(|one| Contest::new(one.name())).collect();
+    let mut contests: Vec<ContestantResults> =
+        contestants.iter().map(|one| ContestantResults::new(one.name())).collect();
     let turns = contestants.iter().map(|one| rounds(one)).max().unwrap_or(0);
     for turn in 0..turns {
         for (one, contest) in contestants.iter().zip(&mut contests) {
@@ -109,7 +111,7 @@ pub fn take_turns<C: Named>(
 
 impl Case {
     /// Combines the case with its results.
-    pub fn row(self, contests: Vec<Contest>) -> Row {
+    pub fn row(self, contests: Vec<ContestantResults>) -> Row {
         Row {
             workload: self.workload.to_owned(),
             case: self.name,

@@ -4,7 +4,7 @@
 //! The load generator does not verify certificates: it knows which broker it started, and verification would only cost
 //! time.
 
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
@@ -26,7 +26,7 @@ pub type Client = Box<StreamOwned<ClientConnection, TcpStream>>;
 static CLIENT: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
     let builder = builder.expect("the provider has TLS 1.3").dangerous();
-    let mut config = builder.with_custom_certificate_verifier(Arc::new(Anybody)).with_no_client_auth();
+    let mut config = builder.with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate)).with_no_client_auth();
     // Make every handshake a full one, as for a new client.
     config.resumption = Resumption::disabled();
     Arc::new(config)
@@ -61,9 +61,9 @@ fn other(error: impl std::fmt::Display) -> Fault {
 }
 
 #[derive(Debug)]
-struct Anybody;
+struct AcceptAnyCertificate;
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

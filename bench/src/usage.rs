@@ -1,6 +1,6 @@
 //! A process's resource usage, from the kernel's accounting.
 
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::anonymous_kib;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::File;

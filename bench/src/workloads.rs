@@ -20,7 +20,7 @@ mod tls;
 mod transactions;
 
 use crate::figures::{CPU_BYTES, CPU_REQUEST, MEMORY, Measure, P50, P99, RATE, REQUESTS, Row};
-use crate::lab::{Contestant, Lab};
+use crate::lab::{BenchContext, BrokerUnderTest};
 use crate::load::counts::Counts;
 use crate::usage;
 use conformance::fault::Fault;
@@ -32,22 +32,22 @@ pub struct Entry {
     pub workload: &'static str,
     /// The unique case name.
     pub case: String,
-    run: Box<Measured>,
+    run: Box<WorkloadFn>,
 }
 
-type Measured = dyn Fn(&Lab<'_>) -> Result<Row, Fault>;
+type WorkloadFn = dyn Fn(&BenchContext<'_>) -> Result<Row, Fault>;
 
 impl Entry {
     fn new(
         workload: &'static str,
         case: impl Into<String>,
-        run: impl Fn(&Lab<'_>) -> Result<Row, Fault> + 'static,
+        run: impl Fn(&BenchContext<'_>) -> Result<Row, Fault> + 'static,
     ) -> Entry {
         Entry { workload, case: case.into(), run: Box::new(run) }
     }
 
     /// Runs the case's rounds.
-    pub fn run(&self, lab: &Lab<'_>) -> Result<Row, Fault> {
+    pub fn run(&self, lab: &BenchContext<'_>) -> Result<Row, Fault> {
         (self.run)(lab)
     }
 }
@@ -89,7 +89,7 @@ struct Done {
     memory_mib: f64,
 }
 
-fn timed(on: &Contestant, load: impl FnOnce() -> Result<Counts, Fault>) -> Result<Done, Fault> {
+fn timed(on: &BrokerUnderTest, load: impl FnOnce() -> Result<Counts, Fault>) -> Result<Done, Fault> {
     let (cpu, started) = (on.cpu_seconds()?, now());
     let counts = load()?;
     let seconds = (now() - started).as_secs_f64();

@@ -1,12 +1,12 @@
 //! Fuzz targets for `__consumer_offsets` records and the embedded consumer protocol of classic groups.
 
 use crate::heap::bounded;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use group_coordinator::{Record, embedded};
 
 /// Fuzzes coordinator records. The input alternates length-prefixed keys and values; a value may be a tombstone.
 pub fn coordinator(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     while !take.is_empty() {
         let (tombstone, key) = (take.byte() & 1 != 0, take.sized());
         let value = (!tombstone).then(|| take.sized());
@@ -20,7 +20,7 @@ pub fn coordinator(data: &[u8]) {
 
 /// Fuzzes consumer protocol subscriptions and assignments. The first byte selects which.
 pub fn embedded(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let kind = take.byte();
     let bytes = take.0;
     if kind & 1 == 0 {

@@ -2,7 +2,7 @@
 //! `meta.properties`.
 
 use crate::heap::bounded;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use partition_log::{
     Disk, FaultyMemDisk, LeaderEpochs, MetaProperties, OffsetCheckpoint, OffsetEntry, OpenMode, ProducerStates,
     TimeEntry, TxnEntry, offset_of_file, parse_partition_dir,
@@ -33,7 +33,7 @@ pub fn indexes(data: &[u8]) {
 
 /// Fuzzes text files and file names. The first byte selects the kind.
 pub fn checkpoints(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let kind = take.byte();
     let text = String::from_utf8_lossy(take.0);
     let (disk, dir) = (FaultyMemDisk::new(1), Path::new("/d"));

@@ -15,10 +15,10 @@ static LIVE: AtomicUsize = AtomicUsize::new(0);
 /// The highest value that [`LIVE`] may reach.
 static LIMIT: AtomicUsize = AtomicUsize::new(usize::MAX);
 
-struct Counting;
+struct CountingAllocator;
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
 fn count(bytes: usize) {
     let live = LIVE.fetch_add(bytes, Relaxed).wrapping_add(bytes);
@@ -36,7 +36,7 @@ fn count(bytes: usize) {
 
 #[expect(unsafe_code, reason = "an allocator is unsafe to be, and this one only counts before it asks the system's")]
 // SAFETY: every call is forwarded unchanged to the system allocator, whose results are returned unchanged.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
         // SAFETY: the caller upholds the same contract.

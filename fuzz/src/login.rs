@@ -1,9 +1,9 @@
 //! Everything that a client can send before it has authenticated. No input may authenticate without the credentials.
 
 use crate::heap::bounded;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use auth::{
-    Accounts, BearerRules, BearerToken, KeySet, Mechanism, ScramCredential, ScramHash, Secret, ServerLogin, Step,
+    BearerRules, BearerToken, CredentialStore, KeySet, Mechanism, ScramCredential, ScramHash, Secret, ServerLogin, Step,
 };
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -45,9 +45,9 @@ static PROVIDER: LazyLock<Provider> = LazyLock::new(|| {
 });
 
 /// Every user exists, and has a password that no input contains.
-struct Everyone;
+struct AnyUserCredentials;
 
-impl Accounts for Everyone {
+impl CredentialStore for AnyUserCredentials {
     fn is_password(&self, _: &str, _: &Secret) -> bool {
         false
     }
@@ -77,11 +77,11 @@ pub fn sasl(data: &[u8]) {
         Mechanism::Scram(ScramHash::Sha512),
         Mechanism::OauthBearer,
     ];
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let mut login = ServerLogin::new(mechanisms[usize::from(take.byte()) % mechanisms.len()]);
     bounded(data.len(), PER_BYTE * data.len(), || {
         while !take.is_empty() {
-            match login.step(take.sized(), &Everyone) {
+            match login.step(take.sized(), &AnyUserCredentials) {
                 Ok(Step::Continue(_)) => {}
                 Ok(Step::Done(_, authenticated)) => panic!("authenticated without credentials: {authenticated:?}"),
                 Err(_) => break,
@@ -94,7 +94,7 @@ pub fn sasl(data: &[u8]) {
 /// with a valid signature, to reach its claims, and with a forged one.
 pub fn jwt(data: &[u8]) {
     let Provider { key, keys, rules } = &*PROVIDER;
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let signed = [take.sized(), take.sized()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
     let signature = key.sign(&SystemRandom::new(), signed.as_bytes()).expect("a signature");
     let token = |signature: &[u8]| format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature));
@@ -111,7 +111,7 @@ pub fn jwt(data: &[u8]) {
 
 /// Fuzzes the Postgres startup handshake. The input is the client's bytes in length-prefixed chunks.
 pub fn postgres_startup(data: &[u8]) {
-    let (mut take, mut handshake) = (Take(data), Handshake::new((1, 2), Some(&Everyone), true));
+    let (mut take, mut handshake) = (FuzzInput(data), Handshake::new((1, 2), Some(&AnyUserCredentials), true));
     bounded(data.len(), PER_BYTE * data.len(), || {
         while !take.is_empty() {
             handshake = match handshake.receive(take.sized(), &mut Vec::new()) {

@@ -2,7 +2,7 @@
 
 use crate::heap::bounded;
 use crate::records::mend;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use metadata::{Changes, MetadataImage};
 use protocol::metadata_record::MetadataRecord;
 use raft::{ElectionState, SnapshotReader};
@@ -13,7 +13,7 @@ const IMAGE: usize = 4 << 20;
 /// Fuzzes length-prefixed metadata record frames. Applies every decodable record, and checks that the image round-trips
 /// through its own records.
 pub fn metadata(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let (mut image, mut records) = (MetadataImage::default(), Vec::new());
     while !take.is_empty() {
         let frame = take.sized();
@@ -45,7 +45,7 @@ fn frames(image: &MetadataImage) -> Vec<Vec<u8>> {
 
 /// Fuzzes a snapshot file. The first byte selects whether batch lengths and checksums are fixed up.
 pub fn snapshot(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let mended = take.byte();
     let mut bytes = take.0.to_vec();
     let mut at = 0;

@@ -5,9 +5,9 @@
 //! close its connection.
 
 use crate::heap::bounded;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use config::{NodeConfig, Properties};
-use network::{Address, Answered, Gone, Outbound, PeerError, Peers, Reply, Watch};
+use network::{Address, Answered, Gone, Outbound, PeerError, PeerTransport, Reply, Watch};
 use partition_log::{FaultyMemDisk, MetaProperties};
 use protocol::metadata_record::MetadataRecord;
 use record::control::{Voter, VoterEndpoint, Voters};
@@ -45,9 +45,9 @@ impl InputClock {
 
 /// Peers that requests can register but that never respond.
 #[derive(Debug)]
-struct Unreachable;
+struct UnreachablePeers;
 
-impl Peers for Unreachable {
+impl PeerTransport for UnreachablePeers {
     fn ask(&self, _: &Address, _: Outbound, answered: Answered) {
         answered(Err(PeerError::Silent));
     }
@@ -73,7 +73,7 @@ pub fn node(data: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime without threads");
     let _inside = runtime.enter();
-    bounded(data.len(), NODE, || run(Take(data)));
+    bounded(data.len(), NODE, || run(FuzzInput(data)));
 }
 
 pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Environment {
@@ -82,7 +82,7 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
         disk: Arc::new(disk.clone()),
         network: Network::Frames,
         workers: Arc::new(SequentialExecutor),
-        lanes: Some(PeerConnections::shared(&(Arc::new(Unreachable) as Arc<dyn Peers>))),
+        lanes: Some(PeerConnections::shared(&(Arc::new(UnreachablePeers) as Arc<dyn PeerTransport>))),
         tiers: None,
         write_ahead_bytes: partition_log::AREA_BYTES,
         seed: 7,
@@ -92,7 +92,7 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
 }
 
 /// Waits for the response to a request; `None` if there is none.
-pub(crate) async fn response(mut reply: Reply) -> Option<network::Outgoing> {
+pub(crate) async fn response(mut reply: Reply) -> Option<network::OutgoingResponse> {
     loop {
         reply = match reply {
             Reply::Undecided(undecided) => undecided.await,
@@ -103,13 +103,13 @@ pub(crate) async fn response(mut reply: Reply) -> Option<network::Outgoing> {
     }
 }
 
-fn run(mut take: Take<'_>) {
+fn run(mut take: FuzzInput<'_>) {
     let (disk, clock) = (FaultyMemDisk::new(1), Arc::default());
     format(&disk, &raft_runtime::first_levels(metadata::MetadataVersion::LATEST));
     let mut node = SteppedNode::start(configuration(), &environment(&disk, &clock)).expect("the node starts");
     let address = "127.0.0.1:4242".parse().expect("an address");
     let mut connection = node.connect(address);
-    let mut waiting: Vec<Pin<Box<dyn Future<Output = Option<network::Outgoing>>>>> = Vec::new();
+    let mut waiting: Vec<Pin<Box<dyn Future<Output = Option<network::OutgoingResponse>>>>> = Vec::new();
     for _ in 0..FRAMES_MAX {
         if take.is_empty() {
             break;

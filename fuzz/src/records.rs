@@ -1,7 +1,7 @@
 //! Fuzz targets for record batches: parsing, iteration, validation, and each codec with its size limit.
 
 use crate::heap::bounded;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use record::control::ControlRecord;
 use record::{
     BATCH_OVERHEAD, BatchHeader, BatchView, Batches, Codec, Compression, DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy,
@@ -57,7 +57,7 @@ fn policy(byte: u8) -> ProducePolicy {
 /// Fuzzes consecutive batches, as found in a log or Produce request. The first two bytes select a validation policy and
 /// whether the first batch's length and CRC are fixed.
 pub fn batch(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let (choice, mended) = (take.byte(), take.byte());
     let mut bytes = take.0.to_vec();
     if mended & 1 != 0 {
@@ -71,7 +71,7 @@ pub fn batch(data: &[u8]) {
 /// Fuzzes a batch payload behind a valid header. The input starts with two bytes that select the policy and codec, and
 /// a two-byte record count.
 pub fn payload(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let (choice, codec) = (take.byte(), codec(take.byte()));
     let count = take.short() as i32;
     let header = BatchHeader {
@@ -111,7 +111,7 @@ fn walk(bytes: &[u8]) {
     }
 }
 
-type Read = Vec<(i64, i64, Option<usize>, Option<usize>, usize)>;
+type RecordShapes = Vec<(i64, i64, Option<usize>, Option<usize>, usize)>;
 
 fn shape(record: &record::RecordView<'_>) -> (i64, i64, Option<usize>, Option<usize>, usize) {
     let headers = record.headers().count();
@@ -120,12 +120,12 @@ fn shape(record: &record::RecordView<'_>) -> (i64, i64, Option<usize>, Option<us
     (record.offset.0, record.timestamp.0, record.key.map(<[u8]>::len), record.value.map(<[u8]>::len), headers)
 }
 
-fn read_whole(batch: &BatchView<'_>, input: usize) -> Option<Read> {
+fn read_whole(batch: &BatchView<'_>, input: usize) -> Option<RecordShapes> {
     // The allowance covers the records and the list that this target builds from them.
     bounded(input, BLOCK + 4 * RECORDS_MAX + 64 * input, || {
         let mut scratch = Vec::new();
         let records = batch.records(&mut scratch, RECORDS_MAX).ok()?;
-        let mut read = Read::new();
+        let mut read = RecordShapes::new();
         for record in records {
             if read.len() > input {
                 return None;
@@ -136,10 +136,10 @@ fn read_whole(batch: &BatchView<'_>, input: usize) -> Option<Read> {
     })
 }
 
-fn read_streamed(batch: &BatchView<'_>, input: usize) -> Option<Read> {
+fn read_streamed(batch: &BatchView<'_>, input: usize) -> Option<RecordShapes> {
     bounded(input, BLOCK + RECORDS_MAX + 64 * input, || {
         SCRATCH.with_borrow_mut(|scratch| {
-            let mut read = Read::new();
+            let mut read = RecordShapes::new();
             let mut full = false;
             let done = batch.for_each_record(scratch, RECORDS_MAX, |record| {
                 full = read.len() > input;
@@ -192,7 +192,7 @@ fn produce(bytes: &[u8], policy: &ProducePolicy) {
 /// Fuzzes a codec. One byte selects the codec and one the size limit. Output must not exceed the limit by more than a
 /// chunk, and compression must round-trip.
 pub fn compression(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let (codec, bound) = (codec(take.byte()), usize::from(take.byte()) << 10);
     let mut out = Vec::new();
     let done = bounded(data.len(), BLOCK + 4 * bound, || decompress(codec, take.0, bound, &mut out));

@@ -7,7 +7,7 @@
 use crate::files::{shared, write};
 use crate::heap::bounded;
 use crate::records::mend;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use partition_log::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, Recovery, offset_of_file};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ fn read(partition: &str) -> Files {
 /// Fuzzes log recovery. The first bytes select the partition, recovery point, log start offset and whether the shutdown
 /// was clean. The rest are edits.
 pub fn recovery(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let choice = usize::from(take.byte()) % PARTITIONS.len();
     let (name, index_interval_bytes) = PARTITIONS[choice];
     let (flags, recovery_point, log_start) = (take.byte(), Offset(take.short() as i64), Offset(take.short() as i64));
@@ -177,7 +177,7 @@ fn go_on(disk: &FaultyMemDisk, options: &LogOptions, mut log: Log) {
 }
 
 /// Applies one edit to the files.
-fn edit(files: &mut Files, take: &mut Take<'_>) {
+fn edit(files: &mut Files, take: &mut FuzzInput<'_>) {
     let (what, which, at) = (take.byte(), usize::from(take.byte()), take.short());
     let count = files.len().max(1);
     let Some((name, bytes)) = files.iter_mut().nth(which % count) else { return };

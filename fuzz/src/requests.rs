@@ -10,10 +10,10 @@ mod wire;
 
 use crate::heap::bounded;
 use crate::node::{CLUSTER_ID, DIR, DIRECTORY_ID, InputClock, environment, format};
-use crate::take::Take;
+use crate::take::FuzzInput;
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
-use network::{Outgoing, Reply};
+use network::{OutgoingResponse, Reply};
 use partition_log::{FaultyMemDisk, MetaProperties};
 use protocol::ApiKey;
 use schema::MESSAGES;
@@ -25,7 +25,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use types::{Clock, SeededRng, Uuid};
-use values::{Known, Values};
+use values::{FieldValueGenerator, LearnedValues};
 use wire::Format;
 
 /// The number of random requests for each input.
@@ -64,7 +64,7 @@ pub fn requests(data: &[u8]) {
         bytes.iter().fold(start, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
     };
     let salt = if data.first().is_none_or(|byte| byte % 2 == 0) { hash(1, data) } else { 0 };
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let mut seed = |number: usize| SeededRng::new(hash(salt ^ number as u64, take.bytes(4)));
     std::sync::LazyLock::force(&MESSAGES);
     bounded(data.len(), NODE_BYTES, || {
@@ -107,13 +107,13 @@ struct Run<'a> {
     runtime: &'a Runtime,
     disk: FaultyMemDisk,
     clock: Arc<InputClock>,
-    known: Known,
+    known: LearnedValues,
     has_authorizer: bool,
     has_second_dir: bool,
     starts: u64,
 }
 
-type Pending = Pin<Box<dyn Future<Output = Option<Outgoing>>>>;
+type Pending = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
 
 /// A running node. Fields drop in order, so the node is dropped last.
 struct Node {
@@ -143,7 +143,15 @@ impl<'a> Run<'a> {
         }
         let has_authorizer = rng.below(2) == 0;
         let has_second_dir = version.has_directories();
-        Run { runtime, disk, clock: Arc::default(), known: Known::default(), has_authorizer, has_second_dir, starts: 0 }
+        Run {
+            runtime,
+            disk,
+            clock: Arc::default(),
+            known: LearnedValues::default(),
+            has_authorizer,
+            has_second_dir,
+            starts: 0,
+        }
     }
 
     fn config(&self) -> NodeConfig {
@@ -194,7 +202,8 @@ impl<'a> Run<'a> {
         frame.extend(message.flexible.contains(&version).then_some(0));
         let (image, quorum_epoch) = (node.stepped.metadata(), i64::from(node.stepped.quorum().epoch.0));
         let (known, now, chosen) = (&mut self.known, self.clock.wall(), Default::default());
-        let mut values = Values { rng, rarity, api: api.name(), known, image: &image, quorum_epoch, now, chosen };
+        let mut values =
+            FieldValueGenerator { rng, rarity, api: api.name(), known, image: &image, quorum_epoch, now, chosen };
         Format::of(message, version).write(&mut frame, &message.fields, "", &mut values);
         match node.connections[listener].call(&frame) {
             Reply::Close(why) | Reply::Last(_, why) => {
@@ -243,10 +252,10 @@ fn connect(node: &mut SteppedNode, port: u16) -> SteppedConnection {
     connection
 }
 
-fn learn(api: ApiKey, version: i16, response: &Outgoing, known: &mut Known) {
+fn learn(api: ApiKey, version: i16, response: &OutgoingResponse, known: &mut LearnedValues) {
     let message = &MESSAGES[&*format!("{}Response", api.name())];
     let has_tags = message.flexible.contains(&version) && api != ApiKey::ApiVersions;
-    let mut body = Take(&response.bytes[8 + usize::from(has_tags)..]);
+    let mut body = FuzzInput(&response.bytes[8 + usize::from(has_tags)..]);
     let mut read = Vec::new();
     let is_complete = Format::of(message, version).read(&mut body, &message.fields, &mut read);
     known.learn(api.name(), read);

@@ -1,7 +1,7 @@
 //! Fuzz targets for schemas, schema-encoded data, and Schema Registry requests and records.
 
 use crate::heap::bounded;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use schema_formats::avro::Form;
 use schema_formats::registry::State;
 use schema_formats::rest::{Outcome, Request, respond};
@@ -21,7 +21,7 @@ fn parse(kind: u8, text: &str) -> Option<Schema> {
 /// Fuzzes a schema's text, preceded by a byte that selects its format. The stored text must parse to an equivalent,
 /// backward-compatible schema.
 pub fn schema(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let kind = take.byte();
     let Ok(text) = std::str::from_utf8(take.0) else { return };
     let Some(schema) = parse(kind, text) else { return };
@@ -57,7 +57,7 @@ static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| {
 
 /// Fuzzes data for one of a few schemas. A decoded value must round-trip.
 pub fn schema_data(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let schema = &SCHEMAS[usize::from(take.byte()) % SCHEMAS.len()];
     let bytes = take.0;
     let Ok(json) = bounded(bytes.len(), EMPTY_VALUES + 1024 * bytes.len(), || schema.decode(bytes, Form::Exact)) else {
@@ -71,7 +71,7 @@ pub fn schema_data(data: &[u8]) {
 /// Fuzzes the Schema Registry. The input is `_schemas` records as alternating length-prefixed keys and values, followed
 /// by a request.
 pub fn registry(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let mut state = State::default();
     for _ in 0..take.byte() {
         let (key, value) = (take.sized(), take.sized());

@@ -1,7 +1,7 @@
 //! Both SQL dialects, and the Postgres protocol after authentication.
 
 use crate::heap::bounded;
-use pgwire::{Catalog, Column, Connection, Datum, Demand, Handshake, Kind, Progress, Query, Relation};
+use pgwire::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, Kind, Progress, Query, Relation};
 use sql_planner::Outcome;
 use std::sync::LazyLock;
 
@@ -72,9 +72,9 @@ pub fn postgres_session(data: &[u8]) {
         connection.receive(data);
         while let Ok(Some(demand)) = connection.next_demand() {
             match &demand {
-                Demand::Parameters(_, kinds) => drop(connection.parameters(kinds)),
-                Demand::Describe(_) => connection.columns(&columns),
-                Demand::Script(_) | Demand::Run(_) => {
+                FrontendRequest::Parameters(_, kinds) => drop(connection.parameters(kinds)),
+                FrontendRequest::Describe(_) => connection.columns(&columns),
+                FrontendRequest::Script(_) | FrontendRequest::Run(_) => {
                     (1..=2).for_each(|number| _ = connection.row(&[Datum::Int(number)], &columns));
                     connection.complete("SELECT 2");
                 }

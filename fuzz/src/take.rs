@@ -2,9 +2,9 @@
 
 /// The unread part of an input.
 #[derive(Clone, Copy, Debug)]
-pub struct Take<'a>(pub &'a [u8]);
+pub struct FuzzInput<'a>(pub &'a [u8]);
 
-impl<'a> Take<'a> {
+impl<'a> FuzzInput<'a> {
     /// Reads one byte.
     pub fn byte(&mut self) -> u8 {
         let Some((&first, rest)) = self.0.split_first() else { return 0 };

@@ -1,7 +1,7 @@
 //! Fuzz targets for protocol frames and messages.
 
 use crate::heap::bounded;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use codec_table::{CODECS, Codec};
 use protocol::ApiKey;
 use protocol::frame::decode_request_header;
@@ -19,7 +19,7 @@ pub fn frame(data: &[u8]) {
 /// Fuzzes any message in any version. Two bytes select the message, one its version, and one a version to re-encode it
 /// in.
 pub fn message(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let codec = &CODECS[take.short() % CODECS.len()];
     let span = i32::from(codec.max_version - codec.min_version) + 1;
     let mut version = || codec.min_version + (i32::from(take.byte()) % span) as i16;

@@ -6,10 +6,10 @@
 
 use crate::files::{shared, write};
 use crate::heap::bounded;
-use crate::take::Take;
+use crate::take::FuzzInput;
 use partition_log::{
-    Disk, FaultyMemDisk, Log, LogConfig, LogOptions, PASSED_BY_FILE, SyncTicket, WRITE_AHEAD_FILE, WriteAhead, commit,
-    offset_of_file, replay,
+    Disk, FaultyMemDisk, Log, LogConfig, LogOptions, PASSED_BY_FILE, PendingLogSync, WRITE_AHEAD_FILE, WriteAhead,
+    commit, offset_of_file, replay,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch, crc32c};
 use std::collections::BTreeMap;
@@ -33,17 +33,17 @@ const ALIGN: usize = 4_096;
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 /// The full contents of the log directory before one of its logs was truncated, and at the power loss.
-struct Written {
+struct LogDirSnapshots {
     before_cut: Files,
     last: Files,
 }
 
-fn written() -> &'static Written {
-    static MADE: OnceLock<Written> = OnceLock::new();
+fn written() -> &'static LogDirSnapshots {
+    static MADE: OnceLock<LogDirSnapshots> = OnceLock::new();
     MADE.get_or_init(make)
 }
 
-fn make() -> Written {
+fn make() -> LogDirSnapshots {
     let disk = FaultyMemDisk::new(1);
     let root = Path::new(ROOT);
     disk.create_dir(root).expect("this disk does not fail");
@@ -70,14 +70,14 @@ fn make() -> Written {
             let cut = Offset(logs[0].log_end().0 - 2);
             logs[0].truncate_to(cut).expect("this disk does not fail");
         }
-        let tickets: Vec<SyncTicket> =
+        let tickets: Vec<PendingLogSync> =
             logs.iter_mut().filter_map(|log| log.ticket().expect("this disk does not fail")).collect();
         commit(&disk, root, Some(&write_ahead), &tickets).expect("this disk does not fail");
         if round % 4 == 3 {
             write_ahead.retire().expect("this disk does not fail");
         }
     }
-    Written { before_cut, last: contents(&disk) }
+    LogDirSnapshots { before_cut, last: contents(&disk) }
 }
 
 fn append(log: &mut Log, round: usize) {
@@ -111,7 +111,7 @@ fn is_segment(path: &Path) -> bool {
 
 /// Fuzzes write-ahead log replay. Each edit in the input gives an operation, a file and a position.
 pub fn write_ahead(data: &[u8]) {
-    let mut take = Take(data);
+    let mut take = FuzzInput(data);
     let mut files = written().last.clone();
     let mut is_mended = false;
     for _ in 0..EDITS_MAX {
@@ -161,7 +161,7 @@ fn assert_is_written(path: &Path, bytes: &[u8], found: &Files) {
 }
 
 /// Applies one edit. Returns whether it fixed a checksum.
-fn edit(files: &mut Files, take: &mut Take<'_>) -> bool {
+fn edit(files: &mut Files, take: &mut FuzzInput<'_>) -> bool {
     let (what, which, at) = (take.byte(), usize::from(take.byte()), take.short());
     if what % 8 < 3 {
         // Simulate the loss of unsynced bytes at the end of a segment.

@@ -130,7 +130,7 @@ fn unhex(line: &str) -> Option<Vec<u8>> {
     (0..line.len()).step_by(2).map(pair).collect()
 }
 
-fn start(root: &Path, program: &Path, target: &str, seconds: u32) -> Result<process::Started, String> {
+fn start(root: &Path, program: &Path, target: &str, seconds: u32) -> Result<process::BackgroundCommand, String> {
     let (corpus, found) = (root.join(HOME).join("corpus").join(target), root.join(HOME).join("found"));
     // Use the shell to limit the stack of the main thread, on which libFuzzer runs the target.
     let script = format!("ulimit -S -s {STACK_KIB} && exec \"$@\"");
@@ -143,7 +143,7 @@ fn start(root: &Path, program: &Path, target: &str, seconds: u32) -> Result<proc
     process::start(root, &[&command[..], &limits[..]].concat())
 }
 
-fn finish(target: &str, started: process::Started) -> Result<Outcome, String> {
+fn finish(target: &str, started: process::BackgroundCommand) -> Result<Outcome, String> {
     let (success, said) = started.finish()?;
     let executions = said.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
     let executions = executions.and_then(|count| count.trim().parse().ok()).unwrap_or(0);

@@ -25,7 +25,7 @@ const ARCHITECTURES: [(&str, &str); 2] =
 const EXECUTABLES: [&str; 2] = ["thalweg", "thalweg-sql"];
 
 /// The executables for one architecture.
-struct Built {
+struct BuiltExecutables {
     architecture: &'static str,
     /// The directory that contains the executables.
     dir: PathBuf,
@@ -55,7 +55,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     };
     let mut all = Vec::new();
     for (architecture, target) in ARCHITECTURES.into_iter().filter(|(name, _)| is_wanted(name)) {
-        let built = Built { architecture, dir: out.join(format!("bin-{architecture}")) };
+        let built = BuiltExecutables { architecture, dir: out.join(format!("bin-{architecture}")) };
         let compiled = compile(root, target)?;
         std::fs::create_dir_all(&built.dir).map_err(on(&built.dir))?;
         for name in EXECUTABLES {

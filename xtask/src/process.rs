@@ -46,7 +46,7 @@ pub(crate) fn output(root: &Path, args: &[&str]) -> Result<String, String> {
 }
 
 /// A background command whose output is captured.
-pub(crate) struct Started {
+pub(crate) struct BackgroundCommand {
     shown: String,
     child: Child,
     said: JoinHandle<std::io::Result<String>>,
@@ -54,7 +54,7 @@ pub(crate) struct Started {
 
 /// Starts a command, capturing its stderr and discarding its stdout.
 #[expect(clippy::disallowed_methods, reason = "a pipe that nobody reads would stop the command")]
-pub(crate) fn start(root: &Path, args: &[&str]) -> Result<Started, String> {
+pub(crate) fn start(root: &Path, args: &[&str]) -> Result<BackgroundCommand, String> {
     let shown = args.join(" ");
     let (program, rest) = args.split_first().ok_or("an empty command")?;
     let mut command = command(program);
@@ -66,10 +66,10 @@ pub(crate) fn start(root: &Path, args: &[&str]) -> Result<Started, String> {
         stderr.read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     });
-    Ok(Started { shown, child, said })
+    Ok(BackgroundCommand { shown, child, said })
 }
 
-impl Started {
+impl BackgroundCommand {
     /// Waits for the command to exit. Returns whether it succeeded, and its stderr.
     pub(crate) fn finish(mut self) -> Result<(bool, String), String> {
         let status = self.child.wait().map_err(|error| format!("`{}`: {error}", self.shown))?;

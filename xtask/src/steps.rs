@@ -5,7 +5,7 @@
 //! tests get a low priority, because tests have deadlines.
 
 use crate::process;
-use crate::tally::Tally;
+use crate::tally::TestCounts;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
@@ -20,7 +20,7 @@ const MEASURED: &str = "\"$@\"; status=$?; times; exit $status";
 pub(crate) struct Steps<'a> {
     /// The working directory of the commands.
     pub(crate) root: &'a Path,
-    tally: Mutex<Tally>,
+    tally: Mutex<TestCounts>,
     costs: Mutex<Vec<Cost>>,
     /// The number of [`Steps::beside`] calls in progress.
     beside: AtomicUsize,
@@ -52,7 +52,7 @@ impl<'a> Steps<'a> {
     /// Runs tests and totals their results. A runner that fails without a failing test, such as by a compile error or
     /// crash, counts as one failure.
     pub(crate) fn test(&self, name: &str, command: &[&str]) {
-        let mut tally = Tally::default();
+        let mut tally = TestCounts::default();
         match self.measured(name, command, &mut |line| tally.read(line)) {
             Ok(status) if status.success() || tally.failed > 0 => {}
             Ok(status) => {

@@ -9,7 +9,7 @@ const FAILURE_LINES_MAX: usize = 120;
 
 /// Counts over all runners.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub(crate) struct TestCounts {
     pub(crate) passed: u64,
     pub(crate) failed: u64,
     /// The tests that were skipped, and why.
@@ -20,7 +20,7 @@ pub(crate) struct Tally {
     lines_left: usize,
 }
 
-impl Tally {
+impl TestCounts {
     /// Parses one line of runner output: cargo's results and ignored tests, which the conformance harness prints in the
     /// same format.
     pub(crate) fn read(&mut self, line: &str) {
@@ -63,7 +63,7 @@ impl Tally {
     }
 
     /// Adds the counts of another tally.
-    pub(crate) fn add(&mut self, other: Tally) {
+    pub(crate) fn add(&mut self, other: TestCounts) {
         self.passed += other.passed;
         self.failed += other.failed;
         self.skipped.extend(other.skipped);
@@ -97,10 +97,10 @@ impl Tally {
 
 #[cfg(test)]
 mod tests {
-    use super::Tally;
+    use super::TestCounts;
 
-    fn read(lines: &[&str]) -> Tally {
-        let mut tally = Tally::default();
+    fn read(lines: &[&str]) -> TestCounts {
+        let mut tally = TestCounts::default();
         lines.iter().for_each(|line| tally.read(line));
         tally
     }
@@ -137,11 +137,11 @@ mod tests {
 
     #[test]
     fn run_without_tests_fails() {
-        assert!(Tally::default().close(false).is_err());
+        assert!(TestCounts::default().close(false).is_err());
     }
 
     #[test]
     fn unrelated_lines_are_ignored() {
-        assert_eq!(read(&["running 3 tests", "test a::b ... ok", "12 passed"]), Tally::default());
+        assert_eq!(read(&["running 3 tests", "test a::b ... ok", "12 passed"]), TestCounts::default());
     }
 }

@@ -2,7 +2,7 @@
 
 use super::log::Broker;
 use super::session::{Answer, Fetch, Session};
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -2,7 +2,7 @@
 //! another writes them to disk in chunks.
 
 use crate::load::bystander::pause;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::now;
 use partition_log::{Disk, OpenMode, RealDisk};
 use std::io::Read;

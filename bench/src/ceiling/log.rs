@@ -5,7 +5,7 @@
 
 use super::Disk;
 use crate::wire::batch;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use rustix::io::pwritev;
 use std::collections::BTreeMap;
 use std::fs::File;

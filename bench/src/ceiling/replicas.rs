@@ -6,7 +6,7 @@
 
 use crate::connection::{UNPACED, connect};
 use crate::load::counts::{Counts, Until};
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::now;
 use record::{BatchView, ProducePolicy, Scratch, TimestampType};
 use std::fs::File;

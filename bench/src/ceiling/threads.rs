@@ -3,7 +3,7 @@
 use super::Disk;
 use super::log::{Broker, Placed};
 use super::session::{Answer, Session};
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use rustix::net::SendFlags;
 use rustls::{ServerConnection, StreamOwned};
 use std::fs::File;
@@ -60,7 +60,7 @@ fn encrypted(stream: TcpStream, broker: &Arc<Broker>, tls: Arc<rustls::ServerCon
 }
 
 /// A connection that has its own thread.
-trait Blocking: Read + Write {
+trait BlockingConnection: Read + Write {
     /// Sends `bytes` followed by a file range, as cheaply as possible. Returns whether the peer is still connected.
     fn send_slice(&mut self, bytes: &[u8], file: &File, from: u64, length: usize) -> Result<bool, Fault>;
 }
@@ -121,7 +121,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn receive(stream: &mut impl Blocking, broker: &Arc<Broker>, syncer: Option<&Syncer>) -> Result<(), Fault> {
+fn receive(stream: &mut impl BlockingConnection, broker: &Arc<Broker>, syncer: Option<&Syncer>) -> Result<(), Fault> {
     let mut session = Session::new(broker, false);
     loop {
         match stream.read(session.room()) {
@@ -163,7 +163,7 @@ fn receive(stream: &mut impl Blocking, broker: &Arc<Broker>, syncer: Option<&Syn
     }
 }
 
-impl Blocking for TcpStream {
+impl BlockingConnection for TcpStream {
     /// Sends in as few TCP segments as the kernel allows.
     fn send_slice(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, Fault> {
         let flags = if length > 0 { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
@@ -183,7 +183,7 @@ impl Blocking for TcpStream {
     }
 }
 
-impl Blocking for StreamOwned<ServerConnection, TcpStream> {
+impl BlockingConnection for StreamOwned<ServerConnection, TcpStream> {
     /// Copies the file through this process, since only it has the TLS keys.
     fn send_slice(&mut self, bytes: &[u8], file: &File, mut from: u64, length: usize) -> Result<bool, Fault> {
         let mut sent = self.write_all(bytes);

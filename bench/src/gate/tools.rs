@@ -1,10 +1,10 @@
 //! The counting tools: strace for system calls and callgrind for instructions. Each wraps a node from startup to clean
 //! shutdown.
 
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::peers;
 use conformance::process::{Running, now};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -75,7 +75,7 @@ impl Tool {
     }
 
     /// Starts a node under the tool, in an empty directory.
-    pub fn start(self, scene: &Scene<'_>, settings: &[(&str, &str)]) -> Result<Counted, Fault> {
+    pub fn start(self, scene: &ScenarioContext<'_>, settings: &[(&str, &str)]) -> Result<Counted, Fault> {
         let (output, data) = (scene.path("counts"), scene.path("data"));
         drop(std::fs::remove_file(&output));
         let mut command = match self {

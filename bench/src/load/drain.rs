@@ -4,7 +4,7 @@
 use super::counts::{Counts, Until};
 use crate::connection::Connection;
 use crate::wire::{batch, int32, int64, requests};
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::process::now;
 use std::time::Duration;
 

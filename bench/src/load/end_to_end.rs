@@ -7,7 +7,7 @@ use super::counts::Counts;
 use super::drain::fetched;
 use crate::connection::Connection;
 use crate::wire::{batch, requests};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::process::now;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! Drives `failover.py`, a librdkafka producer that measures how long each partition goes without an acknowledgement.
 
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::peers;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -17,7 +17,7 @@ pub struct Producer {
 
 /// The results since [`Producer::begin`].
 #[derive(Deserialize)]
-pub struct Settled {
+pub struct ProducerResults {
     /// The longest time without an acknowledged record, by partition.
     pub gaps_ms: Vec<f64>,
     /// The number of records whose failure reached the application.
@@ -28,7 +28,7 @@ pub struct Settled {
 struct Nothing {}
 
 #[derive(Debug, Deserialize)]
-struct Checked {
+struct LossCheckResult {
     lost: u64,
     doubled: u64,
 }
@@ -51,13 +51,13 @@ impl Producer {
     }
 
     /// Waits until every partition has acknowledged a record sent after this call, then stops sending.
-    pub fn settle(&mut self) -> Result<Settled, Fault> {
+    pub fn settle(&mut self) -> Result<ProducerResults, Fault> {
         self.ask("settle")
     }
 
     /// Reads everything back and exits. Fails unless each acknowledged record is present exactly once.
     pub fn check(mut self) -> Result<(), Fault> {
-        let checked: Checked = self.ask("check")?;
+        let checked: LossCheckResult = self.ask("check")?;
         let Producer { mut process, commands, answers } = self;
         drop((commands, answers));
         let status = process.wait().during("the load's end")?;

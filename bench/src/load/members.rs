@@ -3,7 +3,7 @@
 
 use crate::connection::Connection;
 use crate::wire::{Reader, requests};
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::process::now;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,6 @@
 //! A load generator that uses librdkafka, the basis of most other clients, in its own process.
 
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::peers;
 use conformance::process::run;
 use serde::Deserialize;

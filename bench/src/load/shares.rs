@@ -4,10 +4,10 @@
 use super::counts::Counts;
 use super::transactions::on_a_loop;
 use client::{
-    Admin, Client, ClientOptions, ConfigResource, Error, Fate, Producer, ProducerOptions, ShareConsumer, ShareOptions,
-    ShareRecords, ToSend,
+    Admin, Client, ClientOptions, ConfigResource, Error, Fate, Producer, ProducerOptions, ProducerRecord,
+    ShareConsumer, ShareOptions, ShareRecords,
 };
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::now;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -47,7 +47,7 @@ pub fn fill(address: &str, topic: &str, partitions: i32, records: usize) -> Resu
 }
 
 async fn send(producer: &Producer, topic: &str, partition: i32, value: &[u8]) -> Result<(), Error> {
-    let record = ToSend { partition: Some(partition), value: Some(value), ..ToSend::default() };
+    let record = ProducerRecord { partition: Some(partition), value: Some(value), ..ProducerRecord::default() };
     producer.send(topic, &record).await.map(drop)
 }
 

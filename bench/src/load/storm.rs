@@ -3,7 +3,7 @@
 use super::counts::{Counts, Until};
 use crate::connection::{Connection, number};
 use crate::wire::{Reader, int32, requests};
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::process::now;
 use conformance::wire;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};

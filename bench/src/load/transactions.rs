@@ -2,8 +2,10 @@
 //! Thalweg's client, which treats every broker the same.
 
 use super::counts::Counts;
-use client::{Admin, Client, ClientOptions, ConfigResource, Error, Producer, ProducerOptions, ToSend, Transactional};
-use conformance::fault::{During, Fault};
+use client::{
+    Admin, Client, ClientOptions, ConfigResource, Error, Producer, ProducerOptions, ProducerRecord, TransactionOptions,
+};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::now;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +48,7 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, Fault> {
         let mut producers = Vec::new();
         for number in 0..plan.producers {
             let id = format!("{}-{number}", plan.topic);
-            let transactional = Some(Transactional { id, timeout: Duration::from_secs(60) });
+            let transactional = Some(TransactionOptions { id, timeout: Duration::from_secs(60) });
             let options = ProducerOptions { transactional, linger: Duration::ZERO, ..ProducerOptions::default() };
             producers.push(Producer::new(client.clone(), options).await?);
         }
@@ -60,8 +62,11 @@ pub fn commit(address: &str, plan: &Plan<'_>) -> Result<Committed, Fault> {
                     let begun = now();
                     producer.begin()?;
                     for partition in 0..partitions {
-                        let record =
-                            ToSend { partition: Some(partition), value: Some(&[b'x'; RECORD]), ..ToSend::default() };
+                        let record = ProducerRecord {
+                            partition: Some(partition),
+                            value: Some(&[b'x'; RECORD]),
+                            ..ProducerRecord::default()
+                        };
                         producer.send(&topic, &record).await?;
                     }
                     producer.flush().await?;
@@ -99,7 +104,7 @@ pub fn fill(address: &str, topic: &str, records: u64, keys: u64) -> Result<(), F
             value[..8].copy_from_slice(&noise.to_be_bytes());
             let timestamp_ms = crate::wire::batch::wall_clock_ms();
             let record =
-                ToSend { partition: Some(0), key: Some(&key), value: Some(&value), headers: &[], timestamp_ms };
+                ProducerRecord { partition: Some(0), key: Some(&key), value: Some(&value), headers: &[], timestamp_ms };
             producer.send(topic, &record).await?;
         }
         producer.flush().await

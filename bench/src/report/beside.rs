@@ -4,7 +4,7 @@
 use super::Report;
 use super::glance::headline;
 use super::text::short;
-use crate::figures::{Better, Figure, MEMORY, Row};
+use crate::figures::{BenchMetric, BetterDirection, MEMORY, Row};
 use crate::lab::{OTHER, OTHER_PAGECACHE, THALWEG, THALWEG_PAGECACHE};
 use std::fmt::Write;
 
@@ -36,7 +36,7 @@ pub fn section(run: &Report, out: &mut String) {
 }
 
 /// Formats the ratio of a metric between two contestants, with its confidence interval and a verdict.
-fn compared(row: &Row, pair: [&str; 2], figure: &Figure) -> Option<String> {
+fn compared(row: &Row, pair: [&str; 2], figure: &BenchMetric) -> Option<String> {
     let [ours, other] = pair.map(|name| row.contest(name).and_then(|contest| contest.figure(figure.name)));
     let ratios = ours?.rounds.iter().zip(&other?.rounds).map(|(ours, other)| ours / other);
     let mut ratios: Vec<f64> = ratios.filter(|ratio| ratio.is_finite()).collect();
@@ -45,7 +45,7 @@ fn compared(row: &Row, pair: [&str; 2], figure: &Figure) -> Option<String> {
     let Some((low, high)) = range_of_median(&ratios) else { return Some(format!("{median:.2}")) };
     let verdict = match figure.better {
         _ if (low..=high).contains(&1.0) => "",
-        better if (better == Better::Higher) == (low > 1.0) => " better",
+        better if (better == BetterDirection::Higher) == (low > 1.0) => " better",
         _ => " **worse**",
     };
     Some(format!("{median:.2} ({low:.2}-{high:.2}){verdict}"))
@@ -62,12 +62,12 @@ fn range_of_median(sorted: &[f64]) -> Option<(f64, f64)> {
 #[cfg(test)]
 mod tests {
     use super::{OTHER, Report, Row, THALWEG, section};
-    use crate::figures::{Contest, Measure, START};
+    use crate::figures::{ContestantResults, Measure, START};
 
     /// Renders the section for startups that take `factor(round)` times as long as the other build's, on a host that
     /// keeps slowing down.
     fn page(rounds: u32, factor: impl Fn(u32) -> f64) -> String {
-        let [mut ours, mut other] = [THALWEG, OTHER].map(Contest::new);
+        let [mut ours, mut other] = [THALWEG, OTHER].map(ContestantResults::new);
         for round in 1..=rounds {
             ours.add(Measure::default().with(START, f64::from(round) * factor(round)));
             other.add(Measure::default().with(START, f64::from(round)));

@@ -1,7 +1,7 @@
 //! The conditions of a run, without which its results cannot be interpreted.
 
 use crate::options::Options;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::java::KAFKA_FLAGS;
 use conformance::peers;
 use conformance::process::run;

@@ -3,16 +3,16 @@
 use super::Report;
 use super::text::short;
 use crate::figures::{
-    CATCH_UP, CLEANING, CLEANING_CPU, COMMITS, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION,
-    DECISION_OF_MANY, FETCHES_GO, FETCHES_JAVA, FREEING, Figure, GAP_LED, GAP_OTHERS, HANDSHAKES, IDLE, LOADED, MAKING,
-    MEMORY, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, P50, P99_BESIDE, RATE, RECORDS, REPLICA_OF_ONE, REPLICA_OF_TWENTY,
-    REQUESTS, Row, SLOWEST_PRODUCE, START, START_CPU,
+    BenchMetric, CATCH_UP, CLEANING, CLEANING_CPU, COMMITS, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION,
+    DECISION_OF_MANY, FETCHES_GO, FETCHES_JAVA, FREEING, GAP_LED, GAP_OTHERS, HANDSHAKES, IDLE, LOADED, MAKING, MEMORY,
+    OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, P50, P99_BESIDE, RATE, RECORDS, REPLICA_OF_ONE, REPLICA_OF_TWENTY, REQUESTS,
+    Row, SLOWEST_PRODUCE, START, START_CPU,
 };
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 use std::fmt::Write;
 
 /// Each workload's headline metric and a second one, usually its cost.
-const HEADLINES: &[(&str, Figure, Figure)] = &[
+const HEADLINES: &[(&str, BenchMetric, BenchMetric)] = &[
     ("ingest-64k", RATE, CPU_BYTES),
     ("ingest-1k", REQUESTS, CPU_REQUEST),
     ("many-producers", REQUESTS, CPU_REQUEST),
@@ -47,7 +47,7 @@ const HEADLINES: &[(&str, Figure, Figure)] = &[
 ];
 
 /// Returns the two [`HEADLINES`] metrics for a case.
-pub fn headline(row: &Row) -> Option<(&'static Figure, &'static Figure)> {
+pub fn headline(row: &Row) -> Option<(&'static BenchMetric, &'static BenchMetric)> {
     HEADLINES.iter().find(|(workload, ..)| *workload == row.workload).map(|(_, first, second)| (first, second))
 }
 
@@ -76,7 +76,7 @@ pub fn section(run: &Report, out: &mut String) {
     out.push('\n');
 }
 
-fn ratio(row: &Row, ours: &str, figure: &Figure, other: &str) -> String {
+fn ratio(row: &Row, ours: &str, figure: &BenchMetric, other: &str) -> String {
     let ratio = row.best(ours, figure.name).zip(row.best(other, figure.name)).map(|(ours, other)| ours / other);
     ratio.filter(|ratio| ratio.is_finite()).map_or_else(|| "-".to_owned(), short)
 }

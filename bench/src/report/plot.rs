@@ -2,7 +2,7 @@
 
 use super::Report;
 use super::text::short;
-use crate::figures::{CPU_BYTES, CPU_REQUEST, Figure, P50, RATE, REQUESTS, START};
+use crate::figures::{BenchMetric, CPU_BYTES, CPU_REQUEST, P50, RATE, REQUESTS, START};
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 use std::fmt::Write;
 
@@ -96,7 +96,7 @@ impl Bars {
         title: &'static str,
         logarithmic: bool,
         cases: &[&str],
-        figure: Figure,
+        figure: BenchMetric,
     ) -> Bars {
         let mut groups = Vec::new();
         for case in cases {

@@ -9,9 +9,9 @@ mod topics;
 
 use super::Report;
 use crate::figures::{
-    CLEANING_CPU, COMMIT, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION, DECISION_OF_MANY, FDATASYNC,
-    Figure, GROUP_COMMIT, LOADED, MEMORY, OFF_JAVA_READS, OFF_JAVA_WRITES, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, P50,
-    P99, P99_BESIDE, P99_TAILING, P99_TAILING_BESIDE, RATE, RECORDS, REPLICA_OF_FIVE, REPLICA_OF_ONE,
+    BenchMetric, CLEANING_CPU, COMMIT, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION, DECISION_OF_MANY,
+    FDATASYNC, GROUP_COMMIT, LOADED, MEMORY, OFF_JAVA_READS, OFF_JAVA_WRITES, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES,
+    P50, P99, P99_BESIDE, P99_TAILING, P99_TAILING_BESIDE, RATE, RECORDS, REPLICA_OF_FIVE, REPLICA_OF_ONE,
     REPLICA_OF_TWENTY, REQUESTS, START, Series,
 };
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
@@ -264,16 +264,16 @@ const OF_ONE_NODE: &[Target] = &[
     ),
 ];
 
-fn ours<'a>(run: &'a Report, case: &str, figure: Figure) -> Option<&'a Series> {
+fn ours<'a>(run: &'a Report, case: &str, figure: BenchMetric) -> Option<&'a Series> {
     run.row(case)?.contest(THALWEG)?.figure(figure.name)
 }
 
-fn ratio(run: &Report, case: &str, figure: Figure, other: &str) -> Option<f64> {
+fn ratio(run: &Report, case: &str, figure: BenchMetric, other: &str) -> Option<f64> {
     Some(run.best(case, THALWEG, figure.name)? / run.best(case, other, figure.name)?)
 }
 
 /// Returns Thalweg's cost above the ceiling's, as a fraction of Kafka's cost above it.
-fn above(run: &Report, case: &str, figure: Figure) -> Option<f64> {
+fn above(run: &Report, case: &str, figure: BenchMetric) -> Option<f64> {
     let ceiling = run.best(case, CEILING, figure.name)?;
     let ours = run.best(case, THALWEG, figure.name)? - ceiling;
     Some(ours.max(0.0) / (run.best(case, KAFKA, figure.name)? - ceiling))

@@ -2,8 +2,8 @@
 //! request takes ten times as long and its variance would hide the difference.
 
 use super::Entry;
-use crate::figures::{Contest, DECISION, DECISION_OF_MANY, Measure, Row};
-use crate::lab::{Lab, THALWEG};
+use crate::figures::{ContestantResults, DECISION, DECISION_OF_MANY, Measure, Row};
+use crate::lab::{BenchContext, THALWEG};
 use crate::rounds::Case;
 use authorizer::{
     Acl, Action, Authorizer, Operation, Pattern, Permission, Principal, Resource, ResourceType, SuperUsers,
@@ -64,9 +64,9 @@ fn decisions(authorizer: &Authorizer) -> Result<f64, Fault> {
     Ok(each)
 }
 
-fn case(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn case(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let (few, many) = (authorizer(FEW), authorizer(MANY));
-    let mut contest = Contest::new(THALWEG);
+    let mut contest = ContestantResults::new(THALWEG);
     for _ in 0..lab.options.rounds {
         let measure = Measure::default().with(DECISION, decisions(&few)?);
         contest.add(measure.with(DECISION_OF_MANY, decisions(&many)?));

@@ -4,10 +4,10 @@ use super::Entry;
 use crate::admin;
 use crate::connection::Connection;
 use crate::figures::{
-    Figure, GROUP_COMMIT, MAKING, Measure, P99, REMOVING, Row, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT,
-    SLOWEST_PRODUCE, STOLEN,
+    BenchMetric, GROUP_COMMIT, MAKING, Measure, P99, REMOVING, Row, SLOWEST_COMMIT, SLOWEST_DESCRIBE,
+    SLOWEST_HEARTBEAT, SLOWEST_PRODUCE, STOLEN,
 };
-use crate::lab::{Contestant, KAFKA, Lab, Ours, THALWEG};
+use crate::lab::{BenchContext, BrokerUnderTest, KAFKA, Ours, THALWEG};
 use crate::load::bystander::{Ask, beside, one_record, pause};
 use crate::load::counts::Counts;
 use crate::load::members::{await_coordinator, with_a_member};
@@ -27,14 +27,14 @@ const GROUP: &str = "bystanders";
 /// The group of the member that sends heartbeats.
 const MEMBERS: &str = "bystanders-member";
 /// The metrics for the requests of [`asks`], in the same order.
-const SLOWEST: [Figure; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
+const SLOWEST: [BenchMetric; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
 /// A command prefix that adds 5 ms to every sync of a process. With `-D` the process keeps its ID, and with
 /// `--seccomp-bpf` its other system calls run at full speed.
 const SLOW_DISK: &str = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync,syncfs \
     -e inject=fsync,fdatasync,syncfs:delay_exit=5ms";
 
 pub(super) fn entries() -> Vec<Entry> {
-    let usual = |lab: &Lab<'_>| case(lab, "bystander", "", &lab.nodes(Ours::Default)?);
+    let usual = |lab: &BenchContext<'_>| case(lab, "bystander", "", &lab.nodes(Ours::Default)?);
     vec![Entry::new("bystander", "bystander", usual), Entry::new("bystander", "bystander-slow-disk", on_a_slow_disk)]
 }
 
@@ -54,7 +54,7 @@ fn asks(heartbeat: Vec<u8>) -> Vec<Ask> {
 }
 
 /// Runs the case on a slow disk, for Thalweg only. A round takes Kafka two minutes even on a fast disk.
-fn on_a_slow_disk(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn on_a_slow_disk(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     peers::debian("strace", "--version")?;
     let wrapper: Vec<String> = SLOW_DISK.split_whitespace().map(str::to_owned).collect();
     let node = lab.start(THALWEG, &lab.plan(THALWEG)?.started_through(&wrapper))?;
@@ -62,7 +62,7 @@ fn on_a_slow_disk(lab: &Lab<'_>) -> Result<Row, Fault> {
 }
 
 /// Runs the case. `disk` is appended to the load description.
-fn case(lab: &Lab<'_>, name: &str, disk: &str, contestants: &[Rc<Contestant>]) -> Result<Row, Fault> {
+fn case(lab: &BenchContext<'_>, name: &str, disk: &str, contestants: &[Rc<BrokerUnderTest>]) -> Result<Row, Fault> {
     for on in contestants {
         admin::create(&on.address, TOPIC, 1, on.flushed)?;
         await_coordinator(&mut Connection::open(&on.address)?, GROUP)?;
@@ -77,13 +77,13 @@ fn case(lab: &Lab<'_>, name: &str, disk: &str, contestants: &[Rc<Contestant>]) -
         ),
         promise: super::ON_DISK,
     };
-    let rounds = |on: &Contestant| if on.name == KAFKA { 1 } else { lab.options.rounds };
+    let rounds = |on: &BrokerUnderTest| if on.name == KAFKA { 1 } else { lab.options.rounds };
     take_turns(case, contestants, rounds, |on, _| {
         with_a_member(&on.address, MEMBERS, |heartbeat| round(lab, on, &asks(heartbeat)))
     })
 }
 
-fn round(lab: &Lab<'_>, on: &Contestant, asks: &[Ask]) -> Result<Measure, Fault> {
+fn round(lab: &BenchContext<'_>, on: &BrokerUnderTest, asks: &[Ask]) -> Result<Measure, Fault> {
     // Start with an idle disk: the kernel must not write back files from an earlier round or build during the
     // measurement.
     lab.sync_disk()?;
@@ -110,7 +110,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, asks: &[Ask]) -> Result<Measure, Fault>
 
 /// Returns the duration of `work` in milliseconds, and the bystanders' latencies.
 fn timed_beside(
-    on: &Contestant,
+    on: &BrokerUnderTest,
     asks: &[Ask],
     work: impl FnOnce() -> Result<(), Fault>,
 ) -> Result<(f64, Vec<Counts>), Fault> {

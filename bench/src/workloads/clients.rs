@@ -4,7 +4,7 @@ use super::{Entry, PAGE_CACHE};
 use crate::admin;
 use crate::ceiling::{Disk, Shell, Work};
 use crate::figures::{CPU_RECORDS, MEMORY, Measure, RATE, RECORDS};
-use crate::lab::{CEILING, Contestant, Lab, Ours};
+use crate::lab::{BenchContext, BrokerUnderTest, CEILING, Ours};
 use crate::load::drain::{Expected, check};
 use crate::load::rdkafka;
 use crate::rounds::{Case, Round, interleave};
@@ -29,7 +29,7 @@ pub(super) fn entries() -> Vec<Entry> {
     })]
 }
 
-fn round(lab: &Lab<'_>, on: &Contestant, round: Round) -> Result<Measure, Fault> {
+fn round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<Measure, Fault> {
     let topic = format!("client-{}", round.number);
     admin::create(&on.address, &topic, 1, &[])?;
     let cpu = on.cpu_seconds()?;

@@ -5,14 +5,14 @@
 use super::{Entry, timed};
 use crate::admin;
 use crate::ceiling;
-use crate::figures::{Contest, MEMORY, Measure, Row, START, START_CPU, STOP};
-use crate::lab::{Contestant, KAFKA, Lab, Ours};
+use crate::figures::{ContestantResults, MEMORY, Measure, Row, START, START_CPU, STOP};
+use crate::lab::{BenchContext, BrokerUnderTest, KAFKA, Ours};
 use crate::load::counts::Until;
 use crate::load::produce::{Plan, pipeline};
 use crate::rounds::{Case, interleave};
 use crate::usage;
 use crate::wire::batch;
-use conformance::fault::{During, Fault, fail};
+use conformance::fault::{ErrorContext, Fault, fail};
 use conformance::node;
 use conformance::process::now;
 use std::cell::RefCell;
@@ -27,14 +27,14 @@ const TOPIC: &str = "crowd";
 const KAFKA_CROWDED_STARTS: usize = 1;
 
 /// A node with the topic, and the plan to restart it.
-struct Resident {
+struct RestartableNode {
     name: &'static str,
     plan: node::Plan,
-    running: Option<Rc<Contestant>>,
+    running: Option<Rc<BrokerUnderTest>>,
 }
 
 /// The nodes, created by the first case that needs them and shared by all.
-type Crowd = Rc<RefCell<Vec<Resident>>>;
+type Crowd = Rc<RefCell<Vec<RestartableNode>>>;
 
 pub(super) fn entries() -> Vec<Entry> {
     let crowd = Crowd::default();
@@ -62,7 +62,7 @@ fn or_disperse(crowd: &Crowd, ran: Result<Row, Fault>) -> Result<Row, Fault> {
     ran
 }
 
-fn populate(lab: &Lab<'_>, crowd: &Crowd) -> Result<(), Fault> {
+fn populate(lab: &BenchContext<'_>, crowd: &Crowd) -> Result<(), Fault> {
     if !crowd.borrow().is_empty() {
         return Ok(());
     }
@@ -70,12 +70,12 @@ fn populate(lab: &Lab<'_>, crowd: &Crowd) -> Result<(), Fault> {
         let plan = lab.plan(name)?;
         let on = lab.start(name, &plan)?;
         admin::create(&on.address, TOPIC, PARTITIONS, &[]).during(name)?;
-        crowd.borrow_mut().push(Resident { name, plan, running: Some(Rc::new(on)) });
+        crowd.borrow_mut().push(RestartableNode { name, plan, running: Some(Rc::new(on)) });
     }
     Ok(())
 }
 
-fn round_robin(lab: &Lab<'_>, crowd: &Crowd, spread: i32) -> Result<Row, Fault> {
+fn round_robin(lab: &BenchContext<'_>, crowd: &Crowd, spread: i32) -> Result<Row, Fault> {
     populate(lab, crowd)?;
     let ceiling = lab.ceiling(ceiling::APPEND)?;
     // The ceiling gets only the partitions that are written. The overhead of the others is specific to each broker.
@@ -98,14 +98,14 @@ fn round_robin(lab: &Lab<'_>, crowd: &Crowd, spread: i32) -> Result<Row, Fault> 
     })
 }
 
-fn running(residents: &[Resident]) -> Vec<Rc<Contestant>> {
+fn running(residents: &[RestartableNode]) -> Vec<Rc<BrokerUnderTest>> {
     residents.iter().filter_map(|resident| resident.running.clone()).collect()
 }
 
 /// Measures repeated startups of a node on an empty, formatted data directory.
-fn start_empty(lab: &Lab<'_>, crowd: &Crowd) -> Result<Row, Fault> {
+fn start_empty(lab: &BenchContext<'_>, crowd: &Crowd) -> Result<Row, Fault> {
     let names = lab.names(Ours::Default);
-    let mut contests: Vec<Contest> = names.iter().map(|name| Contest::new(name)).collect();
+    let mut contests: Vec<ContestantResults> = names.iter().map(|name| ContestantResults::new(name)).collect();
     let plans = names.iter().map(|name| lab.plan(name)).collect::<Result<Vec<_>, _>>()?;
     for round in 0..=lab.options.rounds {
         for ((&name, plan), contest) in names.iter().zip(&plans).zip(&mut contests) {
@@ -122,10 +122,11 @@ fn start_empty(lab: &Lab<'_>, crowd: &Crowd) -> Result<Row, Fault> {
 }
 
 /// Measures restarts of the node with ten thousand partitions, after a clean stop or a kill.
-fn restart(lab: &Lab<'_>, crowd: &Crowd, name: &str, kill: bool) -> Result<Row, Fault> {
+fn restart(lab: &BenchContext<'_>, crowd: &Crowd, name: &str, kill: bool) -> Result<Row, Fault> {
     populate(lab, crowd)?;
     let mut residents = crowd.borrow_mut();
-    let mut contests: Vec<Contest> = residents.iter().map(|resident| Contest::new(resident.name)).collect();
+    let mut contests: Vec<ContestantResults> =
+        residents.iter().map(|resident| ContestantResults::new(resident.name)).collect();
     for round in 0..lab.options.rounds {
         for (at, contest) in contests.iter_mut().enumerate() {
             if residents[at].name == KAFKA && round >= KAFKA_CROWDED_STARTS {
@@ -153,7 +154,7 @@ fn restart(lab: &Lab<'_>, crowd: &Crowd, name: &str, kill: bool) -> Result<Row, 
     if kill {
         // This is the last case that needs the nodes.
         for resident in residents.drain(..) {
-            resident.running.and_then(Rc::into_inner).map_or(Ok(()), Contestant::stop)?;
+            resident.running.and_then(Rc::into_inner).map_or(Ok(()), BrokerUnderTest::stop)?;
         }
     }
     Ok(row)
@@ -170,7 +171,7 @@ fn case(name: &str, load: &str) -> Case {
     }
 }
 
-fn start(lab: &Lab<'_>, name: &'static str, plan: &node::Plan) -> Result<(Contestant, Measure), Fault> {
+fn start(lab: &BenchContext<'_>, name: &'static str, plan: &node::Plan) -> Result<(BrokerUnderTest, Measure), Fault> {
     let on = lab.start(name, plan)?;
     let measure = Measure::default()
         .with(START, on.first_answer().as_secs_f64() * 1e3)
@@ -179,7 +180,7 @@ fn start(lab: &Lab<'_>, name: &'static str, plan: &node::Plan) -> Result<(Contes
     Ok((on, measure))
 }
 
-fn stop(on: Contestant, measure: Measure) -> Result<Measure, Fault> {
+fn stop(on: BrokerUnderTest, measure: Measure) -> Result<Measure, Fault> {
     let from = now();
     on.stop()?;
     Ok(measure.with(STOP, (now() - from).as_secs_f64() * 1e3))

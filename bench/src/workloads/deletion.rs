@@ -3,17 +3,17 @@
 use super::Entry;
 use crate::admin;
 use crate::connection::Connection;
-use crate::figures::{DELETED_OPEN, FETCHES_GO, FETCHES_JAVA, FREEING, Figure, Measure, Row, SLOWEST_PRODUCE};
-use crate::lab::{Contestant, Lab, Ours};
+use crate::figures::{BenchMetric, DELETED_OPEN, FETCHES_GO, FETCHES_JAVA, FREEING, Measure, Row, SLOWEST_PRODUCE};
+use crate::lab::{BenchContext, BrokerUnderTest, Ours};
 use crate::load::bystander::{beside, one_record};
 use crate::load::counts::Until;
 use crate::load::produce::{Plan, pipeline};
 use crate::rounds::{Case, Named, interleave, take_turns};
 use crate::usage;
 use crate::wire::{batch, requests};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::process::{CLIENT_DEADLINE, now, until};
-use conformance::proxy::{Mutant, Proxy};
+use conformance::proxy::{Proxy, ProxyFault};
 use conformance::table_peer::TablePeer;
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const PAUSED_FETCH_BYTES: i32 = 32 << 20;
 /// A consumer's fetches are counted for this long after the deletion.
 const WATCHED: Duration = Duration::from_secs(3);
 /// The client families, each with its metric.
-const CONSUMERS: [(&str, Figure); 2] = [("java", FETCHES_JAVA), ("go", FETCHES_GO)];
+const CONSUMERS: [(&str, BenchMetric); 2] = [("java", FETCHES_JAVA), ("go", FETCHES_GO)];
 
 pub(super) fn entries() -> Vec<Entry> {
     let consumers = [("deletion-fetches", OTHER), ("deletion-only-topic", "")];
@@ -33,7 +33,7 @@ pub(super) fn entries() -> Vec<Entry> {
     [Entry::new("deletion-space", "deletion-space", space)].into_iter().chain(consumers).collect()
 }
 
-fn space(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn space(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let contestants = lab.nodes(Ours::Default)?;
     contestants.iter().try_for_each(|on| admin::create(&on.address, OTHER, 1, on.flushed))?;
     let case = Case {
@@ -49,7 +49,7 @@ fn space(lab: &Lab<'_>) -> Result<Row, Fault> {
     interleave(lab.options, case, &contestants, |on, at| give_back(lab, on, &format!("deletion-{}", at.number)))
 }
 
-fn give_back(lab: &Lab<'_>, on: &Contestant, topic: &str) -> Result<Measure, Fault> {
+fn give_back(lab: &BenchContext<'_>, on: &BrokerUnderTest, topic: &str) -> Result<Measure, Fault> {
     admin::create(&on.address, topic, 1, &[])?;
     let batch = batch::batch(64 << 10, 100);
     let plan = Plan { topic, acks: 1, depth: 5, partitions: 0..1, batch: &batch };
@@ -74,32 +74,32 @@ fn give_back(lab: &Lab<'_>, on: &Contestant, topic: &str) -> Result<Measure, Fau
         .with(SLOWEST_PRODUCE, meanwhile[0].quantiles([1.0])[0]))
 }
 
-fn free_bytes(lab: &Lab<'_>) -> Result<u64, Fault> {
+fn free_bytes(lab: &BenchContext<'_>) -> Result<u64, Fault> {
     let stat = rustix::fs::statvfs(&lab.scene.folder).during("statvfs")?;
     Ok(stat.f_bavail * stat.f_frsize)
 }
 
 /// A node whose clients all go through a proxy that counts their fetches.
-struct Watched {
-    node: Contestant,
+struct FetchCountingNode {
+    node: BrokerUnderTest,
     proxy: Proxy,
 }
 
-impl Named for Watched {
+impl Named for FetchCountingNode {
     fn name(&self) -> &'static str {
         self.node.name
     }
 }
 
 /// Measures fetches after a deletion. `other` is another topic that the consumers read, or empty.
-fn fetches(lab: &Lab<'_>, case: &str, other: &str) -> Result<Row, Fault> {
+fn fetches(lab: &BenchContext<'_>, case: &str, other: &str) -> Result<Row, Fault> {
     let start = |name| {
         let port = lab.scene.port();
         let plan = lab.plan(name)?.with("auto.create.topics.enable", "false").behind_a_proxy(port);
-        let proxy = Proxy::start(port, &plan.address(), Mutant::Honest)?;
+        let proxy = Proxy::start(port, &plan.address(), ProxyFault::Honest)?;
         let node = lab.start(name, &plan)?;
         admin::create_empty(&node.address, OTHER, 1, &[])?;
-        Ok(Rc::new(Watched { node, proxy }))
+        Ok(Rc::new(FetchCountingNode { node, proxy }))
     };
     let nodes = lab.names(Ours::Default).into_iter().map(start).collect::<Result<Vec<_>, Fault>>()?;
     let deleted = if other.is_empty() { "its only topic" } else { "one of its two topics" };
@@ -111,7 +111,7 @@ fn fetches(lab: &Lab<'_>, case: &str, other: &str) -> Result<Row, Fault> {
         ),
         promise: "auto.create.topics.enable=false",
     };
-    let round = |on: &Watched, number| {
+    let round = |on: &FetchCountingNode, number| {
         CONSUMERS.into_iter().try_fold(Measure::default(), |measure, (family, figure)| {
             Ok(measure.with(figure, poll_on(lab, on, family, [&format!("deleted-{family}-{number}"), other])? as f64))
         })
@@ -120,7 +120,12 @@ fn fetches(lab: &Lab<'_>, case: &str, other: &str) -> Result<Row, Fault> {
 }
 
 /// Counts the fetches of a `family` consumer after `topic` is deleted. The consumer also reads `other`.
-fn poll_on(lab: &Lab<'_>, on: &Watched, family: &'static str, [topic, other]: [&str; 2]) -> Result<u64, Fault> {
+fn poll_on(
+    lab: &BenchContext<'_>,
+    on: &FetchCountingNode,
+    family: &'static str,
+    [topic, other]: [&str; 2],
+) -> Result<u64, Fault> {
     admin::create(&on.node.address, topic, 1, &[])?;
     let mut consumer = TablePeer::start(family, &on.proxy.address, &[], &lab.scene.folder)?;
     let unread = on.proxy.fetches();

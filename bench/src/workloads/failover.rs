@@ -6,7 +6,7 @@ use super::replication::{TWO_IN_SYNC, await_topic};
 use crate::admin;
 use crate::cluster::{Cluster, NODES};
 use crate::figures::{ERRORS, GAP_LED, GAP_OTHERS, MAKING, Measure, Row, SLOWEST_FETCH, SLOWEST_PRODUCE};
-use crate::lab::{KAFKA, Lab, Ours};
+use crate::lab::{BenchContext, KAFKA, Ours};
 use crate::load::bystander::{Ask, beside, one_record};
 use crate::load::failover::Producer;
 use crate::load::replicas;
@@ -24,7 +24,7 @@ const IMPATIENT: &str = "socket.timeout.ms=1000";
 
 /// The fault injected into a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Strike {
+enum FailoverFault {
     Kill,
     Restart,
     Cut,
@@ -33,25 +33,26 @@ enum Strike {
 pub(super) fn entries() -> Vec<Entry> {
     let of = |name: &'static str, strike| Entry::new("cluster-failover", name, move |lab| struck(lab, name, strike));
     vec![
-        of("cluster-failover-kill", Strike::Kill),
-        of("cluster-failover-restart", Strike::Restart),
+        of("cluster-failover-kill", FailoverFault::Kill),
+        of("cluster-failover-restart", FailoverFault::Restart),
         Entry::new("cluster-controller", "cluster-controller", controller),
-        of("cluster-failover-cut", Strike::Cut),
+        of("cluster-failover-cut", FailoverFault::Cut),
     ]
 }
 
-fn struck(lab: &Lab<'_>, name: &str, strike: Strike) -> Result<Row, Fault> {
-    let clusters = if strike == Strike::Cut { lab.clusters_on_machines()? } else { lab.clusters(Ours::Default)? };
-    let configs = if strike == Strike::Cut { &[IMPATIENT][..] } else { &[] };
+fn struck(lab: &BenchContext<'_>, name: &str, strike: FailoverFault) -> Result<Row, Fault> {
+    let clusters =
+        if strike == FailoverFault::Cut { lab.clusters_on_machines()? } else { lab.clusters(Ours::Default)? };
+    let configs = if strike == FailoverFault::Cut { &[IMPATIENT][..] } else { &[] };
     let mut producers = BTreeMap::new();
     for on in &clusters {
         replicas::create_wide(&on.bootstrap(), name, PARTITIONS, TWO_IN_SYNC)?;
         producers.insert(on.name, Producer::start(&on.bootstrap(), name, PARTITIONS, configs)?);
     }
     let fate = match strike {
-        Strike::Kill => "gets SIGKILL".to_owned(),
-        Strike::Restart => "gets SIGTERM, starts again and takes its partitions back".to_owned(),
-        Strike::Cut => format!("is cut off from the network; the producer has {IMPATIENT}"),
+        FailoverFault::Kill => "gets SIGKILL".to_owned(),
+        FailoverFault::Restart => "gets SIGTERM, starts again and takes its partitions back".to_owned(),
+        FailoverFault::Cut => format!("is cut off from the network; the producer has {IMPATIENT}"),
     };
     let case = Case {
         workload: "cluster-failover",
@@ -62,7 +63,7 @@ fn struck(lab: &Lab<'_>, name: &str, strike: Strike) -> Result<Row, Fault> {
         ),
         promise: "default settings, three replicas, min.insync.replicas=2, acks=all; every confirmed record is read back once",
     };
-    let more = |on: &Cluster| if strike == Strike::Kill && on.name != KAFKA { KILLS_A_ROUND } else { 1 };
+    let more = |on: &Cluster| if strike == FailoverFault::Kill && on.name != KAFKA { KILLS_A_ROUND } else { 1 };
     let rounds = |on: &Cluster| lab.options.rounds * more(on);
     let row = take_turns(case, &clusters, rounds, |on, number| {
         let producer = producers.get_mut(on.name).expect("each cluster has a producer");
@@ -74,10 +75,10 @@ fn struck(lab: &Lab<'_>, name: &str, strike: Strike) -> Result<Row, Fault> {
 }
 
 fn round(
-    lab: &Lab<'_>,
+    lab: &BenchContext<'_>,
     on: &Cluster,
     (topic, producer): (&str, &mut Producer),
-    strike: Strike,
+    strike: FailoverFault,
     id: i32,
 ) -> Result<Measure, Fault> {
     let recover = || replicas::await_preferred(&on.bootstrap(), topic, PARTITIONS);
@@ -85,15 +86,15 @@ fn round(
     let before = replicas::await_all(&on.bootstrap(), topic, PARTITIONS, replicas::is_whole)?;
     producer.begin()?;
     match strike {
-        Strike::Kill => on.kill(id)?,
-        Strike::Cut => on.cut(id)?,
-        Strike::Restart => on.stop(id).and_then(|()| on.start_again(lab.scene, id)).and_then(|()| recover())?,
+        FailoverFault::Kill => on.kill(id)?,
+        FailoverFault::Cut => on.cut(id)?,
+        FailoverFault::Restart => on.stop(id).and_then(|()| on.start_again(lab.scene, id)).and_then(|()| recover())?,
     }
     let settled = producer.settle()?;
     match strike {
-        Strike::Kill => on.start_again(lab.scene, id)?,
-        Strike::Cut => on.heal(id)?,
-        Strike::Restart => {}
+        FailoverFault::Kill => on.start_again(lab.scene, id)?,
+        FailoverFault::Cut => on.heal(id)?,
+        FailoverFault::Restart => {}
     }
     replicas::await_all(&on.address(id % 3 + 1), topic, PARTITIONS, replicas::is_whole)?;
     let longest = |led: bool| {
@@ -106,7 +107,7 @@ fn round(
         .with(ERRORS, f64::from(settled.errors)))
 }
 
-fn controller(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn controller(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let case = Case {
         workload: "cluster-controller",
         name: "cluster-controller".to_owned(),
@@ -123,7 +124,7 @@ fn controller(lab: &Lab<'_>) -> Result<Row, Fault> {
     )
 }
 
-fn without_controller(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, Fault> {
+fn without_controller(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<Measure, Fault> {
     let active = replicas::controller(&on.bootstrap())?;
     let others: Vec<i32> = NODES.into_iter().filter(|id| *id != active).collect();
     let (address, topic) = (on.address(others[0]), format!("beside-controller-{number}"));

@@ -5,14 +5,14 @@ use super::{Entry, timed};
 use crate::admin;
 use crate::ceiling::{self, Disk, Shell, Work};
 use crate::figures::{COLD_RATE, CPU_REQUEST, Measure, P50, P99, P999, Row};
-use crate::lab::{Contestant, Lab, Ours};
+use crate::lab::{BenchContext, BrokerUnderTest, Ours};
 use crate::load::counts::{Counts, Until, on_each};
 use crate::load::drain::{Expected, check, drain};
 use crate::load::end_to_end;
 use crate::load::produce::{Plan, pipeline};
 use crate::rounds::{Case, Round, interleave};
 use crate::wire::batch;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use rustix::fs::Advice;
 use std::path::Path;
 use std::rc::Rc;
@@ -49,7 +49,7 @@ pub(super) fn entries() -> Vec<Entry> {
 }
 
 fn tail(
-    lab: &Lab<'_>,
+    lab: &BenchContext<'_>,
     (workload, work, ours): (&'static str, Work, Ours),
     name: &str,
     max_bytes: i32,
@@ -80,7 +80,7 @@ fn tail(
 ///
 /// The logs are filled in alternation. The kernel hands out its most fragmented memory first, and a log stored there is
 /// sent about 5% slower in every round. When they were filled sequentially, a build lost against a copy of itself.
-fn fill(contestants: &[Rc<Contestant>], topic: &str) -> Result<(), Fault> {
+fn fill(contestants: &[Rc<BrokerUnderTest>], topic: &str) -> Result<(), Fault> {
     contestants.iter().try_for_each(|on| admin::create(&on.address, topic, 1, &[]))?;
     let batch = batch::batch(BATCH_BYTES, 100);
     let plan = Plan { topic, acks: -1, depth: 5, partitions: 0..1, batch: &batch };
@@ -96,7 +96,7 @@ fn fill(contestants: &[Rc<Contestant>], topic: &str) -> Result<(), Fault> {
 }
 
 /// Measures one record per millisecond through one topic while another topic's log is read from disk.
-fn cold_beside_hot(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn cold_beside_hot(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let contestants = lab.contestants(ceiling::APPEND, Ours::PageCache)?;
     fill(&contestants, COLD)?;
     let case = Case {
@@ -112,7 +112,7 @@ fn cold_beside_hot(lab: &Lab<'_>) -> Result<Row, Fault> {
     Ok(row)
 }
 
-fn hot_round(lab: &Lab<'_>, on: &Contestant, round: Round) -> Result<Measure, Fault> {
+fn hot_round(lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<Measure, Fault> {
     evict(&on.folder(COLD, 0))?;
     let topic = format!("hot-{}", round.number);
     admin::create(&on.address, &topic, 1, &[])?;

@@ -3,7 +3,7 @@
 use super::Entry;
 use crate::admin;
 use crate::figures::{COMMITS, CPU_REQUEST, HEARTBEATS, MEMORY, Measure, Row, STABLE};
-use crate::lab::{Contestant, KAFKA, Lab, Ours, warm_up};
+use crate::lab::{BenchContext, BrokerUnderTest, KAFKA, Ours, warm_up};
 use crate::load::members::{Crowd, storm};
 use crate::rounds::{Case, Round, interleave};
 use crate::usage;
@@ -19,7 +19,7 @@ pub(super) fn entries() -> Vec<Entry> {
 }
 
 /// Runs the case on dedicated nodes, because making Kafka fsync offset commits requires a broker setting.
-fn groups(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn groups(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let ours = lab.names(Ours::Default).into_iter().filter(|name| *name != KAFKA);
     let mut contestants =
         ours.map(|name| lab.start(name, &lab.plan(name)?).map(Rc::new)).collect::<Result<Vec<_>, _>>()?;
@@ -49,7 +49,7 @@ fn groups(lab: &Lab<'_>) -> Result<Row, Fault> {
     Ok(row)
 }
 
-fn round(lab: &Lab<'_>, on: &Contestant, at: Round) -> Result<Measure, Fault> {
+fn round(lab: &BenchContext<'_>, on: &BrokerUnderTest, at: Round) -> Result<Measure, Fault> {
     let cpu = on.cpu_seconds()?;
     let crowd = Crowd { groups: GROUPS, members: MEMBERS, phase: lab.options.time };
     let done = storm(&on.address, &format!("g{}", at.number), TOPIC, crowd)?;

@@ -4,14 +4,14 @@ use super::{Entry, ON_DISK, PAGE_CACHE, timed};
 use crate::admin;
 use crate::ceiling::{self, Disk, Shell, Work};
 use crate::figures::{FDATASYNC, Measure, Row};
-use crate::lab::{CEILING, Contestant, Lab, Ours};
+use crate::lab::{BenchContext, BrokerUnderTest, CEILING, Ours};
 use crate::load::counts::{Counts, Until};
 use crate::load::drain::{Expected, check};
 use crate::load::produce::{Plan, on_own_partitions, to_all};
 use crate::options::Options;
 use crate::rounds::{Case, Round, interleave};
 use crate::wire::batch;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::now;
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const CHECKED_MAX: i32 = 16;
 
 /// How batches reach the partitions.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Spread {
+enum BatchDistribution {
     /// One connection per partition.
     Own,
     /// One request with a batch for each partition.
@@ -36,7 +36,7 @@ struct Ingest {
     name: &'static str,
     about: &'static str,
     partitions: i32,
-    spread: Spread,
+    spread: BatchDistribution,
     batch_bytes: usize,
     depth: usize,
     acks: i16,
@@ -55,7 +55,7 @@ const STREAM: Ingest = Ingest {
     name: "ingest-64k",
     about: "batches of 64 KiB, one connection, 5 in flight",
     partitions: 1,
-    spread: Spread::Own,
+    spread: BatchDistribution::Own,
     batch_bytes: 64 << 10,
     depth: 5,
     acks: 1,
@@ -130,14 +130,14 @@ const CASES: &[Ingest] = &[
 ];
 
 const WIDE: Ingest =
-    Ingest { spread: Spread::All, ceiling: Work { shell: Shell::Threads, disk: Disk::Wal }, ..DURABLE };
+    Ingest { spread: BatchDistribution::All, ceiling: Work { shell: Shell::Threads, disk: Disk::Wal }, ..DURABLE };
 
 pub(super) fn entries() -> Vec<Entry> {
     CASES.iter().map(|case| Entry::new(case.workload, case.name, move |lab| case.rows(lab))).collect()
 }
 
 impl Ingest {
-    fn rows(&self, lab: &Lab<'_>) -> Result<Row, Fault> {
+    fn rows(&self, lab: &BenchContext<'_>) -> Result<Row, Fault> {
         let contestants = lab.contestants(self.ceiling, self.ours)?;
         let options = Options { rounds: lab.options.rounds + self.more_rounds, ..lab.options.clone() };
         let case = Case {
@@ -158,7 +158,7 @@ impl Ingest {
     }
 
     /// Runs one round on a new topic, so that every round of every contestant writes fresh files.
-    fn round(&self, lab: &Lab<'_>, on: &Contestant, round: Round) -> Result<Measure, Fault> {
+    fn round(&self, lab: &BenchContext<'_>, on: &BrokerUnderTest, round: Round) -> Result<Measure, Fault> {
         let topic = format!("{}-{}", self.name, round.number);
         let configs = if self.acks == 1 { &[] } else { on.flushed };
         admin::create(&on.address, &topic, self.partitions, configs)?;
@@ -167,8 +167,8 @@ impl Ingest {
             Plan { topic: &topic, acks: self.acks, depth: self.depth, partitions: 0..self.partitions, batch: &batch };
         let until = Until::new(lab.options.time, lab.options.bytes_max());
         let done = timed(on, || match self.spread {
-            Spread::Own => on_own_partitions(&on.address, &plan, self.partitions, &until),
-            Spread::All => to_all(&on.address, &plan, &until),
+            BatchDistribution::Own => on_own_partitions(&on.address, &plan, self.partitions, &until),
+            BatchDistribution::All => to_all(&on.address, &plan, &until),
         })?;
         if round.checked {
             self.second_reader(on, &plan, &done.counts)?;
@@ -178,7 +178,7 @@ impl Ingest {
     }
 
     /// Verifies that the log contains exactly what was acknowledged.
-    fn second_reader(&self, on: &Contestant, plan: &Plan<'_>, counts: &Counts) -> Result<(), Fault> {
+    fn second_reader(&self, on: &BrokerUnderTest, plan: &Plan<'_>, counts: &Counts) -> Result<(), Fault> {
         (0..self.partitions.min(CHECKED_MAX)).try_for_each(|partition| {
             // With one connection per partition, each has its own count. Otherwise every request went to every
             // partition.

@@ -4,7 +4,7 @@ use super::{Entry, timed};
 use crate::admin;
 use crate::ceiling::{Disk, Shell, Work};
 use crate::figures::{CPU_REQUEST, MEMORY, Measure, P50, P99, P999, REQUESTS, Row};
-use crate::lab::{Contestant, Lab, Ours};
+use crate::lab::{BenchContext, BrokerUnderTest, Ours};
 use crate::load::end_to_end::{Plan, on_schedule, one_at_a_time};
 use crate::rounds::{Case, Round, interleave};
 use conformance::fault::Fault;
@@ -32,7 +32,7 @@ pub(super) fn entries() -> Vec<Entry> {
     entries
 }
 
-fn case(lab: &Lab<'_>, name: &str, durable: bool, busy: bool) -> Result<Row, Fault> {
+fn case(lab: &BenchContext<'_>, name: &str, durable: bool, busy: bool) -> Result<Row, Fault> {
     let disk = if durable { Disk::Sync } else { Disk::Append };
     let ours = if durable { Ours::Default } else { Ours::PageCache };
     let contestants = lab.contestants(Work { shell: Shell::Events, disk }, ours)?;
@@ -46,7 +46,14 @@ fn case(lab: &Lab<'_>, name: &str, durable: bool, busy: bool) -> Result<Row, Fau
     interleave(lab.options, case, &contestants, |on, at| round(lab, on, at, name, durable, busy))
 }
 
-fn round(lab: &Lab<'_>, on: &Contestant, at: Round, name: &str, durable: bool, busy: bool) -> Result<Measure, Fault> {
+fn round(
+    lab: &BenchContext<'_>,
+    on: &BrokerUnderTest,
+    at: Round,
+    name: &str,
+    durable: bool,
+    busy: bool,
+) -> Result<Measure, Fault> {
     let topic = format!("{name}-{}", at.number);
     admin::create(&on.address, &topic, 1, if durable { on.flushed } else { &[] })?;
     let plan = Plan { topic: &topic, acks: -1, record: RECORD, start: 1 };

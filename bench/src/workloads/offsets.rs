@@ -3,13 +3,13 @@
 use super::Entry;
 use crate::admin;
 use crate::connection::Connection;
-use crate::figures::{Contest, LOADED, MEMORY, Measure, Row, START};
-use crate::lab::{Contestant, KAFKA, Lab, THALWEG};
+use crate::figures::{ContestantResults, LOADED, MEMORY, Measure, Row, START};
+use crate::lab::{BenchContext, BrokerUnderTest, KAFKA, THALWEG};
 use crate::load::members::await_coordinator;
 use crate::rounds::Case;
 use crate::usage;
 use crate::wire::{Reader, requests};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::process::{now, until};
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub(super) fn entries() -> Vec<Entry> {
 }
 
 /// Runs the case on dedicated nodes, so that all groups can share one coordinator partition.
-fn offsets(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn offsets(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let names: &[&'static str] = if lab.options.kafka { &[THALWEG, KAFKA] } else { &[THALWEG] };
     let mut nodes = Vec::new();
     for &name in names {
@@ -35,7 +35,7 @@ fn offsets(lab: &Lab<'_>) -> Result<Row, Fault> {
         admin::create(&on.address, TOPIC, PARTITIONS, &[])?;
         commit(&on.address).during(format!("commits to {name}"))?;
         on.stop()?;
-        nodes.push((name, plan, Contest::new(name)));
+        nodes.push((name, plan, ContestantResults::new(name)));
     }
     for _ in 0..lab.options.rounds {
         for (name, plan, contest) in &mut nodes {
@@ -89,7 +89,7 @@ fn commit(address: &str) -> Result<(), Fault> {
 }
 
 /// Returns the time at which the last group could fetch its offset.
-fn loaded(on: &Contestant) -> Result<std::time::Instant, Fault> {
+fn loaded(on: &BrokerUnderTest) -> Result<std::time::Instant, Fault> {
     let mut connection = Connection::open(&on.address)?;
     let last = GROUPS - 1;
     let mut request = requests::offset_fetch(&group(last), TOPIC, PARTITIONS - 1);

@@ -3,14 +3,14 @@
 
 use super::Entry;
 use crate::admin;
-use crate::figures::{Figure, Measure, OFF_JAVA_READS, OFF_JAVA_WRITES, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES};
-use crate::lab::{Contestant, Ours};
+use crate::figures::{BenchMetric, Measure, OFF_JAVA_READS, OFF_JAVA_WRITES, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES};
+use crate::lab::{BrokerUnderTest, Ours};
 use crate::load::counts::Until;
 use crate::load::produce::{self, Plan};
 use crate::options::Options;
 use crate::rounds::{Case, interleave};
 use crate::wire::batch;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::java::{QUICK_FLAGS, java};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, now, run};
@@ -30,7 +30,7 @@ const READ: &str = "limited-read";
 const WRITTEN: &str = "limited-write";
 
 /// Each client's ID, the quota that applies to it, and the metric that it yields.
-const CLIENTS: [(&str, &str, Figure); 4] = [
+const CLIENTS: [(&str, &str, BenchMetric); 4] = [
     ("rdkafka-reads", "consumer_byte_rate", OFF_RDKAFKA_READS),
     ("rdkafka-writes", "producer_byte_rate", OFF_RDKAFKA_WRITES),
     ("java-reads", "consumer_byte_rate", OFF_JAVA_READS),
@@ -58,7 +58,7 @@ pub(super) fn entries() -> Vec<Entry> {
 }
 
 /// Writes the records to be consumed and sets the quotas.
-fn prepare(on: &Contestant) -> Result<(), Fault> {
+fn prepare(on: &BrokerUnderTest) -> Result<(), Fault> {
     for topic in [READ, WRITTEN] {
         admin::create(&on.address, topic, 1, &[])?;
     }
@@ -73,7 +73,7 @@ fn prepare(on: &Contestant) -> Result<(), Fault> {
     Ok(())
 }
 
-fn measure(on: &Contestant) -> Result<Measure, Fault> {
+fn measure(on: &BrokerUnderTest) -> Result<Measure, Fault> {
     let jars = peers::kafka_jars()?;
     let python = peers::python()?;
     let rate = |client: &str| match client {
@@ -94,7 +94,7 @@ fn measure(on: &Contestant) -> Result<Measure, Fault> {
 }
 
 /// Runs a librdkafka client and returns its rate in bytes per second.
-fn rdkafka(on: &Contestant, python: &Path, client: &str) -> Result<f64, Fault> {
+fn rdkafka(on: &BrokerUnderTest, python: &Path, client: &str) -> Result<f64, Fault> {
     let (way, topic) = if client.ends_with("reads") { ("read", READ) } else { ("write", WRITTEN) };
     let mut command = Command::new(python);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/load/limited.py"));
@@ -106,7 +106,7 @@ fn rdkafka(on: &Contestant, python: &Path, client: &str) -> Result<f64, Fault> {
 
 /// Runs Kafka's consumer performance tool. The second-to-last column of its last line is the fetch rate in MiB per
 /// second.
-fn java_reads(on: &Contestant, jars: &Path, client: &str) -> Result<f64, Fault> {
+fn java_reads(on: &BrokerUnderTest, jars: &Path, client: &str) -> Result<f64, Fault> {
     let mut command = java(jars, None, QUICK_FLAGS);
     command.args(["org.apache.kafka.tools.ConsumerPerformance", "--bootstrap-server", &on.address, "--topic", READ]);
     command.args(["--num-records", &(WANTED / RECORD as u64).to_string(), "--timeout", "60000"]);
@@ -119,7 +119,7 @@ fn java_reads(on: &Contestant, jars: &Path, client: &str) -> Result<f64, Fault> 
 
 /// Runs Kafka's producer performance tool. The first ten seconds' worth is sent in a burst and throttled afterward, so
 /// both must be in the measurement: excluding a warm-up would count only the throttling.
-fn java_writes(on: &Contestant, jars: &Path, client: &str) -> Result<f64, Fault> {
+fn java_writes(on: &BrokerUnderTest, jars: &Path, client: &str) -> Result<f64, Fault> {
     let records = (WANTED + 10 * QUOTA) / RECORD as u64;
     let mut command = java(jars, None, QUICK_FLAGS);
     command.args(["org.apache.kafka.tools.ProducerPerformance", "--topic", WRITTEN, "--throughput", "-1"]);

@@ -6,10 +6,10 @@ use crate::admin;
 use crate::ceiling;
 use crate::cluster::{Cluster, NODES};
 use crate::figures::{
-    CATCH_UP, Contest, FDATASYNC, IDLE, MAKING, MEMORY, Measure, P50, P99, P99_BESIDE, P99_BESIDE_FOLLOWER, RATE,
-    RATE_OF_REPLICAS, RELED, Row, SLOWEST_PRODUCE,
+    CATCH_UP, ContestantResults, FDATASYNC, IDLE, MAKING, MEMORY, Measure, P50, P99, P99_BESIDE, P99_BESIDE_FOLLOWER,
+    RATE, RATE_OF_REPLICAS, RELED, Row, SLOWEST_PRODUCE,
 };
-use crate::lab::{CEILING, KAFKA, Lab, Ours, THALWEG, await_folders};
+use crate::lab::{BenchContext, CEILING, KAFKA, Ours, THALWEG, await_folders};
 use crate::load::bystander::{beside, one_record, pause};
 use crate::load::counts::{Counts, Until, on_each};
 use crate::load::drain::{Expected, check};
@@ -17,7 +17,7 @@ use crate::load::produce::{Plan, pipeline};
 use crate::load::replicas;
 use crate::rounds::{Case, Round, interleave, take_turns};
 use crate::wire::batch;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::{CLIENT_DEADLINE, now};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub(super) fn await_topic(address: &str, topic: &str) -> Result<(), Fault> {
 }
 
 impl Stream {
-    fn row(self, lab: &Lab<'_>) -> Result<Row, Fault> {
+    fn row(self, lab: &BenchContext<'_>) -> Result<Row, Fault> {
         let (kib, depth) = (self.batch_bytes >> 10, self.depth);
         let case = Case {
             workload: "cluster-ingest",
@@ -76,7 +76,7 @@ impl Stream {
             ),
             promise: PROMISE,
         };
-        let mut disk = Contest::new(CEILING);
+        let mut disk = ContestantResults::new(CEILING);
         let mut row = interleave(lab.options, case, &lab.clusters(Ours::Both)?, |on, round| {
             if on.name == THALWEG && round.number > 0 {
                 disk.add(self.on_the_disk(lab)?.with(RATE_OF_REPLICAS, self.of_bare_replicas(lab)?));
@@ -87,7 +87,7 @@ impl Stream {
         Ok(row)
     }
 
-    fn round(self, lab: &Lab<'_>, on: &Cluster, round: Round) -> Result<Measure, Fault> {
+    fn round(self, lab: &BenchContext<'_>, on: &Cluster, round: Round) -> Result<Measure, Fault> {
         let (address, topic) = (on.address(1), format!("{}-{}", self.name, round.number));
         replicas::create_on(&address, &topic, &NODES, TWO_IN_SYNC)?;
         await_topic(&address, &topic)?;
@@ -109,7 +109,7 @@ impl Stream {
     }
 
     /// Returns the throughput of three replicas without a broker, in MB/s.
-    fn of_bare_replicas(self, lab: &Lab<'_>) -> Result<f64, Fault> {
+    fn of_bare_replicas(self, lab: &BenchContext<'_>) -> Result<f64, Fault> {
         let paths = NODES.map(|id| lab.scene.path(&format!("replica-{id}")));
         let until = Until::new(lab.options.time, lab.options.bytes_max() / 3);
         let counts = ceiling::replicas::replicate(&paths, &batch::batch(self.batch_bytes, 100), self.depth, &until)?;
@@ -117,7 +117,7 @@ impl Stream {
     }
 
     /// Measures the rate at which the disk accepts three synced copies.
-    fn on_the_disk(self, lab: &Lab<'_>) -> Result<Measure, Fault> {
+    fn on_the_disk(self, lab: &BenchContext<'_>) -> Result<Measure, Fault> {
         let paths = NODES.map(|id| lab.scene.path(&format!("copy-{id}")));
         let block = vec![1; self.batch_bytes * self.depth];
         let (until, started) = (Until::new(lab.options.time, lab.options.bytes_max() / 3), now());
@@ -147,7 +147,7 @@ fn delete(on: &Cluster, topic: &str) -> Result<(), Fault> {
     on.log_dirs().iter().try_for_each(|dir| await_folders(dir, &format!("{topic}-"), |count| count == 0))
 }
 
-fn catch_up(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn catch_up(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let case = Case {
         workload: "cluster-catch-up",
         name: "cluster-catch-up".to_owned(),
@@ -162,7 +162,7 @@ fn catch_up(lab: &Lab<'_>) -> Result<Row, Fault> {
     take_turns(case, &lab.clusters(Ours::Default)?, |_| lab.options.rounds, |on, number| follower_away(lab, on, number))
 }
 
-fn follower_away(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, Fault> {
+fn follower_away(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<Measure, Fault> {
     let address = on.address(1);
     let [alone, missed, other] = ["alone", "missed", "other"].map(|name| format!("catch-up-{name}-{number}"));
     for (topic, nodes) in [(&alone, &NODES[..1]), (&missed, &NODES[..]), (&other, &NODES[..2])] {
@@ -198,7 +198,7 @@ fn follower_away(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, 
     Ok(rates.with(P99, usual).with(P99_BESIDE, slow).with(P99_BESIDE_FOLLOWER, control[0].quantiles([0.99])[0]))
 }
 
-fn crowded(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn crowded(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let case = Case {
         workload: "cluster-partitions",
         name: "cluster-partitions".to_owned(),
@@ -212,7 +212,7 @@ fn crowded(lab: &Lab<'_>) -> Result<Row, Fault> {
     take_turns(case, &lab.clusters(Ours::Default)?, rounds, |on, number| crowd(lab, on, number))
 }
 
-fn crowd(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, Fault> {
+fn crowd(lab: &BenchContext<'_>, on: &Cluster, number: usize) -> Result<Measure, Fault> {
     let (address, topic, other) = (on.address(1), format!("crowd-{number}"), format!("beside-crowd-{number}"));
     replicas::create_on(&address, &other, &NODES, TWO_IN_SYNC)?;
     await_topic(&address, &other)?;

@@ -3,7 +3,7 @@
 use super::Entry;
 use crate::admin;
 use crate::figures::{CPU_RECORDS, MEMORY, Measure, P50, P99, RECORDS, Row};
-use crate::lab::{Contestant, Lab, Ours};
+use crate::lab::{BenchContext, BrokerUnderTest, Ours};
 use crate::load::shares::{Plan, consume, fill, hand_on};
 use crate::rounds::{Case, Round, interleave};
 use crate::usage;
@@ -22,7 +22,7 @@ pub(super) fn entries() -> Vec<Entry> {
     vec![of(1), of(10), of(100), Entry::new("shares", "shares-released", released)]
 }
 
-fn shares(lab: &Lab<'_>, name: &str, members: usize) -> Result<Row, Fault> {
+fn shares(lab: &BenchContext<'_>, name: &str, members: usize) -> Result<Row, Fault> {
     let case = Case {
         workload: "shares",
         name: name.to_owned(),
@@ -34,7 +34,13 @@ fn shares(lab: &Lab<'_>, name: &str, members: usize) -> Result<Row, Fault> {
     interleave(lab.options, case, &lab.nodes(Ours::Default)?, |on, at| round(lab, on, at, name, members))
 }
 
-fn round(lab: &Lab<'_>, on: &Contestant, at: Round, name: &str, members: usize) -> Result<Measure, Fault> {
+fn round(
+    lab: &BenchContext<'_>,
+    on: &BrokerUnderTest,
+    at: Round,
+    name: &str,
+    members: usize,
+) -> Result<Measure, Fault> {
     let (topic, time) = (format!("{name}-{}", at.number), lab.options.time);
     admin::create(&on.address, &topic, PARTITIONS, &[])?;
     fill(&on.address, &topic, PARTITIONS, (RECORDS_A_SECOND * time.as_secs_f64()) as usize)?;
@@ -51,7 +57,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, at: Round, name: &str, members: usize) 
         .with(MEMORY, usage::memory_mib(on.pid())?))
 }
 
-fn released(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn released(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let case = Case {
         workload: "shares",
         name: "shares-released".to_owned(),

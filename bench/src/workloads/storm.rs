@@ -3,7 +3,7 @@
 use super::{Entry, timed};
 use crate::ceiling::{Disk, Shell, Work};
 use crate::figures::{CPU_REQUEST, MEMORY, Measure, P50, P99, REQUESTS, Row};
-use crate::lab::{Lab, Ours};
+use crate::lab::{BenchContext, Ours};
 use crate::load::counts::Until;
 use crate::load::storm::Storm;
 use crate::rounds::{Case, interleave};
@@ -16,7 +16,7 @@ pub(super) fn entries() -> Vec<Entry> {
     [1, 100, 1_000, 5_000].map(entry).into()
 }
 
-fn case(lab: &Lab<'_>, connections: usize) -> Result<Row, Fault> {
+fn case(lab: &BenchContext<'_>, connections: usize) -> Result<Row, Fault> {
     let contestants = lab.contestants(CEILING, Ours::Default)?;
     // Only one contestant has its connections open at a time.
     let case = Case {

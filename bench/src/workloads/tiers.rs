@@ -8,10 +8,10 @@ use super::Entry;
 use crate::admin;
 use crate::connection::Connection;
 use crate::figures::{
-    Contest, MEMORY, Measure, P99, P99_BESIDE, P99_BESIDE_RELAY, P99_TAILING, P99_TAILING_BESIDE, RATE, RATE_OF_RELAY,
-    REPLICA_OF_FIVE, REPLICA_OF_ONE, REPLICA_OF_TWENTY, Row,
+    ContestantResults, MEMORY, Measure, P99, P99_BESIDE, P99_BESIDE_RELAY, P99_TAILING, P99_TAILING_BESIDE, RATE,
+    RATE_OF_RELAY, REPLICA_OF_FIVE, REPLICA_OF_ONE, REPLICA_OF_TWENTY, Row,
 };
-use crate::lab::{CEILING, Lab, THALWEG};
+use crate::lab::{BenchContext, CEILING, THALWEG};
 use crate::load::bystander::{Ask, beside};
 use crate::load::counts::{Counts, Until};
 use crate::load::drain::fetched;
@@ -21,7 +21,7 @@ use crate::load::replicas;
 use crate::rounds::Case;
 use crate::usage;
 use crate::wire::{batch, requests};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node;
 use conformance::process::{now, until};
 use rustix::fs::Advice;
@@ -180,7 +180,7 @@ fn tailing_beside(
     Ok(counts.quantiles([0.99])[0])
 }
 
-fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn read(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let store = lab.scene.path("tiers-read");
     let on = lab.start(THALWEG, &tiered(lab.plan(THALWEG)?, &store))?;
     let segment = SEGMENT_BYTES.to_string();
@@ -192,7 +192,7 @@ fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
     let objects = objects(&store)?;
     // The correlation ID and throttle time precede the error code.
     let hot = [Ask { name: "Fetch", request: requests::fetch(HOT, 0, 0, 1 << 20), error_at: 8 }];
-    let (mut itself, mut through) = (Contest::new(CEILING), Contest::new(THALWEG));
+    let (mut itself, mut through) = (ContestantResults::new(CEILING), ContestantResults::new(THALWEG));
     let mut written = 0;
     for _ in 0..lab.options.rounds {
         evict(&objects)?;
@@ -237,7 +237,7 @@ fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
 }
 
 /// Runs two nodes, and adds and removes a replica on the second.
-fn replica(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn replica(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let store = lab.scene.path("tiers-replica");
     let plans = [(); 2].map(|()| lab.plan(THALWEG).map(|plan| tiered(plan, &store)));
     let plans = node::Plan::together(plans.into_iter().collect::<Result<Vec<_>, _>>()?);
@@ -255,7 +255,7 @@ fn replica(lab: &Lab<'_>) -> Result<Row, Fault> {
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", &*local), ("segment.bytes", &*segment)];
     replicas::create_on(&address, COLD, &[1], &configs)?;
     admin::probe(&address, COLD, &[0], 1)?;
-    let (mut filled, mut contest) = (0, Contest::new(THALWEG));
+    let (mut filled, mut contest) = (0, ContestantResults::new(THALWEG));
     for (share, figure) in SHARES.into_iter().zip([REPLICA_OF_ONE, REPLICA_OF_FIVE, REPLICA_OF_TWENTY]) {
         let wanted = unit * (share + 1);
         fill(&address, wanted - filled)?;

@@ -4,13 +4,13 @@ use super::{Entry, ON_DISK};
 use crate::admin;
 use crate::connection::Connection;
 use crate::figures::{CONNECTION, HANDSHAKES, Measure, P99, P99_BESIDE, Row};
-use crate::lab::{Contestant, Lab, Ours};
+use crate::lab::{BenchContext, BrokerUnderTest, Ours};
 use crate::load::bystander::{beside, one_record, pause};
 use crate::options::Options;
 use crate::rounds::{Case, interleave};
 use crate::usage;
 use crate::wire::requests;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::process::now;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(super) fn entries() -> Vec<Entry> {
     ]
 }
 
-fn idle(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn idle(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let contestants = lab.nodes(Ours::Tls)?;
     let case = Case {
         workload: "tls-idle",
@@ -56,7 +56,7 @@ fn idle(lab: &Lab<'_>) -> Result<Row, Fault> {
     })
 }
 
-fn handshakes(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn handshakes(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     let contestants = lab.nodes(Ours::Tls)?;
     for on in &contestants {
         admin::create(&on.address, TOPIC, 1, on.flushed)?;
@@ -80,7 +80,7 @@ fn handshakes(lab: &Lab<'_>) -> Result<Row, Fault> {
 }
 
 /// Opens connections on a schedule and returns the achieved rate per second.
-fn storm(on: &Contestant, time: Duration) -> Result<f64, Fault> {
+fn storm(on: &BrokerUnderTest, time: Duration) -> Result<f64, Fault> {
     let (started, gap) = (now(), Duration::from_secs(1) * CLIENTS / STORM);
     let each = |_| {
         // Real clients compute their half of the handshake on other machines, so run these at the lowest priority.

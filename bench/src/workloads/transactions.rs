@@ -8,7 +8,7 @@ use crate::figures::{
     CLEANING, CLEANING_CPU, COMMIT, CPU_REQUEST, GROUP_COMMIT, KEPT, MEMORY, Measure, P50, P99, P99_BESIDE, REQUESTS,
     Row,
 };
-use crate::lab::{Contestant, KAFKA, Lab, THALWEG, warm_up};
+use crate::lab::{BenchContext, BrokerUnderTest, KAFKA, THALWEG, warm_up};
 use crate::load::bystander::{Ask, beside};
 use crate::load::counts::{Counts, Until};
 use crate::load::produce;
@@ -16,7 +16,7 @@ use crate::load::transactions::{Plan, commit, configure, fill};
 use crate::rounds::{Case, Round, interleave};
 use crate::usage;
 use crate::wire::{batch, requests};
-use conformance::fault::{During, Fault, fail};
+use conformance::fault::{ErrorContext, Fault, fail};
 use conformance::process::{now, until};
 use std::path::Path;
 use std::rc::Rc;
@@ -40,7 +40,11 @@ pub(super) fn entries() -> Vec<Entry> {
 }
 
 /// Starts both nodes with the `both` settings, and Kafka also with the `kafka` settings.
-fn nodes(lab: &Lab<'_>, both: &[(&str, &str)], kafka: &[(&str, &str)]) -> Result<Vec<Rc<Contestant>>, Fault> {
+fn nodes(
+    lab: &BenchContext<'_>,
+    both: &[(&str, &str)],
+    kafka: &[(&str, &str)],
+) -> Result<Vec<Rc<BrokerUnderTest>>, Fault> {
     let mut found = Vec::new();
     for name in [THALWEG, KAFKA] {
         if name == KAFKA && !lab.options.kafka {
@@ -57,7 +61,7 @@ fn nodes(lab: &Lab<'_>, both: &[(&str, &str)], kafka: &[(&str, &str)]) -> Result
     Ok(found)
 }
 
-fn stop(nodes: Vec<Rc<Contestant>>) -> Result<(), Fault> {
+fn stop(nodes: Vec<Rc<BrokerUnderTest>>) -> Result<(), Fault> {
     for on in nodes {
         match Rc::try_unwrap(on) {
             Ok(on) => on.stop()?,
@@ -67,7 +71,7 @@ fn stop(nodes: Vec<Rc<Contestant>>) -> Result<(), Fault> {
     Ok(())
 }
 
-fn transactions(lab: &Lab<'_>, name: &str, producers: usize) -> Result<Row, Fault> {
+fn transactions(lab: &BenchContext<'_>, name: &str, producers: usize) -> Result<Row, Fault> {
     let nodes = nodes(lab, &[], &[("log.flush.interval.messages", "1")])?;
     let case = Case {
         workload: "transactions",
@@ -82,7 +86,13 @@ fn transactions(lab: &Lab<'_>, name: &str, producers: usize) -> Result<Row, Faul
     Ok(row)
 }
 
-fn round(lab: &Lab<'_>, on: &Contestant, at: Round, name: &str, producers: usize) -> Result<Measure, Fault> {
+fn round(
+    lab: &BenchContext<'_>,
+    on: &BrokerUnderTest,
+    at: Round,
+    name: &str,
+    producers: usize,
+) -> Result<Measure, Fault> {
     let topic = format!("{name}-{}", at.number);
     admin::create(&on.address, &topic, PARTITIONS, &[])?;
     let plan = Plan { topic: &topic, partitions: PARTITIONS, producers, time: lab.options.time };
@@ -109,7 +119,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, at: Round, name: &str, producers: usize
         .with(MEMORY, done.memory_mib))
 }
 
-fn compaction(lab: &Lab<'_>) -> Result<Row, Fault> {
+fn compaction(lab: &BenchContext<'_>) -> Result<Row, Fault> {
     // Delay the deletion of old segments, as the default settings do.
     let settings = [("log.cleaner.backoff.ms", "200"), ("log.segment.delete.delay.ms", "60000")];
     let nodes = nodes(lab, &settings, &[])?;
@@ -126,7 +136,7 @@ fn compaction(lab: &Lab<'_>) -> Result<Row, Fault> {
     Ok(row)
 }
 
-fn clean(lab: &Lab<'_>, on: &Contestant, at: Round) -> Result<Measure, Fault> {
+fn clean(lab: &BenchContext<'_>, on: &BrokerUnderTest, at: Round) -> Result<Measure, Fault> {
     let (topic, beside_it) = (format!("compaction-{}", at.number), format!("beside-{}", at.number));
     admin::create(&on.address, &topic, 1, &[("segment.bytes", "104857600")])?;
     admin::create(&on.address, &beside_it, 1, on.flushed)?;

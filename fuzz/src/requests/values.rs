@@ -41,7 +41,7 @@ pub(super) enum Value {
 
 /// The values that the client has learned from responses.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct LearnedValues {
     /// The last meaningful value of each response field.
     values: BTreeMap<&'static str, Value>,
     /// The next sequence number of each producer ID, epoch and partition.
@@ -52,7 +52,7 @@ pub(super) struct Known {
     setup_step: usize,
 }
 
-impl Known {
+impl LearnedValues {
     /// Records the values of a response that later requests refer to.
     pub(super) fn learn(&mut self, api: &str, response: Vec<(&'static str, Value)>) {
         let error = response.iter().find(|(name, _)| *name == "ErrorCode").map(|(_, code)| code);
@@ -83,21 +83,21 @@ impl Known {
 }
 
 /// The source of the values of one request.
-pub(super) struct Values<'a> {
+pub(super) struct FieldValueGenerator<'a> {
     pub(super) rng: SeededRng,
     /// On average, one value in this many is extreme. `None` during setup.
     pub(super) rarity: Option<u64>,
     pub(super) api: &'static str,
-    pub(super) known: &'a mut Known,
+    pub(super) known: &'a mut LearnedValues,
     pub(super) image: &'a MetadataImage,
     pub(super) quorum_epoch: i64,
     pub(super) now: Timestamp,
     /// Earlier values of this request, which later ones must be consistent with.
-    pub(super) chosen: Chosen,
+    pub(super) chosen: RequestChoices,
 }
 
 #[derive(Default)]
-pub(super) struct Chosen {
+pub(super) struct RequestChoices {
     topic: String,
     partition: i64,
     resource_type: i64,
@@ -108,7 +108,7 @@ pub(super) struct Chosen {
     is_joining: bool,
 }
 
-impl Values<'_> {
+impl FieldValueGenerator<'_> {
     pub(super) fn one_in(&mut self, count: u64) -> bool {
         self.rng.below(count) == 0
     }

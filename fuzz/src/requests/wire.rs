@@ -1,8 +1,8 @@
 //! Writes requests and reads responses by their schema.
 
 use super::schema::{Field, Message};
-use super::values::{Value, Values};
-use crate::take::Take;
+use super::values::{FieldValueGenerator, Value};
+use crate::take::FuzzInput;
 
 /// The format of one message.
 #[derive(Clone, Copy)]
@@ -29,12 +29,12 @@ fn write_varint(out: &mut Vec<u8>, mut number: usize) {
     out.push(number as u8);
 }
 
-fn read_varint(take: &mut Take<'_>) -> usize {
+fn read_varint(take: &mut FuzzInput<'_>) -> usize {
     let byte = usize::from(take.byte());
     if byte < 0x80 { byte } else { (byte & 0x7f) | read_varint(take) << 7 }
 }
 
-fn read_int(take: &mut Take<'_>, width: usize) -> i64 {
+fn read_int(take: &mut FuzzInput<'_>, width: usize) -> i64 {
     let first = i64::from(take.byte() as i8);
     (1..width).fold(first, |number, _| number << 8 | i64::from(take.byte()))
 }
@@ -45,7 +45,7 @@ impl Format {
     }
 
     /// Appends a structure whose values come from `values`. `parent` is the name of the field that holds it.
-    pub(super) fn write(self, out: &mut Vec<u8>, fields: &[Field], parent: &str, values: &mut Values<'_>) {
+    pub(super) fn write(self, out: &mut Vec<u8>, fields: &[Field], parent: &str, values: &mut FieldValueGenerator<'_>) {
         let mut tagged = Vec::new();
         for field in fields.iter().filter(|field| field.versions.contains(&self.version)) {
             match field.tag_in(self.version) {
@@ -70,7 +70,7 @@ impl Format {
         }
     }
 
-    fn write_field(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut Values<'_>) {
+    fn write_field(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut FieldValueGenerator<'_>) {
         let is_nullable = field.nullable.contains(&self.version);
         let is_null = is_nullable && values.is_null(field);
         if field.is_array {
@@ -89,7 +89,7 @@ impl Format {
         }
     }
 
-    fn write_one(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut Values<'_>) {
+    fn write_one(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut FieldValueGenerator<'_>) {
         if let Some(width) = width(field.kind) {
             return out.extend(&values.number(field, parent, width).to_be_bytes()[8 - width..]);
         }
@@ -114,7 +114,12 @@ impl Format {
 
     /// Reads a structure and appends its values to `read`. Stops and returns `false` at record batches, whose bytes are
     /// in files.
-    pub(super) fn read(self, take: &mut Take<'_>, fields: &[Field], read: &mut Vec<(&'static str, Value)>) -> bool {
+    pub(super) fn read(
+        self,
+        take: &mut FuzzInput<'_>,
+        fields: &[Field],
+        read: &mut Vec<(&'static str, Value)>,
+    ) -> bool {
         let present = |field: &&Field| field.versions.contains(&self.version) && field.tag_in(self.version).is_none();
         for field in fields.iter().filter(present) {
             let is_optional = field.nullable.contains(&self.version) && !field.fields.is_empty();
@@ -134,7 +139,7 @@ impl Format {
         true
     }
 
-    fn read_one(self, take: &mut Take<'_>, field: &Field, read: &mut Vec<(&'static str, Value)>) -> bool {
+    fn read_one(self, take: &mut FuzzInput<'_>, field: &Field, read: &mut Vec<(&'static str, Value)>) -> bool {
         let value = match (width(field.kind), field.kind) {
             (Some(width), _) => Value::Number(read_int(take, width)),
             (_, "uuid") => Value::Bytes(take.bytes(16).to_vec()),
@@ -153,7 +158,7 @@ impl Format {
     }
 
     /// Returns 0 for null.
-    fn read_length(self, take: &mut Take<'_>, width: usize) -> usize {
+    fn read_length(self, take: &mut FuzzInput<'_>, width: usize) -> usize {
         match self.is_flexible {
             true => read_varint(take).saturating_sub(1),
             false => usize::try_from(read_int(take, width)).unwrap_or(0),

@@ -187,7 +187,7 @@ pub(crate) fn example(base_offset: i64, value: &[u8]) -> Batch {
 #[cfg(test)]
 mod tests {
     use super::{Batch, crc32c, example, split};
-    use crate::made_batch::{MadeBatch, sized};
+    use crate::made_batch::{HandcraftedBatch, sized};
 
     #[test]
     fn crc32c_matches_check_value() {
@@ -199,16 +199,16 @@ mod tests {
         let header = [&[2_u8, b'h', 2, b'v'][..]].concat();
         let record = |headers: &[u8]| sized(&[&[0, 0, 0, 2, b'k', 1][..], headers].concat());
         let made = |headers: &[u8]| {
-            let mut made = MadeBatch::of(5, &[record(headers), record(headers)]);
+            let mut made = HandcraftedBatch::of(5, &[record(headers), record(headers)]);
             made.producer = (7, 0, 3);
             made
         };
         let batch = Batch(made(&[&[2][..], &header].concat()).bytes());
         assert!(batch.has_producer());
         assert_eq!(batch.clone().without_headers().0, made(&[0]).bytes());
-        let later = MadeBatch { base_timestamp: 6, max_timestamp: 6, ..made(&[0]) };
+        let later = HandcraftedBatch { base_timestamp: 6, max_timestamp: 6, ..made(&[0]) };
         assert_eq!(Batch(made(&[0]).bytes()).later().0, later.bytes());
-        let nobodys = MadeBatch { producer: (-1, -1, -1), ..made(&[0]) };
+        let nobodys = HandcraftedBatch { producer: (-1, -1, -1), ..made(&[0]) };
         assert_eq!(Batch(made(&[0]).bytes()).without_producer().0, nobodys.bytes());
         assert!(!Batch(nobodys.bytes()).has_producer());
     }

@@ -1,10 +1,10 @@
 //! A common interface over the clients. Each can produce a file's lines to partition 0 with a given codec, and print
 //! partition 0 line by line.
 
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, run};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -24,7 +24,7 @@ pub(crate) enum Client {
 }
 
 /// Returns all available clients, and records the others as skipped.
-pub(crate) fn all(scene: &Scene<'_>) -> Result<Vec<(&'static str, Client)>, Fault> {
+pub(crate) fn all(scene: &ScenarioContext<'_>) -> Result<Vec<(&'static str, Client)>, Fault> {
     let mut clients = Vec::new();
     clients.extend(scene.peer("kcat", peers::kcat())?.map(|path| ("kcat", Client::Kcat(path))));
     clients.extend(scene.peer("java-console", peers::kafka_jars())?.map(|_| ("java-console", Client::JavaConsole)));
@@ -40,7 +40,7 @@ impl Client {
     /// Sends every line of `file` to partition 0 of `topic`.
     pub(crate) fn produce(
         &self,
-        scene: &Scene<'_>,
+        scene: &ScenarioContext<'_>,
         address: &str,
         topic: &str,
         codec: &str,
@@ -82,7 +82,7 @@ impl Client {
     /// that are slow to start.
     pub(crate) fn consume(
         &self,
-        scene: &Scene<'_>,
+        scene: &ScenarioContext<'_>,
         address: &str,
         topics: &[String],
         count: usize,
@@ -119,7 +119,12 @@ impl Client {
 }
 
 /// Consumes the first `count` records of a topic's partition 0 with Kafka's console consumer, one per line.
-pub(crate) fn java_console(scene: &Scene<'_>, address: &str, topic: &str, count: usize) -> Result<Vec<u8>, Fault> {
+pub(crate) fn java_console(
+    scene: &ScenarioContext<'_>,
+    address: &str,
+    topic: &str,
+    count: usize,
+) -> Result<Vec<u8>, Fault> {
     let count = count.to_string();
     let args = ["--bootstrap-server", address, "--topic", topic, "--partition", "0", "--offset", "earliest"];
     let limits = ["--max-messages", count.as_str(), "--timeout-ms", "30000"];

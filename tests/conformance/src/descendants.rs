@@ -4,7 +4,7 @@
 //! An orphaned process would normally be reparented to init. With `PR_SET_CHILD_SUBREAPER` it becomes a child of this
 //! process instead, and can be found.
 
-use crate::fault::{During, Fault};
+use crate::fault::{ErrorContext, Fault};
 use crate::process::{CLIENT_DEADLINE, now, until};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, set_child_subreaper, waitpid};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,10 +2,10 @@
 //! page that lists the differences.
 
 use crate::scenarios::{differential, table};
-use crate::table::{Row, Site};
-use conformance::fault::{During, Fault, ensure, fail};
+use crate::table::{Row, TargetNodes};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::node::Kind;
-use conformance::rig::{Rig, Scene, workspace};
+use conformance::rig::{Rig, ScenarioContext, workspace};
 use conformance::table_peer::{FAMILIES, FURTHER};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -64,7 +64,7 @@ fn split(page: &str) -> Result<(String, String), Fault> {
     Ok((format!("## Clients\n{clients}\n"), format!("## {requests}")))
 }
 
-fn by_requests(scene: &Scene<'_>) -> Result<(String, bool), Fault> {
+fn by_requests(scene: &ScenarioContext<'_>) -> Result<(String, bool), Fault> {
     let (requests, explained) = differential::both(scene)?;
     if let Err(Fault::Failed(why) | Fault::Skipped(why)) = &explained {
         println!("differences that are not explained: {why}");
@@ -72,7 +72,7 @@ fn by_requests(scene: &Scene<'_>) -> Result<(String, bool), Fault> {
     Ok((requests, explained.is_ok()))
 }
 
-fn both_by_clients(scene: &Scene<'_>) -> Result<(String, bool), Fault> {
+fn both_by_clients(scene: &ScenarioContext<'_>) -> Result<(String, bool), Fault> {
     let (kafka, ours) = (by_clients(scene, Kind::Kafka)?, by_clients(scene, Kind::Thalweg)?);
     for (row, family, why) in different(&kafka).chain(different(&ours)) {
         println!("{row} by {family}: {why}");
@@ -104,10 +104,10 @@ fn is_fresh(page: &str, rows: &[Row], ours: &Outcomes) -> bool {
     page.contains(&(clients(rows, &kafka, ours).0 + "\n## "))
 }
 
-fn by_clients(scene: &Scene<'_>, kind: Kind) -> Result<Outcomes, Fault> {
+fn by_clients(scene: &ScenarioContext<'_>, kind: Kind) -> Result<Outcomes, Fault> {
     let plan = table::plan(scene.plan_of(kind)?);
     let node = plan.start(scene)?;
-    let outcomes = table::outcomes(scene, kind, &node.address, &Site::alone(&plan.data))?;
+    let outcomes = table::outcomes(scene, kind, &node.address, &TargetNodes::alone(&plan.data))?;
     node.stop()?;
     Ok(outcomes)
 }

@@ -44,12 +44,12 @@ pub fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Fau
 }
 
 /// Adds context to errors.
-pub trait During<T> {
+pub trait ErrorContext<T> {
     /// Prefixes the error with `what`, the operation that failed.
     fn during(self, what: impl fmt::Display) -> Result<T, Fault>;
 }
 
-impl<T, E: Into<Fault>> During<T> for Result<T, E> {
+impl<T, E: Into<Fault>> ErrorContext<T> for Result<T, E> {
     fn during(self, what: impl fmt::Display) -> Result<T, Fault> {
         self.map_err(|error| error.into().during(what))
     }

@@ -1,6 +1,6 @@
 //! Extracts the guide's fenced code blocks, so that tests run exactly what a reader would copy.
 
-use crate::fault::{During, Fault};
+use crate::fault::{ErrorContext, Fault};
 use crate::rig::workspace;
 
 /// A fenced block.

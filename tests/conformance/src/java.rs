@@ -4,7 +4,7 @@
 //! immediately. Otherwise each later command could receive the previous command's response, and unrelated tests would
 //! fail.
 
-use crate::fault::{During, Fault, ensure, fail};
+use crate::fault::{ErrorContext, Fault, ensure, fail};
 use crate::peers;
 use crate::process::{CLIENT_DEADLINE, kill, run, tail};
 use std::fs::File;

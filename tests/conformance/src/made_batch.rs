@@ -5,7 +5,7 @@ use crate::batches::crc32c;
 
 /// A record batch whose header fields can each be set to an invalid value.
 #[derive(Clone, Debug)]
-pub struct MadeBatch {
+pub struct HandcraftedBatch {
     /// Offset of the first record.
     pub base_offset: i64,
     /// The format version. Only 2 is supported.
@@ -26,11 +26,11 @@ pub struct MadeBatch {
     pub payload: Vec<u8>,
 }
 
-impl MadeBatch {
+impl HandcraftedBatch {
     /// Builds a valid batch of `records` with timestamp `time`.
-    pub fn of(time: i64, records: &[Vec<u8>]) -> MadeBatch {
+    pub fn of(time: i64, records: &[Vec<u8>]) -> HandcraftedBatch {
         let count = i32::try_from(records.len()).unwrap_or(i32::MAX);
-        MadeBatch {
+        HandcraftedBatch {
             base_offset: 0,
             magic: 2,
             attributes: 0,

@@ -4,10 +4,10 @@
 //! in its own order (see `java/Members.java`). The checker needs no shared clock: offsets alone determine which records
 //! a group may read twice.
 
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, now, tail};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,11 +18,11 @@ use std::time::Duration;
 const LINE_WAIT_SECONDS: u64 = 5;
 
 /// The end offset of each partition.
-pub(crate) type Ends = BTreeMap<u32, u64>;
+pub(crate) type PartitionEndOffsets = BTreeMap<u32, u64>;
 
 /// How a member is run.
 #[derive(Clone)]
-enum How {
+enum MemberLauncher {
     /// In the shared JVM.
     Java,
     /// confluent-kafka or kafka-python.
@@ -33,13 +33,13 @@ enum How {
 
 /// A client library and the configuration of its members.
 #[derive(Clone)]
-pub(crate) struct Flavour {
+pub(crate) struct ClientVariant {
     /// The name used for this client's groups.
     pub(crate) name: &'static str,
     /// Whether a member only commits partitions that it owns. The Node client retries a rejected commit in the next
     /// generation.
     pub(crate) commits_its_own: bool,
-    how: How,
+    how: MemberLauncher,
     options: &'static [&'static str],
 }
 
@@ -57,17 +57,20 @@ const PURE: &[&str] = &["heartbeat_interval_ms=200", "session_timeout_ms=6000"];
 const NODE: &[&str] = &["heartbeatInterval=200", "sessionTimeout=6000"];
 
 /// Returns the Java client for a rebalance protocol: eager, cooperative or KIP-848.
-pub(crate) fn java(name: &'static str) -> Flavour {
+pub(crate) fn java(name: &'static str) -> ClientVariant {
     let options = match name {
         "java-cooperative" => JAVA_COOPERATIVE,
         "java-consumer" => JAVA_CONSUMER,
         _ => JAVA,
     };
-    Flavour { name, how: How::Java, options, commits_its_own: true }
+    ClientVariant { name, how: MemberLauncher::Java, options, commits_its_own: true }
 }
 
 /// Returns all available clients. KIP-848 clients are included only if the broker supports that protocol.
-pub(crate) fn flavours(scene: &Scene<'_>, serves_consumer_protocol: bool) -> Result<Vec<Flavour>, Fault> {
+pub(crate) fn flavours(
+    scene: &ScenarioContext<'_>,
+    serves_consumer_protocol: bool,
+) -> Result<Vec<ClientVariant>, Fault> {
     let mut all = Vec::new();
     if scene.peer("java", peers::kafka_jars())?.is_some() {
         all.extend([java("java-range"), java("java-cooperative")]);
@@ -75,20 +78,25 @@ pub(crate) fn flavours(scene: &Scene<'_>, serves_consumer_protocol: bool) -> Res
     }
     if let Some(interpreter) = scene.peer("python", peers::python())? {
         let python = |name, client, options| {
-            let how = How::Python { interpreter: interpreter.clone(), client };
-            Flavour { name, how, options, commits_its_own: true }
+            let how = MemberLauncher::Python { interpreter: interpreter.clone(), client };
+            ClientVariant { name, how, options, commits_its_own: true }
         };
         all.push(python("confluent-kafka", "confluent", CONFLUENT));
         all.extend(serves_consumer_protocol.then(|| python("confluent-consumer", "confluent", CONFLUENT_CONSUMER)));
         all.push(python("kafka-python", "pure", PURE));
     }
     if let Some(script) = scene.peer("node", peers::node_script("member.mjs"))? {
-        all.push(Flavour { name: "node", how: How::Node(script), options: NODE, commits_its_own: false });
+        all.push(ClientVariant {
+            name: "node",
+            how: MemberLauncher::Node(script),
+            options: NODE,
+            commits_its_own: false,
+        });
     }
     Ok(all)
 }
 
-enum Body {
+enum MemberRuntime {
     Java,
     Process(Running),
 }
@@ -96,15 +104,15 @@ enum Body {
 /// A running or finished group member.
 pub(crate) struct Member {
     name: String,
-    body: RefCell<Option<Body>>,
+    body: RefCell<Option<MemberRuntime>>,
     lines: RefCell<Vec<String>>,
 }
 
 impl Member {
     /// Starts a member with the given client. `further` holds additional settings.
     pub(crate) fn start(
-        scene: &Scene<'_>,
-        flavour: &Flavour,
+        scene: &ScenarioContext<'_>,
+        flavour: &ClientVariant,
         at: (&str, &str, &str),
         number: u32,
         further: &[&str],
@@ -113,17 +121,17 @@ impl Member {
         let name = format!("{group}-{number}");
         let options = [flavour.options, further].concat();
         let mut command = match &flavour.how {
-            How::Java => {
+            MemberLauncher::Java => {
                 let words = [&["member-start", name.as_str(), address, group, topic], &options[..]].concat();
                 scene.java(|java| java.peer(&words))?;
-                return Ok(Member { name, body: RefCell::new(Some(Body::Java)), lines: RefCell::default() });
+                return Ok(Member { name, body: RefCell::new(Some(MemberRuntime::Java)), lines: RefCell::default() });
             }
-            How::Python { interpreter, client } => {
+            MemberLauncher::Python { interpreter, client } => {
                 let mut command = Command::new(interpreter);
                 command.arg(peers::manifests().join("python_member.py")).arg(client);
                 command
             }
-            How::Node(script) => {
+            MemberLauncher::Node(script) => {
                 let mut command = Command::new("node");
                 command.arg(script);
                 command
@@ -131,11 +139,11 @@ impl Member {
         };
         let running =
             Running::start(command.args([address, group, topic]).args(options), &scene.path(&format!("{name}.log")))?;
-        Ok(Member { name, body: RefCell::new(Some(Body::Process(running))), lines: RefCell::default() })
+        Ok(Member { name, body: RefCell::new(Some(MemberRuntime::Process(running))), lines: RefCell::default() })
     }
 
     /// Returns the number of lines that the member has printed so far.
-    pub(crate) fn mark(&self, scene: &Scene<'_>) -> Result<usize, Fault> {
+    pub(crate) fn mark(&self, scene: &ScenarioContext<'_>) -> Result<usize, Fault> {
         self.pull(scene, 0)?;
         Ok(self.lines.borrow().len())
     }
@@ -143,7 +151,7 @@ impl Member {
     /// Waits until `pick` returns a value for the lines printed so far.
     pub(crate) fn until<T>(
         &self,
-        scene: &Scene<'_>,
+        scene: &ScenarioContext<'_>,
         what: &str,
         pick: impl Fn(&[String]) -> Option<T>,
     ) -> Result<T, Fault> {
@@ -159,15 +167,15 @@ impl Member {
     }
 
     /// Collects new output lines, waiting up to `seconds` for the first.
-    fn pull(&self, scene: &Scene<'_>, seconds: u64) -> Result<(), Fault> {
+    fn pull(&self, scene: &ScenarioContext<'_>, seconds: u64) -> Result<(), Fault> {
         let known = self.lines.borrow().len();
         let more: Vec<String> = match &*self.body.borrow() {
-            Some(Body::Java) => {
+            Some(MemberRuntime::Java) => {
                 let (from, seconds) = (known.to_string(), seconds.to_string());
                 let said = scene.java(|java| java.peer(&["member-lines", &self.name, &from, &seconds]))?;
                 said.lines().map(str::to_owned).collect()
             }
-            Some(Body::Process(running)) => {
+            Some(MemberRuntime::Process(running)) => {
                 let more = running.lines_from(known, Duration::from_secs(seconds));
                 ensure(!more.is_empty() || seconds == 0 || !running.has_ended(), || {
                     format!("{} ended: {}", self.name, tail(&running.said()))
@@ -184,10 +192,10 @@ impl Member {
     }
 
     /// Leaves the group gracefully.
-    pub(crate) fn leave(&self, scene: &Scene<'_>) -> Result<(), Fault> {
+    pub(crate) fn leave(&self, scene: &ScenarioContext<'_>) -> Result<(), Fault> {
         match self.body.borrow().as_ref() {
-            Some(Body::Java) => drop(scene.java(|java| java.peer(&["member-stop", &self.name, "leave"]))?),
-            Some(Body::Process(running)) => running.ask_to_end()?,
+            Some(MemberRuntime::Java) => drop(scene.java(|java| java.peer(&["member-stop", &self.name, "leave"]))?),
+            Some(MemberRuntime::Process(running)) => running.ask_to_end()?,
             None => return fail(format!("{} is gone already", self.name)),
         }
         self.until(scene, "end", |lines| lines.iter().any(|line| line == "end").then_some(()))?;
@@ -195,19 +203,19 @@ impl Member {
     }
 
     /// Stops the member without leaving the group.
-    pub(crate) fn vanish(&self, scene: &Scene<'_>) -> Result<(), Fault> {
-        if matches!(self.body.borrow().as_ref(), Some(Body::Java)) {
+    pub(crate) fn vanish(&self, scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+        if matches!(self.body.borrow().as_ref(), Some(MemberRuntime::Java)) {
             scene.java(|java| java.peer(&["member-stop", &self.name, "vanish"]))?;
         }
-        if let Some(Body::Process(running)) = self.body.borrow().as_ref() {
+        if let Some(MemberRuntime::Process(running)) = self.body.borrow().as_ref() {
             running.strike()?;
         }
         self.end(scene)
     }
 
     /// Collects the remaining output and releases the member's thread or process.
-    fn end(&self, scene: &Scene<'_>) -> Result<(), Fault> {
-        if let Some(Body::Process(running)) = self.body.borrow().as_ref() {
+    fn end(&self, scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+        if let Some(MemberRuntime::Process(running)) = self.body.borrow().as_ref() {
             running.await_end(CLIENT_DEADLINE)?;
         }
         self.pull(scene, 0)?;
@@ -231,7 +239,7 @@ pub(crate) fn partitions_read(lines: &[String]) -> usize {
 }
 
 /// Returns whether these lines show a commit at or beyond each partition's end offset.
-pub(crate) fn has_reached(lines: &[String], ends: &Ends) -> bool {
+pub(crate) fn has_reached(lines: &[String], ends: &PartitionEndOffsets) -> bool {
     let reaches = |partition: u32, end: u64| {
         lines.iter().any(|line| match Event::parse(line) {
             Some(Event::Committed(of, offset)) => of == partition && offset >= end,
@@ -267,7 +275,7 @@ impl Event {
 
 /// One period in which a member owned a partition.
 #[derive(Clone, Debug)]
-struct Session {
+struct OwnershipPeriod {
     member: String,
     from: u64,
     to: u64,
@@ -275,7 +283,7 @@ struct Session {
     committed: Option<u64>,
 }
 
-impl Session {
+impl OwnershipPeriod {
     fn shown(&self) -> String {
         let committed = self.committed.map_or("nothing".to_owned(), |offset| offset.to_string());
         format!("{} read {} to {} and committed {committed}", self.member, self.from, self.to)
@@ -283,9 +291,9 @@ impl Session {
 }
 
 /// The result of checking a group's event logs.
-pub(crate) struct Verdict {
+pub(crate) struct GroupCheckResult {
     /// The highest acknowledged commit offset of each partition.
-    pub(crate) committed: Ends,
+    pub(crate) committed: PartitionEndOffsets,
     /// The number of records read more than once.
     pub(crate) again: u64,
 }
@@ -296,14 +304,14 @@ pub(crate) struct Verdict {
 pub(crate) fn judge(
     group: &str,
     lines: &[(String, Vec<String>)],
-    ends: &Ends,
+    ends: &PartitionEndOffsets,
     commits_its_own: bool,
-) -> Result<Verdict, Fault> {
-    let mut sessions: BTreeMap<u32, Vec<Session>> = BTreeMap::new();
+) -> Result<GroupCheckResult, Fault> {
+    let mut sessions: BTreeMap<u32, Vec<OwnershipPeriod>> = BTreeMap::new();
     for (member, lines) in lines {
         sessions_of(member, lines, &mut sessions).during(group)?;
     }
-    let mut verdict = Verdict { committed: Ends::new(), again: 0 };
+    let mut verdict = GroupCheckResult { committed: PartitionEndOffsets::new(), again: 0 };
     for (partition, end) in ends {
         let of = sessions.remove(partition).unwrap_or_default();
         let where_ = format!("group {group}, partition {partition}");
@@ -314,9 +322,10 @@ pub(crate) fn judge(
     Ok(verdict)
 }
 
-fn sessions_of(member: &str, lines: &[String], into: &mut BTreeMap<u32, Vec<Session>>) -> Result<(), Fault> {
-    let mut open: BTreeMap<u32, Option<Session>> = BTreeMap::new();
-    let mut close = |partition: u32, session: Option<Session>| into.entry(partition).or_default().extend(session);
+fn sessions_of(member: &str, lines: &[String], into: &mut BTreeMap<u32, Vec<OwnershipPeriod>>) -> Result<(), Fault> {
+    let mut open: BTreeMap<u32, Option<OwnershipPeriod>> = BTreeMap::new();
+    let mut close =
+        |partition: u32, session: Option<OwnershipPeriod>| into.entry(partition).or_default().extend(session);
     for line in lines {
         match Event::parse(line) {
             Some(Event::Assigned(partition)) => {
@@ -331,8 +340,12 @@ fn sessions_of(member: &str, lines: &[String], into: &mut BTreeMap<u32, Vec<Sess
                 let session = open.get_mut(&partition);
                 let session = session
                     .ok_or_else(|| Fault::Failed(format!("{member} has not been assigned what it reads: {line}")))?;
-                let session =
-                    session.get_or_insert(Session { member: member.to_owned(), from, to: from, committed: None });
+                let session = session.get_or_insert(OwnershipPeriod {
+                    member: member.to_owned(),
+                    from,
+                    to: from,
+                    committed: None,
+                });
                 ensure(session.to == from, || format!("{member} goes on at {from} after {}", session.to))?;
                 session.to = to;
             }
@@ -350,10 +363,10 @@ fn sessions_of(member: &str, lines: &[String], into: &mut BTreeMap<u32, Vec<Sess
 }
 
 /// Checks one partition. Returns the number of reread records and the highest acknowledged commit.
-fn judge_partition(mut sessions: Vec<Session>, end: u64, commits_its_own: bool) -> Result<(u64, u64), Fault> {
+fn judge_partition(mut sessions: Vec<OwnershipPeriod>, end: u64, commits_its_own: bool) -> Result<(u64, u64), Fault> {
     // Of two sessions that start at the same offset, the one that committed nothing came first.
     sessions.sort_by_key(|session| (session.from, session.committed.unwrap_or(session.from)));
-    let all = || sessions.iter().map(Session::shown).collect::<Vec<_>>().join("; ");
+    let all = || sessions.iter().map(OwnershipPeriod::shown).collect::<Vec<_>>().join("; ");
     let (mut covered, mut committed, mut again) = (0, 0, 0);
     for session in &sessions {
         ensure(session.from <= covered, || {
@@ -372,7 +385,7 @@ fn judge_partition(mut sessions: Vec<Session>, end: u64, commits_its_own: bool) 
 
 #[cfg(test)]
 mod tests {
-    use super::{Ends, judge};
+    use super::{PartitionEndOffsets, judge};
 
     fn group(members: &[(&str, &str)]) -> Vec<(String, Vec<String>)> {
         members
@@ -382,7 +395,7 @@ mod tests {
     }
 
     fn again(members: &[(&str, &str)]) -> Result<u64, String> {
-        let verdict = judge("g", &group(members), &Ends::from([(0, 10)]), true);
+        let verdict = judge("g", &group(members), &PartitionEndOffsets::from([(0, 10)]), true);
         verdict.map(|verdict| verdict.again).map_err(|fault| format!("{fault:?}"))
     }
 

@@ -1,10 +1,10 @@
 //! Runs a broker process: either Thalweg or Apache Kafka 4.4.0.
 
-use crate::fault::{During, Fault, ensure};
+use crate::fault::{ErrorContext, Fault, ensure};
 use crate::java::{KAFKA_FLAGS, QUICK_FLAGS, jars, java};
 use crate::peers;
 use crate::process::{CLIENT_DEADLINE, Running, now, run};
-use crate::rig::Scene;
+use crate::rig::ScenarioContext;
 use crate::wire;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -103,7 +103,7 @@ impl Plan {
     }
 
     /// Formats and starts the nodes of [`Plan::together`], and waits until all are ready.
-    pub fn start_together(plans: Vec<Plan>, scene: &Scene<'_>) -> Result<(Vec<Plan>, Vec<Running>), Fault> {
+    pub fn start_together(plans: Vec<Plan>, scene: &ScenarioContext<'_>) -> Result<(Vec<Plan>, Vec<Running>), Fault> {
         let plans = Plan::together(plans);
         plans.iter().try_for_each(|plan| plan.format(scene, &[]))?;
         let running = plans.iter().map(|plan| plan.launch(scene)).collect::<Result<Vec<_>, _>>()?;
@@ -256,7 +256,7 @@ impl Plan {
     }
 
     /// Formats the data directory with the broker's own tool and the `further` arguments.
-    pub fn format(&self, scene: &Scene<'_>, further: &[&str]) -> Result<(), Fault> {
+    pub fn format(&self, scene: &ScenarioContext<'_>, further: &[&str]) -> Result<(), Fault> {
         self.write_config()?;
         let config = self.config.display().to_string();
         let quorum: &[&str] = if self.member.is_some() { &[] } else { &["--standalone"] };
@@ -271,7 +271,7 @@ impl Plan {
     }
 
     /// Starts the broker process.
-    pub fn launch(&self, scene: &Scene<'_>) -> Result<Running, Fault> {
+    pub fn launch(&self, scene: &ScenarioContext<'_>) -> Result<Running, Fault> {
         let command = match self.kind {
             Kind::Kafka => {
                 self.write_config()?;
@@ -308,7 +308,7 @@ impl Plan {
     }
 
     /// Starts the broker and waits until it has responded to a request.
-    pub fn start(&self, scene: &Scene<'_>) -> Result<Node, Fault> {
+    pub fn start(&self, scene: &ScenarioContext<'_>) -> Result<Node, Fault> {
         let started = now();
         let running = self.launch(scene)?;
         let address = self.await_ready(&running)?;

@@ -4,7 +4,7 @@
 //! next to the installed files shows whether they are up to date. If a peer is unavailable, the test is skipped with an
 //! explanation.
 
-use crate::fault::{During, Fault, fail};
+use crate::fault::{ErrorContext, Fault, fail};
 use crate::process::{run, tail};
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -3,7 +3,7 @@
 //!
 //! A process that outlives its owner is killed, by PID and never by name.
 
-use crate::fault::{During, Fault, fail};
+use crate::fault::{ErrorContext, Fault, fail};
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 use std::fs::File;

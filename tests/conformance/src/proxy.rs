@@ -6,7 +6,7 @@
 //! forwards anything it does not recognize unchanged.
 
 use crate::batches::{Batch, split};
-use crate::fault::{During, Fault};
+use crate::fault::{ErrorContext, Fault};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -25,7 +25,7 @@ const API_VERSIONS: i16 = 18;
 
 /// The fault that the proxy injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutant {
+pub enum ProxyFault {
     /// No fault: the control case.
     Honest,
     /// Fetched batches have invalid CRCs.
@@ -59,26 +59,26 @@ pub struct Proxy {
     /// The address that clients connect to.
     pub address: String,
     stopping: Arc<AtomicBool>,
-    of_all: Arc<OfAll>,
+    of_all: Arc<ProxyGlobalState>,
 }
 
 /// State that the two directions of a connection share.
 struct Shared {
-    mutant: Mutant,
+    mutant: ProxyFault,
     /// The in-flight requests, by correlation ID.
-    asked: Mutex<BTreeMap<i32, Asked>>,
-    of_all: Arc<OfAll>,
+    asked: Mutex<BTreeMap<i32, ProxiedRequest>>,
+    of_all: Arc<ProxyGlobalState>,
 }
 
 /// An in-flight request.
-struct Asked {
+struct ProxiedRequest {
     key: i16,
     version: i16,
-    then: Then,
+    then: ResponseAction,
 }
 
 /// How the proxy handles a request's response.
-enum Then {
+enum ResponseAction {
     /// Apply the injected fault to the response.
     Changed,
     /// Drop the response and close the connection.
@@ -90,17 +90,17 @@ enum Then {
 }
 
 /// A group ID and a request version.
-type OfGroup = (Vec<u8>, i16);
+type GroupVersionKey = (Vec<u8>, i16);
 
 /// State that all connections share.
 #[derive(Default)]
-struct OfAll {
+struct ProxyGlobalState {
     /// The generation from the latest successful JoinGroup response.
     generation: AtomicI32,
     /// The first batches that were fetched.
     first: Mutex<Option<Vec<Batch>>>,
     /// The response to the first commit, by group and request version.
-    commits: Mutex<BTreeMap<OfGroup, Vec<u8>>>,
+    commits: Mutex<BTreeMap<GroupVersionKey, Vec<u8>>>,
     /// The CRCs of the batches whose responses were dropped.
     lost: Mutex<BTreeSet<u32>>,
     /// The number of Fetch requests so far.
@@ -109,12 +109,12 @@ struct OfAll {
 
 impl Proxy {
     /// Listens on `port` of 127.0.0.1 and forwards connections to `broker`.
-    pub fn start(port: u16, broker: &str, mutant: Mutant) -> Result<Proxy, Fault> {
+    pub fn start(port: u16, broker: &str, mutant: ProxyFault) -> Result<Proxy, Fault> {
         let listener = TcpListener::bind(("127.0.0.1", port)).during("the proxy listens")?;
         let address = listener.local_addr().during("the proxy's address")?.to_string();
         let stopping = Arc::new(AtomicBool::new(false));
         let (ends, broker) = (Arc::clone(&stopping), broker.to_owned());
-        let of_all = Arc::new(OfAll::default());
+        let of_all = Arc::new(ProxyGlobalState::default());
         let proxy = Proxy { address, stopping, of_all: Arc::clone(&of_all) };
         thread("proxy", move || {
             for client in listener.incoming().map_while(Result::ok) {
@@ -199,35 +199,35 @@ impl Shared {
         let (key, version, id) = (short(&frame, 0), short(&frame, 2), int(&frame, 4));
         self.of_all.fetches.fetch_add(u64::from(key == FETCH), Ordering::Relaxed);
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut note = |id, then| drop(asked.insert(id, Asked { key, version, then }));
+        let mut note = |id, then| drop(asked.insert(id, ProxiedRequest { key, version, then }));
         let frames = match (self.mutant, key) {
-            (Mutant::DoubledBatch, PRODUCE) => {
-                note(id, Then::Changed);
-                note(id | DOUBLED, Then::Lost);
+            (ProxyFault::DoubledBatch, PRODUCE) => {
+                note(id, ResponseAction::Changed);
+                note(id | DOUBLED, ResponseAction::Lost);
                 let mut second = frame.clone();
                 second[4..8].copy_from_slice(&(id | DOUBLED).to_be_bytes());
                 vec![frame, second]
             }
-            (Mutant::LostAnswers | Mutant::ForgottenProducers, PRODUCE) => {
-                note(id, if self.is_new(&frame, version) { Then::Lost } else { Then::Changed });
-                let forgets = self.mutant == Mutant::ForgottenProducers;
+            (ProxyFault::LostAnswers | ProxyFault::ForgottenProducers, PRODUCE) => {
+                note(id, if self.is_new(&frame, version) { ResponseAction::Lost } else { ResponseAction::Changed });
+                let forgets = self.mutant == ProxyFault::ForgottenProducers;
                 let nobodys = |batches: Vec<Batch>| batches.into_iter().map(Batch::without_producer).collect();
                 vec![if forgets { with_batches(&frame, version >= 9, nobodys) } else { frame }]
             }
-            (Mutant::LostCommit, OFFSET_COMMIT) => {
+            (ProxyFault::LostCommit, OFFSET_COMMIT) => {
                 let group = group(&frame, version);
                 let commits = self.of_all.commits.lock().unwrap_or_else(PoisonError::into_inner);
                 let first = commits.get(&(group.clone(), version)).cloned();
                 let is_lost = first.is_some();
-                note(id, first.map_or(Then::Kept(group), Then::Replaced));
+                note(id, first.map_or(ResponseAction::Kept(group), ResponseAction::Replaced));
                 vec![if is_lost { harmless(id) } else { frame }]
             }
-            (Mutant::StaleGeneration, OFFSET_COMMIT) if version <= 7 => {
-                note(id, Then::Changed);
+            (ProxyFault::StaleGeneration, OFFSET_COMMIT) if version <= 7 => {
+                note(id, ResponseAction::Changed);
                 vec![self.of_the_current_generation(frame)]
             }
             _ => {
-                note(id, Then::Changed);
+                note(id, ResponseAction::Changed);
                 vec![frame]
             }
         };
@@ -259,25 +259,25 @@ impl Shared {
     fn answer(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
         let id = int(&frame, 0);
         let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
-        let Some(Asked { key, version, then }) = asked else { return Some(vec![frame]) };
+        let Some(ProxiedRequest { key, version, then }) = asked else { return Some(vec![frame]) };
         match then {
-            Then::Lost if id & DOUBLED != 0 => Some(Vec::new()),
-            Then::Lost => None,
-            Then::Replaced(first) => Some(vec![[&frame[..4], &first[4..]].concat()]),
-            Then::Kept(group) => {
+            ResponseAction::Lost if id & DOUBLED != 0 => Some(Vec::new()),
+            ResponseAction::Lost => None,
+            ResponseAction::Replaced(first) => Some(vec![[&frame[..4], &first[4..]].concat()]),
+            ResponseAction::Kept(group) => {
                 let mut commits = self.of_all.commits.lock().unwrap_or_else(PoisonError::into_inner);
                 commits.insert((group, version), frame.clone());
                 Some(vec![frame])
             }
-            Then::Changed => Some(vec![self.changed(frame, key, version)]),
+            ResponseAction::Changed => Some(vec![self.changed(frame, key, version)]),
         }
     }
 
     fn changed(&self, frame: Vec<u8>, key: i16, version: i16) -> Vec<u8> {
         match (self.mutant, key) {
-            (Mutant::ForeignRecords, FETCH) => with_batches(&frame, version >= 12, |batches| self.foreign(batches)),
+            (ProxyFault::ForeignRecords, FETCH) => with_batches(&frame, version >= 12, |batches| self.foreign(batches)),
             (_, FETCH) => with_batches(&frame, version >= 12, |batches| broken(self.mutant, batches)),
-            (Mutant::StaleGeneration, JOIN_GROUP) if version <= 5 => {
+            (ProxyFault::StaleGeneration, JOIN_GROUP) if version <= 5 => {
                 // The layout is throttle time (from version 2), error code, generation.
                 let at = if version >= 2 { 8 } else { 4 };
                 if short(&frame, at) == 0 {
@@ -316,30 +316,30 @@ fn harmless(id: i32) -> Vec<u8> {
     [&API_VERSIONS.to_be_bytes()[..], &[0, 0], &id.to_be_bytes(), &[0xFF, 0xFF]].concat()
 }
 
-fn broken(mutant: Mutant, mut batches: Vec<Batch>) -> Vec<Batch> {
+fn broken(mutant: ProxyFault, mut batches: Vec<Batch>) -> Vec<Batch> {
     match mutant {
-        Mutant::WrongCrc => batches.into_iter().map(Batch::with_wrong_crc).collect(),
-        Mutant::OffByOne => batches
+        ProxyFault::WrongCrc => batches.into_iter().map(Batch::with_wrong_crc).collect(),
+        ProxyFault::OffByOne => batches
             .into_iter()
             .map(|batch| {
                 let at = batch.base_offset() + 1;
                 batch.at(at)
             })
             .collect(),
-        Mutant::ChangedTimestamps => batches.into_iter().map(Batch::later).collect(),
-        Mutant::DroppedHeaders => batches.into_iter().map(Batch::without_headers).collect(),
-        Mutant::LostBatch if batches.len() >= 3 => {
+        ProxyFault::ChangedTimestamps => batches.into_iter().map(Batch::later).collect(),
+        ProxyFault::DroppedHeaders => batches.into_iter().map(Batch::without_headers).collect(),
+        ProxyFault::LostBatch if batches.len() >= 3 => {
             batches.remove(1);
             batches
         }
-        Mutant::LostBatch
-        | Mutant::Honest
-        | Mutant::DoubledBatch
-        | Mutant::ForeignRecords
-        | Mutant::LostCommit
-        | Mutant::LostAnswers
-        | Mutant::ForgottenProducers
-        | Mutant::StaleGeneration => batches,
+        ProxyFault::LostBatch
+        | ProxyFault::Honest
+        | ProxyFault::DoubledBatch
+        | ProxyFault::ForeignRecords
+        | ProxyFault::LostCommit
+        | ProxyFault::LostAnswers
+        | ProxyFault::ForgottenProducers
+        | ProxyFault::StaleGeneration => batches,
     }
 }
 
@@ -410,7 +410,7 @@ fn uvarint(mut number: u32) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Mutant, broken, group, uvarint, varint, with_batches};
+    use super::{ProxyFault, broken, group, uvarint, varint, with_batches};
     use crate::batches::{Batch, example, split};
 
     /// Builds a frame with `batches` between other fields. The field before the length looks like the start of a
@@ -458,10 +458,10 @@ mod tests {
         for flexible in [false, true] {
             let changed =
                 |mutant| with_batches(&frame(flexible, &three()), flexible, |batches| broken(mutant, batches));
-            assert_eq!(changed(Mutant::LostBatch), frame(flexible, &[three()[0].clone(), three()[2].clone()]));
+            assert_eq!(changed(ProxyFault::LostBatch), frame(flexible, &[three()[0].clone(), three()[2].clone()]));
             let later: Vec<Batch> = three().into_iter().zip(8..).map(|(batch, at)| batch.at(at)).collect();
-            assert_eq!(changed(Mutant::OffByOne), frame(flexible, &later));
-            let wrong = changed(Mutant::WrongCrc);
+            assert_eq!(changed(ProxyFault::OffByOne), frame(flexible, &later));
+            let wrong = changed(ProxyFault::WrongCrc);
             assert_eq!(wrong.len(), frame(flexible, &three()).len());
             assert!((0..wrong.len()).all(|at| split(&wrong[at..]).0.is_empty()));
         }

@@ -5,7 +5,7 @@
 //! scenario.
 
 use crate::descendants;
-use crate::fault::{During, Fault, fail};
+use crate::fault::{ErrorContext, Fault, fail};
 use crate::java::Java;
 use crate::node::{Kind, Plan};
 use crate::process::{CLIENT_DEADLINE, until};
@@ -71,10 +71,10 @@ impl Rig {
     }
 
     /// Creates the context and directory for a scenario.
-    pub fn scene(&self, name: &'static str) -> Result<Scene<'_>, Fault> {
+    pub fn scene(&self, name: &'static str) -> Result<ScenarioContext<'_>, Fault> {
         let folder = self.home.join(name);
         std::fs::create_dir_all(&folder).during(folder.display())?;
-        Ok(Scene {
+        Ok(ScenarioContext {
             rig: self,
             name,
             folder,
@@ -137,7 +137,7 @@ impl Rig {
 }
 
 /// The context of one scenario.
-pub struct Scene<'a> {
+pub struct ScenarioContext<'a> {
     /// The run that the scenario belongs to.
     pub rig: &'a Rig,
     /// The scenario's name.
@@ -150,7 +150,7 @@ pub struct Scene<'a> {
     ports: RefCell<Vec<ReservedPort>>,
 }
 
-impl Scene<'_> {
+impl ScenarioContext<'_> {
     /// Returns a plan for the broker under test, with its own empty data directory.
     pub fn plan(&self) -> Result<Plan, Fault> {
         self.plan_of(self.rig.target)
@@ -188,7 +188,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Like [`Scene::java`], with a JVM that exits afterward. Some tools rely on JVM exit to close their clients.
+    /// Like [`ScenarioContext::java`], with a JVM that exits afterward. Some tools rely on JVM exit to close their clients.
     pub fn ending_java<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, Fault>) -> Result<T, Fault> {
         work(&mut Java::start(&self.rig.home.join("java.log"))?)
     }

@@ -2,7 +2,7 @@
 
 use crate::fault::Fault;
 use crate::process::now;
-use crate::rig::{Rig, Scene};
+use crate::rig::{Rig, ScenarioContext};
 use crate::watchdog::Watchdog;
 use std::fs::File;
 use std::io::ErrorKind;
@@ -14,7 +14,7 @@ const SCENARIO_DEADLINE: Duration = Duration::from_secs(3_600);
 
 /// Counts of scenario results.
 #[derive(Default)]
-struct Tally {
+struct ScenarioTotals {
     passed: usize,
     skipped: usize,
     failed: Vec<&'static str>,
@@ -55,12 +55,12 @@ impl Share {
 pub fn run<S: Copy>(
     scenarios: &[(&'static str, S)],
     share: Option<&Share>,
-    play: impl Fn(S, &Scene<'_>) -> Result<(), Fault>,
+    play: impl Fn(S, &ScenarioContext<'_>) -> Result<(), Fault>,
 ) -> Result<bool, Fault> {
     // Start the watchdog first, so that its thread does not count as leaked by a scenario.
     let watchdog = Watchdog::start(SCENARIO_DEADLINE)?;
     let rig = Rig::new()?;
-    let mut tally = Tally::default();
+    let mut tally = ScenarioTotals::default();
     for &(name, scenario) in scenarios {
         if !share.map_or(Ok(true), |share| share.take(name))? {
             continue;
@@ -76,8 +76,8 @@ pub fn run<S: Copy>(
     Ok(tally.failed.is_empty())
 }
 
-impl Tally {
-    fn tell(&mut self, scene: &Scene<'_>, ended: &Result<(), Fault>, seconds: f64) {
+impl ScenarioTotals {
+    fn tell(&mut self, scene: &ScenarioContext<'_>, ended: &Result<(), Fault>, seconds: f64) {
         let name = scene.name;
         for (part, why) in scene.skipped.borrow().iter() {
             println!("test {name}::{part} ... ignored, {}", why.replace('\n', " "));

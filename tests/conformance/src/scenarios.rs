@@ -47,10 +47,10 @@ mod tiers;
 mod transaction_commands;
 
 use conformance::fault::Fault;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 
 /// A scenario, which fails at its first unmet expectation.
-pub(crate) type Scenario = fn(&Scene<'_>) -> Result<(), Fault>;
+pub(crate) type Scenario = fn(&ScenarioContext<'_>) -> Result<(), Fault>;
 
 /// All scenarios by name, in execution order.
 pub(crate) const ALL: &[(&str, Scenario)] = &[

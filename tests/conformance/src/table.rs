@@ -26,7 +26,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long an eventual step is retried.
+/// MemberLauncher long an eventual step is retried.
 const EVENTUAL_DEADLINE: Duration = Duration::from_secs(60);
 /// The number of consecutive identical outputs required to record an eventual step's expectation.
 const SETTLED_AFTER: usize = 20;
@@ -45,7 +45,7 @@ pub(crate) struct Step {
     pub(crate) expected: Vec<String>,
 }
 
-/// How a step is executed.
+/// MemberLauncher a step is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A client command that runs once.
@@ -72,16 +72,16 @@ pub(crate) struct Row {
 /// The nodes that rows run on. Rows are written for a single node; in a cluster, each topic has a replica on every
 /// node.
 #[derive(Clone, Debug)]
-pub(crate) struct Site {
+pub(crate) struct TargetNodes {
     /// The log directory of one of the nodes.
     pub(crate) data: PathBuf,
     /// The addresses of the nodes other than the peers' bootstrap node.
     pub(crate) others: Vec<String>,
 }
 
-impl Site {
-    pub(crate) fn alone(data: &Path) -> Site {
-        Site { data: data.to_owned(), others: Vec::new() }
+impl TargetNodes {
+    pub(crate) fn alone(data: &Path) -> TargetNodes {
+        TargetNodes { data: data.to_owned(), others: Vec::new() }
     }
 
     /// Adapts a command to the cluster size. An explicit replica count in a row is always meant to be too large.
@@ -183,7 +183,7 @@ impl Row {
     }
 
     /// Runs all steps with one client. A failure names the step and the actual and expected output.
-    pub(crate) fn run(&self, peer: &mut TablePeer, site: &Site) -> Result<(), Fault> {
+    pub(crate) fn run(&self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), Fault> {
         let family = peer.family.to_owned();
         for step in &self.steps {
             let said = self.answer(step, peer, &family, site)?;
@@ -193,7 +193,7 @@ impl Row {
     }
 
     /// Like [`Row::run`], but records the actual output as the expectation.
-    pub(crate) fn record(&mut self, peer: &mut TablePeer, site: &Site) -> Result<(), Fault> {
+    pub(crate) fn record(&mut self, peer: &mut TablePeer, site: &TargetNodes) -> Result<(), Fault> {
         let family = peer.family.to_owned();
         for at in 0..self.steps.len() {
             if self.steps[at].kind == Kind::Check {
@@ -211,8 +211,8 @@ impl Row {
         Ok(())
     }
 
-    /// Checks that another client computes the expected digests of the topic that `writer` filled for a shared row.
-    pub(crate) fn read_by(&self, reader: &mut TablePeer, writer: &str, site: &Site) -> Result<(), Fault> {
+    /// RecordValidator that another client computes the expected digests of the topic that `writer` filled for a shared row.
+    pub(crate) fn read_by(&self, reader: &mut TablePeer, writer: &str, site: &TargetNodes) -> Result<(), Fault> {
         for step in self.steps.iter().filter(|step| step.command.starts_with("digest ")) {
             let said = self.answer(step, reader, writer, site)?;
             ensure(said == step.expected, || difference(step, &said))?;
@@ -220,7 +220,13 @@ impl Row {
         Ok(())
     }
 
-    fn answer(&self, step: &Step, peer: &mut TablePeer, family: &str, site: &Site) -> Result<Vec<String>, Fault> {
+    fn answer(
+        &self,
+        step: &Step,
+        peer: &mut TablePeer,
+        family: &str,
+        site: &TargetNodes,
+    ) -> Result<Vec<String>, Fault> {
         let topic = self.topic(family);
         let group = format!("{topic}-group");
         let command = site.command(step.command.replace("$t", &topic).replace("$g", &group));
@@ -284,7 +290,7 @@ fn timeless(line: &str) -> String {
     }
 }
 
-/// Checks the stored batches with one of three commands:
+/// RecordValidator the stored batches with one of three commands:
 /// - `codecs TOPIC PARTITIONS CODEC`: at least one batch uses the codec and the rest are uncompressed, because clients
 ///   skip compression that saves nothing.
 /// - `batches TOPIC PARTITION MAX`: the records are in at most `MAX` batches.

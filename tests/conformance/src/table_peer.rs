@@ -4,7 +4,7 @@
 //! A command is one line of words. A response is any number of lines, followed by a line with a single dot. The README
 //! in this directory describes the commands.
 
-use crate::fault::{During, Fault, fail};
+use crate::fault::{ErrorContext, Fault, fail};
 use crate::java::{QUICK_FLAGS, java};
 use crate::peers;
 use crate::process::{kill, tail};

@@ -2,7 +2,7 @@
 //!
 //! Empty lines are omitted, because kcat sends each line as a record but skips empty ones.
 
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;

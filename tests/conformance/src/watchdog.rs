@@ -4,7 +4,7 @@
 //! still run.
 
 use crate::descendants;
-use crate::fault::{During, Fault};
+use crate::fault::{ErrorContext, Fault};
 use crate::process::CLIENT_DEADLINE;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;

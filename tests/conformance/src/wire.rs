@@ -1,6 +1,6 @@
 //! A few hand-encoded Kafka protocol frames. The test harness must not share a codec with the code under test.
 
-use crate::fault::{During, Fault, ensure, fail};
+use crate::fault::{ErrorContext, Fault, ensure, fail};
 use crate::process::CLIENT_DEADLINE;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

@@ -5,11 +5,11 @@ use crate::volume::Cut::{JournalKept, JournalLost};
 use crate::volume::{self, Volume};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::network::{Cut, Network};
 use conformance::node::{Kind, Plan};
 use conformance::process::{CLIENT_DEADLINE, Running, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::path::{Path, PathBuf};
 
 const NODES: usize = 3;
@@ -70,7 +70,7 @@ struct Member {
 
 /// Nodes 1 to 3. At most one is down or unresponsive at a time, except in a full outage.
 pub struct Cluster<'a> {
-    scene: &'a Scene<'a>,
+    scene: &'a ScenarioContext<'a>,
     members: Vec<Member>,
     /// The network, if each node has its own namespace.
     network: Option<Network>,
@@ -78,19 +78,19 @@ pub struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// Starts the nodes, with every topic replicated to all of them.
-    pub fn start(scene: &'a Scene<'a>, own: Own) -> Result<Cluster<'a>, Fault> {
+    pub fn start(scene: &'a ScenarioContext<'a>, own: Own) -> Result<Cluster<'a>, Fault> {
         Cluster::start_as(scene, own, None)
     }
 
     /// Starts the nodes, formatted and run by the `older` version if given. Each clean shutdown of a node then switches
     /// it to the other version.
-    pub fn start_as(scene: &'a Scene<'a>, own: Own, older: Option<&Path>) -> Result<Cluster<'a>, Fault> {
+    pub fn start_as(scene: &'a ScenarioContext<'a>, own: Own, older: Option<&Path>) -> Result<Cluster<'a>, Fault> {
         Cluster::start_with(scene, own, older, |plan| plan)
     }
 
     /// Starts the nodes after `adjust` has changed the plan of each.
     pub fn start_with(
-        scene: &'a Scene<'a>,
+        scene: &'a ScenarioContext<'a>,
         own: Own,
         older: Option<&Path>,
         adjust: impl Fn(Plan) -> Plan,

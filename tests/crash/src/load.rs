@@ -15,7 +15,7 @@ mod topics;
 
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::process::CLIENT_DEADLINE;
 use gate::Gate;
 use history_checker::{Event, Span, Tick};
@@ -156,18 +156,18 @@ impl Load {
             number - 1
         };
         for _ in 0..cast.idempotent {
-            clients.push(Box::new(retrying::Retrying::new(next(), &cast, seed)));
+            clients.push(Box::new(retrying::RetryingProducer::new(next(), &cast, seed)));
         }
         for acks in [1, 0] {
             for _ in 0..cast.plain {
-                clients.push(Box::new(plain::Plain::new(next(), acks, &cast, seed)));
+                clients.push(Box::new(plain::NonIdempotentProducer::new(next(), acks, &cast, seed)));
             }
         }
         for _ in 0..cast.readers {
             clients.push(Box::new(reader::Reader::new(&cast)));
         }
         for group in 0..cast.groups {
-            clients.push(Box::new(committer::Committer::new(group, &cast)));
+            clients.push(Box::new(committer::OffsetCommitClient::new(group, &cast)));
         }
         if cast.topics {
             clients.push(Box::new(topics::Topics::default()));

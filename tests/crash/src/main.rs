@@ -17,7 +17,7 @@ mod strace;
 mod volume;
 mod wire;
 
-use conformance::fault::{During, Fault, fail};
+use conformance::fault::{ErrorContext, Fault, fail};
 use conformance::runner;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,7 +1,7 @@
 //! Builds the two programs in `tests/crash/native`. They are written in C because they need system calls that safe Rust
 //! lacks. A machine that builds Rust normally has `cc`; if not, the scenarios that need them are skipped.
 
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::{CLIENT_DEADLINE, run};
 use conformance::rig::workspace;
 use std::path::{Path, PathBuf};

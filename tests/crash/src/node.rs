@@ -1,6 +1,6 @@
 //! The node under test. It restarts on the same data directories, each time on a new port.
 
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, Signal, now, run_any, tail};
 use std::path::{Path, PathBuf};

@@ -10,10 +10,10 @@ mod tampering;
 
 use crate::Options;
 use conformance::fault::Fault;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 
 /// A scenario, which fails at its first unmet expectation.
-pub(crate) type Scenario = fn(&Scene<'_>, &Options) -> Result<(), Fault>;
+pub(crate) type Scenario = fn(&ScenarioContext<'_>, &Options) -> Result<(), Fault>;
 
 /// All scenarios by name, in execution order.
 pub(crate) const ALL: &[(&str, Scenario)] = &[

@@ -8,7 +8,7 @@ use crate::load::{At, Cast, Load, read_log};
 use crate::node::{Node, Plan};
 use crate::rng::Rng;
 use crate::volume::{Cut, Volume};
-use conformance::fault::{During, Fault, fail};
+use conformance::fault::{ErrorContext, Fault, fail};
 use conformance::process::{CLIENT_DEADLINE, now};
 use history_checker::{Event, Span, Verdict, check};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Uses strace to fail one system call in one thread of a running node. Installs strace through the package manager if
 //! it is missing.
 
-use conformance::fault::{During, Fault, fail};
+use conformance::fault::{ErrorContext, Fault, fail};
 use conformance::process::{CLIENT_DEADLINE, Running, now, run};
 use std::path::Path;
 use std::process::Command;

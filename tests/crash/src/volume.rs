@@ -4,7 +4,7 @@
 //! on drop.
 
 use crate::native;
-use conformance::fault::{During, Fault};
+use conformance::fault::{ErrorContext, Fault};
 use conformance::process::{CLIENT_DEADLINE, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -2,7 +2,7 @@
 //!
 //! Each page is a pure function of the tables, and a test checks that it is up to date.
 
-use config::{Honoured, Row, Update, client_metrics_rows, documentation, group_rows, node_rows, topic_rows};
+use config::{ConfigSupport, Row, Update, client_metrics_rows, documentation, group_rows, node_rows, topic_rows};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -78,9 +78,9 @@ fn config_line(row: &Row, of_node: bool) -> String {
         Update::PerBroker => " broker |",
     };
     let honoured = match row.honoured {
-        Honoured::Yes => "yes",
-        Honoured::NotYet => "not yet",
-        Honoured::Protects => "refused",
+        ConfigSupport::Yes => "yes",
+        ConfigSupport::NotYet => "not yet",
+        ConfigSupport::Protects => "refused",
     };
     let code = |text: &str| if text.is_empty() { String::new() } else { format!("`{text}`") };
     format!(

@@ -271,7 +271,7 @@ fn decode(out: &mut String, message: &Message, s: &Struct) {
             Some((_, tagged)) if tagged.covers(field.versions.and(known)) => continue,
             _ => field.versions,
         };
-        let read = read_value(message, field, known, Place::Plain);
+        let read = read_value(message, field, known, FieldSection::Plain);
         let assign = format!("value.{} = {read};", names::field(&field.name));
         match condition(plain, known) {
             None => body.push_str(&assign),
@@ -318,7 +318,7 @@ fn decode_tags(message: &Message, s: &Struct, known: Versions) -> String {
         let Some((tag, versions)) = field.tag else { continue };
         let guard =
             condition(versions, known.and(message.flexible)).map_or(String::new(), |when| format!(" if {when}"));
-        let read = read_value(message, field, known, Place::Tagged);
+        let read = read_value(message, field, known, FieldSection::Tagged);
         let _ = writeln!(arms, "{tag}{guard} => value.{} = {read},", names::field(&field.name));
     }
     if arms.is_empty() {
@@ -337,13 +337,13 @@ fn decode_tags(message: &Message, s: &Struct, known: Versions) -> String {
 /// The section in which a value is encoded. This only matters for a nullable struct. As a regular field it starts with
 /// an int8 (-1 for null, 1 for present); as a tagged field it starts with a varint (0 for null, 1 for present).
 #[derive(Clone, Copy)]
-enum Place {
+enum FieldSection {
     Plain,
     Tagged,
 }
 
 /// Returns an expression that reads the field's value.
-fn read_value(message: &Message, field: &Field, known: Versions, place: Place) -> String {
+fn read_value(message: &Message, field: &Field, known: Versions, place: FieldSection) -> String {
     let reader = "reader";
     let compact = compact(message, field);
     let version = field.versions.and(known);
@@ -362,8 +362,8 @@ fn read_value(message: &Message, field: &Field, known: Versions, place: Place) -
             format!("{reader}.nullable_array({compact}, |reader| {})?", element_read(message, element, compact))
         }
         Type::Struct(_) => match place {
-            Place::Plain => format!("if {reader}.i8()? < 0 {{ None }} else {{ Some({strict}) }}"),
-            Place::Tagged => format!("if {reader}.uvarint()? == 0 {{ None }} else {{ Some({strict}) }}"),
+            FieldSection::Plain => format!("if {reader}.i8()? < 0 {{ None }} else {{ Some({strict}) }}"),
+            FieldSection::Tagged => format!("if {reader}.uvarint()? == 0 {{ None }} else {{ Some({strict}) }}"),
         },
         other => unreachable!("{}: {other:?} cannot be nullable", field.name),
     };
@@ -407,7 +407,7 @@ fn encode(out: &mut String, message: &Message, s: &Struct) {
         let absent = refusal(message, s, field, known, &path);
         let write = match field.tag {
             Some((_, tagged)) if tagged.covers(field.versions.and(known)) => String::new(),
-            _ => write_value(message, s, field, known, "sink", Place::Plain),
+            _ => write_value(message, s, field, known, "sink", FieldSection::Plain),
         };
         match condition(field.versions, known) {
             None => body.push_str(&write),
@@ -524,8 +524,8 @@ fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
         let when = condition(*versions, served).map_or(String::new(), |when| format!("{when} && "));
         let is_set = not_default(field, &path);
         let _ = writeln!(counts, "+ u32::from({when}{is_set})");
-        let size = write_value(message, s, field, known, "size", Place::Tagged);
-        let write = write_value(message, s, field, known, "sink", Place::Tagged);
+        let size = write_value(message, s, field, known, "size", FieldSection::Tagged);
+        let write = write_value(message, s, field, known, "sink", FieldSection::Tagged);
         let _ = writeln!(
             writes,
             "if {when}{is_set} {{
@@ -549,7 +549,14 @@ fn encode_tags(message: &Message, s: &Struct, known: Versions) -> String {
 }
 
 /// Returns statements that write the field's value to `sink`.
-fn write_value(message: &Message, s: &Struct, field: &Field, known: Versions, sink: &str, place: Place) -> String {
+fn write_value(
+    message: &Message,
+    s: &Struct,
+    field: &Field,
+    known: Versions,
+    sink: &str,
+    place: FieldSection,
+) -> String {
     let compact = compact(message, field);
     let path = &format!("self.{}", names::field(&field.name));
     if field.name == "ThrottleTimeMs" {
@@ -576,8 +583,8 @@ fn write_value(message: &Message, s: &Struct, field: &Field, known: Versions, si
         ),
         Type::Struct(_) => {
             let (null, present) = match place {
-                Place::Plain => ("i8(-1)", "i8(1)"),
-                Place::Tagged => ("uvarint(0)", "uvarint(1)"),
+                FieldSection::Plain => ("i8(-1)", "i8(1)"),
+                FieldSection::Tagged => ("uvarint(0)", "uvarint(1)"),
             };
             let some = match condition(field.nullable, version) {
                 None => format!("{sink}.{present};"),

@@ -73,7 +73,7 @@ pub(super) fn method(request: &Message, response: &Message) -> String {
     let body = if refuses_at_once(response) {
         "crate::wire::Refusing::refusing(refusal)".to_owned()
     } else {
-        let answers = Answers { request, response, module: &module };
+        let answers = ErrorResponseEmitter { request, response, module: &module };
         let places = assigned(answers.arrays(top, request.find(&request.name), "self"));
         let set = assigned(error(top, response.versions));
         let own = top.fields.iter().find(|field| is_code(field));
@@ -114,13 +114,13 @@ fn error(s: &Struct, known: Versions) -> Vec<(String, String)> {
     fields
 }
 
-struct Answers<'m> {
+struct ErrorResponseEmitter<'m> {
     request: &'m Message,
     response: &'m Message,
     module: &'m str,
 }
 
-impl Answers<'_> {
+impl ErrorResponseEmitter<'_> {
     /// Returns the response struct's arrays that carry errors, filled with one element for each resource that the
     /// request struct names.
     fn arrays(&self, s: &Struct, asked: &Struct, path: &str) -> Vec<(String, String)> {

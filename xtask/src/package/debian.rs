@@ -1,6 +1,6 @@
 //! Builds the Debian package: the executables, the systemd unit, the configuration and the guide.
 
-use super::{Built, EXECUTABLES, Release, on};
+use super::{BuiltExecutables, EXECUTABLES, Release, on};
 use crate::process;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -21,7 +21,7 @@ const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 /// The source and destination of the guide, for machines without internet access.
 const GUIDE: (&str, &str) = ("docs/book", "usr/share/doc/thalweg/guide");
 
-pub(super) fn make(root: &Path, out: &Path, release: &Release, built: &Built) -> Result<(), String> {
+pub(super) fn make(root: &Path, out: &Path, release: &Release, built: &BuiltExecutables) -> Result<(), String> {
     let tree = out.join(format!("debian-{}", built.architecture));
     for name in EXECUTABLES {
         put(&built.dir.join(name), &tree.join("usr/bin").join(name), PROGRAM)?;

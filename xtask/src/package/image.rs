@@ -2,7 +2,7 @@
 //! `skopeo copy oci-archive:` can read. No container engine is needed; the image configuration is read from the
 //! Dockerfile.
 
-use super::{Built, EXECUTABLES, Release, on, sha256, tar};
+use super::{BuiltExecutables, EXECUTABLES, Release, on, sha256, tar};
 use crate::process;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ const DATA: &str = "var/lib/thalweg";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// Builds one image archive for all architectures, and the directories that the Dockerfile copies.
-pub(super) fn make(root: &Path, out: &Path, release: &Release, all: &[Built]) -> Result<(), String> {
+pub(super) fn make(root: &Path, out: &Path, release: &Release, all: &[BuiltExecutables]) -> Result<(), String> {
     let dockerfile = root.join(DOCKERFILE);
     let config = config(&std::fs::read_to_string(&dockerfile).map_err(on(&dockerfile))?)?;
     let layout = Layout { root, folder: out.join("oci") };
@@ -100,7 +100,13 @@ impl Layout<'_> {
     }
 
     /// Writes an image's configuration and manifest. Returns its entry for the index.
-    fn manifest(&self, built: &Built, config: &Value, layer: &Layer, release: &Release) -> Result<Value, String> {
+    fn manifest(
+        &self,
+        built: &BuiltExecutables,
+        config: &Value,
+        layer: &Layer,
+        release: &Release,
+    ) -> Result<Value, String> {
         let image = json!({
             "architecture": built.architecture,
             "os": "linux",

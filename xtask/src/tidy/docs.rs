@@ -14,8 +14,8 @@ pub(super) fn check(files: &[SourceFile], exists: &dyn Fn(&str) -> bool) -> Vec<
     for page in files.iter().filter(|file| file.path.ends_with(".md")) {
         for (number, named) in named_paths(&page.text, &tops) {
             let path = match &named {
-                Named::FromRoot(path) => path.clone(),
-                Named::Link(target) => beside(&page.path, target),
+                PathReference::FromRoot(path) => path.clone(),
+                PathReference::Link(target) => beside(&page.path, target),
             };
             if !exists(&path) {
                 let at = format!("{}:{number}", page.path);
@@ -26,12 +26,12 @@ pub(super) fn check(files: &[SourceFile], exists: &dyn Fn(&str) -> bool) -> Vec<
     findings
 }
 
-enum Named {
+enum PathReference {
     FromRoot(String),
     Link(String),
 }
 
-fn named_paths(text: &str, tops: &BTreeSet<&str>) -> Vec<(usize, Named)> {
+fn named_paths(text: &str, tops: &BTreeSet<&str>) -> Vec<(usize, PathReference)> {
     let mut named = Vec::new();
     let mut fenced = false;
     for (index, line) in text.lines().enumerate() {
@@ -43,8 +43,8 @@ fn named_paths(text: &str, tops: &BTreeSet<&str>) -> Vec<(usize, Named)> {
             continue;
         }
         let code = line.split('`').skip(1).step_by(2).filter_map(|word| repository_path(word, tops));
-        named.extend(code.map(|path| (index + 1, Named::FromRoot(path))));
-        named.extend(link_targets(line).map(|target| (index + 1, Named::Link(target))));
+        named.extend(code.map(|path| (index + 1, PathReference::FromRoot(path))));
+        named.extend(link_targets(line).map(|target| (index + 1, PathReference::Link(target))));
     }
     named
 }

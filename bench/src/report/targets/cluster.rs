@@ -3,7 +3,7 @@
 use super::Bound::{AtLeast, AtMost};
 use super::{Target, ours, ratio, target};
 use crate::figures::{
-    CATCH_UP, CPU_BYTES, ERRORS, FDATASYNC, Figure, GAP_LED, GAP_OTHERS, IDLE, MAKING, P50, P99, P99_BESIDE, RATE,
+    BenchMetric, CATCH_UP, CPU_BYTES, ERRORS, FDATASYNC, GAP_LED, GAP_OTHERS, IDLE, MAKING, P50, P99, P99_BESIDE, RATE,
     RELED, Series,
 };
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
@@ -69,6 +69,6 @@ fn gap(run: &Report, case: &str, pick: fn(&Series) -> f64) -> Option<f64> {
     Some(pick(ours(run, case, GAP_LED)?).max(pick(ours(run, case, GAP_OTHERS)?)))
 }
 
-fn from_the_page_cache(run: &Report, figure: Figure) -> Option<f64> {
+fn from_the_page_cache(run: &Report, figure: BenchMetric) -> Option<f64> {
     Some(run.best(LARGE, THALWEG_PAGECACHE, figure.name)? / run.best(LARGE, KAFKA, figure.name)?)
 }

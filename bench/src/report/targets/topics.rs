@@ -3,7 +3,7 @@
 use super::Bound::AtMost;
 use super::{Target, ours, target};
 use crate::figures::{
-    DELETED_OPEN, FETCHES_GO, FETCHES_JAVA, FREEING, Figure, GROUP_COMMIT, P99, SLOWEST_COMMIT, SLOWEST_DESCRIBE,
+    BenchMetric, DELETED_OPEN, FETCHES_GO, FETCHES_JAVA, FREEING, GROUP_COMMIT, P99, SLOWEST_COMMIT, SLOWEST_DESCRIBE,
     SLOWEST_HEARTBEAT, SLOWEST_PRODUCE, Series,
 };
 use crate::lab::KAFKA;
@@ -46,7 +46,7 @@ fn slowest(run: &Report, case: &str) -> Option<f64> {
 }
 
 /// Returns the larger of Thalweg's and Kafka's medians divided by the smaller. A count of 0 is treated as 1.
-fn factor(run: &Report, figure: Figure) -> Option<f64> {
+fn factor(run: &Report, figure: BenchMetric) -> Option<f64> {
     let kafkas = run.row(FETCHES)?.contest(KAFKA)?.figure(figure.name)?.median().max(1.0);
     let ratio = ours(run, FETCHES, figure)?.median().max(1.0) / kafkas;
     Some(ratio.max(1.0 / ratio))

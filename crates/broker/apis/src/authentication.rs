@@ -8,7 +8,7 @@ mod tokens;
 
 use arc_swap::ArcSwap;
 use auth::{
-    Accounts, AuthError, BearerToken, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey,
+    AuthError, BearerToken, CredentialStore, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey,
     login_module, subject,
 };
 use config::{Listener, NodeConfig, SecurityProtocol};
@@ -20,18 +20,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokens::Provider;
+use tokens::OauthTokenValidator;
 use types::ConfigError;
 
 /// The node's authentication settings for clients, and its own credentials for other nodes.
 #[derive(Debug)]
 pub struct Authentication {
     /// The settings per listener name. They are updated by dynamic config changes.
-    listeners: ArcSwap<Logins>,
+    listeners: ArcSwap<AuthByListener>,
     /// The TLS server of each listener, shared with its sockets.
     tls: BTreeMap<String, Arc<TlsServer>>,
     config: Arc<NodeConfig>,
-    following: Mutex<Following>,
+    following: Mutex<DynamicSecurityConfig>,
     /// Set if the node started with dynamic settings that it cannot apply. Secured listeners then reject everyone,
     /// because the static config may admit clients that the dynamic settings exclude.
     is_closed: AtomicBool,
@@ -51,7 +51,7 @@ pub struct Authentication {
 
 /// The dynamic TLS and SASL settings.
 #[derive(Debug, Default)]
-struct Following {
+struct DynamicSecurityConfig {
     wanted: BTreeMap<String, String>,
     /// Whether the settings have been applied.
     is_done: bool,
@@ -59,30 +59,30 @@ struct Following {
     has_begun: bool,
 }
 
-type Logins = BTreeMap<String, Arc<ListenerLogin>>;
+type AuthByListener = BTreeMap<String, Arc<ListenerAuthConfig>>;
 
 /// The authentication settings of one listener.
 #[derive(Debug)]
-struct ListenerLogin {
+struct ListenerAuthConfig {
     tls: Option<Arc<TlsServer>>,
     rules: MappingRules,
     /// The enabled SASL mechanisms; empty if the listener does not use SASL.
-    mechanisms: BTreeMap<Mechanism, Users>,
+    mechanisms: BTreeMap<Mechanism, SaslMechanismConfig>,
 }
 
-impl ListenerLogin {
-    fn provider(&self) -> Option<&Provider> {
+impl ListenerAuthConfig {
+    fn provider(&self) -> Option<&OauthTokenValidator> {
         self.mechanisms.get(&Mechanism::OauthBearer)?.provider.as_ref()
     }
 }
 
 /// The configuration of one SASL mechanism.
 #[derive(Debug)]
-struct Users {
+struct SaslMechanismConfig {
     /// The passwords for PLAIN.
     passwords: BTreeMap<String, Secret>,
     /// The identity provider for OAUTHBEARER.
-    provider: Option<Provider>,
+    provider: Option<OauthTokenValidator>,
     /// `connections.max.reauth.ms`, if it is greater than 0.
     session_ms: Option<i64>,
 }
@@ -93,7 +93,7 @@ impl Authentication {
     /// # Errors
     /// Returns an error that names the listener, the config and the problem.
     pub fn new(config: &Arc<NodeConfig>) -> Result<Arc<Authentication>, ConfigError> {
-        let Papers { listeners, to_brokers, to_controllers } = Papers::read(config)?;
+        let LoadedSecurityConfig { listeners, to_brokers, to_controllers } = LoadedSecurityConfig::read(config)?;
         let tls = listeners.iter().filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?))).collect();
         Ok(Arc::new(Authentication {
             listeners: ArcSwap::from_pointee(listeners),
@@ -125,8 +125,8 @@ impl Authentication {
         }
     }
 
-    fn follow(&self, following: &mut Following) -> Result<(), ConfigError> {
-        let papers = Papers::read_with(&self.config, &following.wanted);
+    fn follow(&self, following: &mut DynamicSecurityConfig) -> Result<(), ConfigError> {
+        let papers = LoadedSecurityConfig::read_with(&self.config, &following.wanted);
         following.is_done = papers.is_ok();
         following.has_begun |= following.is_done;
         self.is_closed.store(!following.has_begun, Ordering::Release);
@@ -147,7 +147,7 @@ impl Authentication {
     /// # Errors
     /// Returns an error that names the invalid config and the problem.
     pub fn check(&self, changed: &BTreeMap<String, String>) -> Result<(), ConfigError> {
-        let listeners = Papers::read_with(&self.config, changed)?.listeners;
+        let listeners = LoadedSecurityConfig::read_with(&self.config, changed)?.listeners;
         let is_locked = |name: &&String| listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty();
         listeners.keys().find(is_locked).map_or(Ok(()), |name| {
             Err(format!("sasl.enabled.mechanisms would leave listener {name} without a supported mechanism").into())
@@ -156,7 +156,7 @@ impl Authentication {
 
     /// Installs new settings. The listeners' TLS servers and the node's own credentials are shared, so they are updated
     /// in place.
-    fn take(&self, papers: Papers) {
+    fn take(&self, papers: LoadedSecurityConfig) {
         for (name, tls) in &self.tls {
             papers.listeners.get(name).and_then(|login| login.tls.as_ref()).iter().for_each(|new| tls.become_like(new));
         }
@@ -186,7 +186,11 @@ impl Authentication {
     /// Reloads keys and certificates that have changed. May block on a file or on an OAuth provider.
     pub fn refresh(&self) {
         self.tls.values().for_each(|tls| tls.refresh());
-        self.listeners.load_full().values().filter_map(|listener| listener.provider()).for_each(Provider::refresh);
+        self.listeners
+            .load_full()
+            .values()
+            .filter_map(|listener| listener.provider())
+            .for_each(OauthTokenValidator::refresh);
         self.to_brokers.iter().chain(&self.to_controllers).for_each(|security| security.refresh());
         let mut following = self.following.lock();
         if !following.is_done && !following.wanted.is_empty() {
@@ -234,14 +238,14 @@ impl Authentication {
 }
 
 /// All connection security settings from a configuration, with the files that it refers to loaded.
-struct Papers {
-    listeners: Logins,
+struct LoadedSecurityConfig {
+    listeners: AuthByListener,
     to_brokers: Option<Arc<ClientSecurity>>,
     to_controllers: Option<Arc<ClientSecurity>>,
 }
 
-impl Papers {
-    fn read(config: &NodeConfig) -> Result<Papers, ConfigError> {
+impl LoadedSecurityConfig {
+    fn read(config: &NodeConfig) -> Result<LoadedSecurityConfig, ConfigError> {
         let mut listeners = BTreeMap::new();
         for listener in &config.listeners {
             let name = &listener.name;
@@ -256,12 +260,12 @@ impl Papers {
             Some(listener) => to_others(config, (listener, "sasl.mechanism.controller.protocol"))?,
             None => None,
         };
-        Ok(Papers { listeners, to_brokers, to_controllers })
+        Ok(LoadedSecurityConfig { listeners, to_brokers, to_controllers })
     }
 
-    fn read_with(config: &NodeConfig, dynamic: &BTreeMap<String, String>) -> Result<Papers, ConfigError> {
+    fn read_with(config: &NodeConfig, dynamic: &BTreeMap<String, String>) -> Result<LoadedSecurityConfig, ConfigError> {
         let dynamic = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        Papers::read(&config.with_dynamic(dynamic).map_err(|errors| errors.join("; "))?)
+        LoadedSecurityConfig::read(&config.with_dynamic(dynamic).map_err(|errors| errors.join("; "))?)
     }
 }
 
@@ -283,7 +287,7 @@ pub fn token_key(config: &NodeConfig) -> Option<TokenKey> {
     Some(TokenKey::new(&Secret::new(key)))
 }
 
-fn listener_login(config: &NodeConfig, listener: &Listener) -> Result<ListenerLogin, ConfigError> {
+fn listener_login(config: &NodeConfig, listener: &Listener) -> Result<ListenerAuthConfig, ConfigError> {
     let Listener { name, protocol, .. } = listener;
     let value = |config_name: &str| config.listener_value(name, config_name).map(str::to_owned);
     let tls = match protocol.has_tls() {
@@ -302,10 +306,10 @@ fn listener_login(config: &NodeConfig, listener: &Listener) -> Result<ListenerLo
             return Err("sasl.enabled.mechanisms is empty, so no client could authenticate".into());
         }
     }
-    Ok(ListenerLogin { tls, rules, mechanisms })
+    Ok(ListenerAuthConfig { tls, rules, mechanisms })
 }
 
-fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Users, ConfigError> {
+fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<SaslMechanismConfig, ConfigError> {
     let value = |name: &str| config.mechanism_value(listener, mechanism.name(), name).filter(|value| !value.is_empty());
     let mut passwords = BTreeMap::new();
     if mechanism == Mechanism::Plain {
@@ -328,11 +332,11 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Us
         }
     }
     let provider = match mechanism {
-        Mechanism::OauthBearer => Some(Provider::new(config, listener)?),
+        Mechanism::OauthBearer => Some(OauthTokenValidator::new(config, listener)?),
         Mechanism::Plain | Mechanism::Scram(_) => None,
     };
     let session_ms = value("connections.max.reauth.ms").and_then(|millis| millis.parse().ok());
-    Ok(Users { passwords, provider, session_ms: session_ms.filter(|millis| *millis > 0) })
+    Ok(SaslMechanismConfig { passwords, provider, session_ms: session_ms.filter(|millis| *millis > 0) })
 }
 
 /// Returns the security settings with which in-process clients connect to the inter-broker listener.
@@ -369,7 +373,7 @@ fn to_others(
 
 /// A snapshot of the users of one mechanism.
 struct KnownUsers<'b> {
-    login: Arc<ListenerLogin>,
+    login: Arc<ListenerAuthConfig>,
     mechanism: Mechanism,
     image: Arc<MetadataImage>,
     authentication: &'b Authentication,
@@ -384,7 +388,7 @@ impl Authentication {
 }
 
 impl KnownUsers<'_> {
-    fn users(&self) -> &Users {
+    fn users(&self) -> &SaslMechanismConfig {
         &self.login.mechanisms[&self.mechanism]
     }
 }
@@ -400,7 +404,7 @@ pub fn scram_credential(image: &MetadataImage, hash: ScramHash, user: &str) -> O
     })
 }
 
-impl Accounts for KnownUsers<'_> {
+impl CredentialStore for KnownUsers<'_> {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
         let known = self.users().passwords.get(user);
         // Always compare, so that a nonexistent user takes the same time (S26).

@@ -18,9 +18,9 @@ use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::Replicas;
 use replication::FetchSessions;
 use request::authorization::Authorization;
-use request::departed::Departed;
+use request::departed::RecentlyFencedBrokers;
 use request::liveness::LivenessProbes;
-use request::pushed::Pushed;
+use request::pushed::ClientTelemetryStore;
 use request::schemas::RecordSchemas;
 use request::throttle::Throttle;
 use std::sync::{Arc, OnceLock};
@@ -50,11 +50,11 @@ pub struct Broker {
     /// The fetches of followers that are waiting for records.
     pub follower_fetches: FollowerFetches,
     /// The metrics that clients push (KIP-714).
-    pub pushed: Pushed,
+    pub pushed: ClientTelemetryStore,
     /// The liveness probes that metadata requests are waiting for.
     pub living: LivenessProbes,
     /// The recently fenced brokers.
-    pub departed: Arc<Departed>,
+    pub departed: Arc<RecentlyFencedBrokers>,
     /// The registered schemas, for topics that validate records.
     pub schemas: OnceLock<Arc<dyn RecordSchemas>>,
 }

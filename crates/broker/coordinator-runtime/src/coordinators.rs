@@ -28,8 +28,8 @@ pub use transactions::{TransactionCoordinator, transaction_settings};
 
 use partition::partition::Signal;
 
-use coordinator_core::{Effects, Machine, Now, Ticket};
-use host::Host;
+use coordinator_core::{Effects, Machine, Now, PendingRequestId};
+use host::ShardRuntime;
 use metadata::{Changes, MetadataImage};
 use parking_lot::RwLock;
 use partition::Partitions;
@@ -41,7 +41,7 @@ use tokio::sync::oneshot;
 use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, Uuid};
 
 /// A state machine that is persisted in an internal topic.
-pub trait Hosted: Machine<Record: Send, Reply: Send, Timer: Send, Errand: Send> + Send + 'static {
+pub trait HostedStateMachine: Machine<Record: Send, Reply: Send, Timer: Send, Errand: Send> + Send + 'static {
     /// The internal topic that stores the state machine's records.
     const TOPIC: &'static str;
 
@@ -65,24 +65,24 @@ pub trait Hosted: Machine<Record: Send, Reply: Send, Timer: Send, Errand: Send> 
 pub type Answer<M> = oneshot::Receiver<Result<<M as Machine>::Reply, Refusal>>;
 
 /// Creates the state machine for a shard.
-type MakeMachine<M> = Box<dyn Fn(&MetadataImage) -> M + Send + Sync>;
+type StateMachineFactory<M> = Box<dyn Fn(&MetadataImage) -> M + Send + Sync>;
 
 /// All shards of one type of state machine on this node.
-pub struct Coordinator<M: Hosted> {
+pub struct Coordinator<M: HostedStateMachine> {
     clock: Arc<dyn Clock>,
     partitions: Arc<Partitions>,
     metrics: Arc<Metrics>,
-    make: MakeMachine<M>,
-    hosts: RwLock<BTreeMap<i32, Arc<Host<M>>>>,
+    make: StateMachineFactory<M>,
+    hosts: RwLock<BTreeMap<i32, Arc<ShardRuntime<M>>>>,
     outbox: Arc<Outbox<M>>,
 }
 
-impl<M: Hosted> Coordinator<M> {
+impl<M: HostedStateMachine> Coordinator<M> {
     pub(crate) fn new(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
-        make: MakeMachine<M>,
+        make: StateMachineFactory<M>,
         driver: &Arc<Driver>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -120,7 +120,7 @@ impl<M: Hosted> Coordinator<M> {
     pub fn ask(
         &self,
         index: i32,
-        decide: impl FnOnce(&mut M, Now, Ticket, &mut Effects<M>),
+        decide: impl FnOnce(&mut M, Now, PendingRequestId, &mut Effects<M>),
     ) -> Result<Answer<M>, Refusal> {
         self.ask_if(index, |_| Ok(()), |machine, now, ticket, effects, ()| decide(machine, now, ticket, effects), None)
     }
@@ -135,7 +135,7 @@ impl<M: Hosted> Coordinator<M> {
         &self,
         index: i32,
         check: impl FnOnce(&Partition) -> Result<T, Refusal>,
-        decide: impl FnOnce(&mut M, Now, Ticket, &mut Effects<M>, T),
+        decide: impl FnOnce(&mut M, Now, PendingRequestId, &mut Effects<M>, T),
         told: Option<Arc<Signal>>,
     ) -> Result<Answer<M>, Refusal> {
         let host = self.hosts.read().get(&index).cloned();
@@ -192,7 +192,8 @@ impl<M: Hosted> Coordinator<M> {
         }
         self.close(index);
         let (clock, metrics) = (Arc::clone(&self.clock), Arc::clone(&self.metrics));
-        let host = Host::new(Arc::clone(&partition), epoch, clock, metrics, Arc::clone(&self.outbox), image.clone());
+        let host =
+            ShardRuntime::new(Arc::clone(&partition), epoch, clock, metrics, Arc::clone(&self.outbox), image.clone());
         partition.observe(Arc::downgrade(&host) as std::sync::Weak<dyn partition::partition::Observer>);
         // A new partition has nothing to load, so its groups are served immediately.
         if partition.is_empty() {
@@ -211,7 +212,7 @@ impl<M: Hosted> Coordinator<M> {
     /// Runs one iteration of the coordinator thread: loads pending shards, applies metadata and fires expired timers.
     /// Returns when the next iteration is due.
     pub fn drive(&self) -> Option<Monotonic> {
-        let hosts: Vec<Arc<Host<M>>> = self.hosts.read().values().cloned().collect();
+        let hosts: Vec<Arc<ShardRuntime<M>>> = self.hosts.read().values().cloned().collect();
         let mut next: Option<Monotonic> = None;
         for host in hosts {
             if host.wants_loading() {
@@ -226,7 +227,7 @@ impl<M: Hosted> Coordinator<M> {
 
     /// Calls `see` with each loaded state machine and its index.
     pub(crate) fn see(&self, mut see: impl FnMut(i32, &M)) {
-        let hosts: Vec<(i32, Arc<Host<M>>)> =
+        let hosts: Vec<(i32, Arc<ShardRuntime<M>>)> =
             self.hosts.read().iter().map(|(index, host)| (*index, Arc::clone(host))).collect();
         hosts.into_iter().for_each(|(index, host)| host.see(|machine| see(index, machine)));
     }
@@ -241,7 +242,7 @@ impl<M: Hosted> Coordinator<M> {
 
     /// Updates the metrics and calls `see` with every state machine.
     fn look(&self, mut see: impl FnMut(&M)) {
-        let hosts: Vec<Arc<Host<M>>> = self.hosts.read().values().cloned().collect();
+        let hosts: Vec<Arc<ShardRuntime<M>>> = self.hosts.read().values().cloned().collect();
         let mut states = host::STATES.map(|state| (state, 0));
         let mut waiting = 0;
         for host in hosts {

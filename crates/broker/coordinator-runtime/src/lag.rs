@@ -13,4 +13,4 @@ mod sampler;
 pub use answer::{described, is_wanted, listed};
 pub use count::{Place, count, groups, places};
 pub use leader::answer;
-pub use sampler::{Histories, run};
+pub use sampler::{GroupLagHistories, run};

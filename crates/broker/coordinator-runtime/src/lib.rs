@@ -12,7 +12,7 @@ mod error;
 use authorizer::Action;
 use coordinators::markers::{self, PendingTxnMarkers};
 use coordinators::{Driver, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator};
-use lag::Histories;
+use lag::GroupLagHistories;
 use node_context::NodeContext;
 use partition::ReplicaManager;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -48,7 +48,7 @@ pub struct Coordinators {
     /// The enabled group protocols.
     pub group_protocols: GroupProtocols,
     /// The lag of groups over time.
-    pub histories: Histories,
+    pub histories: GroupLagHistories,
     /// Transactions.
     pub transactions: Arc<TransactionCoordinator>,
     /// The transaction markers that are being written.

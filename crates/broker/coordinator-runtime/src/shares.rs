@@ -16,7 +16,7 @@ pub use settings::{Defaults, Settings};
 
 use crate::Coordinators;
 use config::NodeConfig;
-use dead_letters::Letters;
+use dead_letters::DeadLetterWriteQueue;
 use metadata::{Changes, MetadataImage};
 use parking_lot::{Mutex, MutexGuard};
 use share_coordinator::{Key, Sessions};
@@ -30,7 +30,7 @@ pub struct Shares {
     sessions: Mutex<Sessions>,
     partitions: Mutex<BTreeMap<Key, Arc<Held>>>,
     pub(crate) defaults: Defaults,
-    letters: Letters,
+    letters: DeadLetterWriteQueue,
     config: Arc<NodeConfig>,
     connections: AtomicU64,
 }
@@ -43,7 +43,7 @@ impl Shares {
             sessions: Mutex::new(Sessions::new(sessions_max)),
             partitions: Mutex::default(),
             defaults: Defaults::new(config),
-            letters: Letters::default(),
+            letters: DeadLetterWriteQueue::default(),
             config: Arc::clone(config),
             connections: AtomicU64::new(0),
         })

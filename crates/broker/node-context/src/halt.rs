@@ -13,7 +13,7 @@ pub struct Halt(OnceLock<String>);
 
 /// Halts the node when a panic unwinds past it.
 #[must_use = "the guard is only active while it is held"]
-pub struct Vital<'h> {
+pub struct HaltOnPanic<'h> {
     halt: &'h Halt,
     part: &'h str,
 }
@@ -30,12 +30,12 @@ impl Halt {
     }
 
     /// Returns a guard for a critical thread or task. `part` names it in the halt reason.
-    pub fn on_panic<'h>(&'h self, part: &'h str) -> Vital<'h> {
-        Vital { halt: self, part }
+    pub fn on_panic<'h>(&'h self, part: &'h str) -> HaltOnPanic<'h> {
+        HaltOnPanic { halt: self, part }
     }
 }
 
-impl Drop for Vital<'_> {
+impl Drop for HaltOnPanic<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.halt.set(format!(

@@ -12,7 +12,7 @@ mod yield_budget;
 
 pub use configs::{BROKER_CONFIGS, broker_config, quota_window};
 pub use endpoints::NodeEndpoint;
-pub use halt::{Halt, Vital};
+pub use halt::{Halt, HaltOnPanic};
 pub use peers::PeerConnections;
 pub use yield_budget::YieldBudget;
 

@@ -1,6 +1,6 @@
 //! The connections from a node to the other nodes.
 
-use network::Peers;
+use network::PeerTransport;
 use std::sync::Arc;
 
 /// A node's connections to other nodes. A node responds to the requests on a connection in order, so requests that may
@@ -8,32 +8,32 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct PeerConnections {
     /// Raft votes and metadata log replication.
-    pub quorum: Arc<dyn Peers>,
+    pub quorum: Arc<dyn PeerTransport>,
     /// Broker liveness probes. Their timeout is short and closes the connection.
-    pub signs: Arc<dyn Peers>,
+    pub signs: Arc<dyn PeerTransport>,
     /// Queries for the leader epoch that a replica knows.
-    pub epochs: Arc<dyn Peers>,
+    pub epochs: Arc<dyn PeerTransport>,
     /// Heartbeats to the controller.
-    pub heartbeats: Arc<dyn Peers>,
+    pub heartbeats: Arc<dyn PeerTransport>,
     /// The node's other requests to the controller.
-    pub controller: Arc<dyn Peers>,
+    pub controller: Arc<dyn PeerTransport>,
     /// Client requests forwarded to the controller.
-    pub forwarded: Arc<dyn Peers>,
+    pub forwarded: Arc<dyn PeerTransport>,
     /// Partition replication.
-    pub replicas: Arc<dyn Peers>,
+    pub replicas: Arc<dyn PeerTransport>,
     /// Requests to transaction coordinators.
-    pub transactions: Arc<dyn Peers>,
+    pub transactions: Arc<dyn PeerTransport>,
     /// Transaction markers, which wait for all replicas.
-    pub markers: Arc<dyn Peers>,
+    pub markers: Arc<dyn PeerTransport>,
     /// Requests to share coordinators.
-    pub shares: Arc<dyn Peers>,
+    pub shares: Arc<dyn PeerTransport>,
     /// Queries of other nodes' logs for metrics.
-    pub observation: Arc<dyn Peers>,
+    pub observation: Arc<dyn PeerTransport>,
 }
 
 impl PeerConnections {
     /// Sends every kind of request through the same `peers`.
-    pub fn shared(peers: &Arc<dyn Peers>) -> PeerConnections {
+    pub fn shared(peers: &Arc<dyn PeerTransport>) -> PeerConnections {
         let lane = || Arc::clone(peers);
         PeerConnections {
             quorum: lane(),

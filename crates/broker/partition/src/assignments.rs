@@ -16,9 +16,9 @@ type Assignment = (Uuid, Uuid, i32);
 
 /// The latest log directory of each pending replica, by topic ID and partition index.
 #[derive(Default)]
-pub struct Assignments(Mutex<BTreeMap<(Uuid, i32), Uuid>>);
+pub struct PendingDirAssignments(Mutex<BTreeMap<(Uuid, i32), Uuid>>);
 
-impl Assignments {
+impl PendingDirAssignments {
     /// Queues an assignment. `directory` is [`Uuid::LOST_DIR`] if the replica's directory is unknown and not present.
     pub(super) fn add(&self, replica: (Uuid, i32), directory: Uuid) {
         self.0.lock().insert(replica, directory);
@@ -63,13 +63,13 @@ fn in_directory(some: &[Assignment]) -> DirectoryData {
 
 #[cfg(test)]
 mod tests {
-    use super::Assignments;
     use super::NodeId;
+    use super::PendingDirAssignments;
     use super::Uuid;
 
     #[test]
     fn latest_assignment_is_resent_until_controller_processes_it() {
-        let (assignments, topic) = (Assignments::default(), Uuid(7));
+        let (assignments, topic) = (PendingDirAssignments::default(), Uuid(7));
         let told = || assignments.requests(NodeId(1), 5);
         assignments.add((topic, 0), Uuid(1_000));
         assignments.add((topic, 1), Uuid::LOST_DIR);

@@ -6,8 +6,8 @@ mod pace;
 use crate::ReplicaManager;
 use crate::flush::checkpoint;
 use crate::partition::Partition;
-use pace::Paced;
-use partition_log::{CleanLimits, Cleaning, CleaningPlan, CleaningTally, Dirt, Pace, ReadError, checkpoint_name};
+use pace::CleanerThrottle;
+use partition_log::{CleanLimits, CleaningPlan, CleaningStats, CompactionRun, Dirt, Pace, ReadError, checkpoint_name};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,14 +63,14 @@ fn clean(
     at: usize,
     partition: &Arc<Partition>,
     thread: Thread<'_>,
-) -> Result<CleaningTally, ReadError> {
+) -> Result<CleaningStats, ReadError> {
     let Some(plan) = partition.plan_cleaning(manager.context.clock.wall())? else {
-        return Ok(CleaningTally::default());
+        return Ok(CleaningStats::default());
     };
     match carry_out(manager, at, partition, &plan, thread) {
         Err(error) if partition.has_left(&plan) && may_come_of_leaving(&error) => {
             tracing::debug!(partition = %partition.tp, %error, "log cleaning aborted");
-            Ok(CleaningTally::default())
+            Ok(CleaningStats::default())
         }
         cleaned => cleaned,
     }
@@ -90,13 +90,13 @@ fn carry_out(
     partition: &Arc<Partition>,
     plan: &CleaningPlan,
     thread: Thread<'_>,
-) -> Result<CleaningTally, ReadError> {
+) -> Result<CleaningStats, ReadError> {
     let (began, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
-    let pace = Paced::new(manager, thread);
+    let pace = CleanerThrottle::new(manager, thread);
     // Otherwise crash recovery would replay these segments' records from the write-ahead file into the new segments.
     handle.write_ahead.retire()?;
     let limits = CleanLimits { map_bytes_max: map_bytes_max(manager), secret: manager.context.secret() };
-    let mut cleaning = Cleaning::begin(Arc::clone(handle.dir.disk()), plan.clone(), limits, &pace)?;
+    let mut cleaning = CompactionRun::begin(Arc::clone(handle.dir.disk()), plan.clone(), limits, &pace)?;
     while let Some(segment) = cleaning.next_segment()? {
         match partition.take_cleaned(plan, segment)? {
             Some(old) => handle.deletions.add(old),

@@ -5,7 +5,7 @@
 use crate::ReplicaManager;
 use crate::partition::Partition;
 use log_dirs::{LogDirHandle, Wanted};
-use partition_log::{Committed, DiskError, OffsetCheckpoint, SyncTicket, checkpoint_name};
+use partition_log::{Committed, DiskError, OffsetCheckpoint, PendingLogSync, checkpoint_name};
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub fn sync_round(
     handle: &LogDirHandle,
     metrics: &Metrics,
     clock: &dyn Clock,
-    tickets: &[SyncTicket],
+    tickets: &[PendingLogSync],
 ) -> Result<(), DiskError> {
     let started = clock.monotonic();
     handle.write_ahead.on_round(started);

@@ -13,15 +13,15 @@ mod preload;
 mod removal;
 
 use crate::partition::{Checkpoints, Home, Partition, log_config};
-use assignments::Assignments;
+use assignments::PendingDirAssignments;
 use config::{Durability, NodeConfig, TopicConfig};
 use log_dirs::LogDirHandle;
 use metadata::{Changes, MetadataImage, PartitionRegistration, TopicImage};
-use moves::Moves;
+use moves::LogDirMoves;
 use parking_lot::{Mutex, RwLock};
 use partition_log::LogConfig;
-use placement::Missing;
-use removal::Renamed;
+use placement::UnopenedPartition;
+use removal::UnsyncedRenames;
 use replication::Decision;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ use types::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
 
 pub use moves::{Left, REST, has_short_name};
 pub use partition::PartitionView;
-pub use placement::Folders;
+pub use placement::FoundPartitionDirs;
 pub use preload::{Preloader, Workers};
 
 /// The replicas on this node and the disks that they are on, as Kafka's `ReplicaManager`.
@@ -113,7 +113,7 @@ pub struct Partitions {
     /// Whether tiered storage is enabled.
     has_tiers: bool,
     /// Replica locations that differ from the metadata and must be sent to the controller.
-    pub assignments: Assignments,
+    pub assignments: PendingDirAssignments,
     /// Whether any topic has required schema validation since startup. Lets most nodes skip the check.
     want_schemas: AtomicBool,
     /// Whether any topic has been compacted since startup.
@@ -123,7 +123,7 @@ pub struct Partitions {
     /// Partition directories whose logs failed to open, with their topic ID and checkpointed offsets. They are not
     /// touched again.
     unopened: Mutex<BTreeMap<TopicPartition, (Uuid, Found)>>,
-    moves: Moves,
+    moves: LogDirMoves,
     rng: Mutex<SeededRng>,
 }
 
@@ -132,13 +132,13 @@ impl Partitions {
     pub fn new(
         config: &NodeConfig,
         dirs: Arc<Vec<LogDirHandle>>,
-        found: Folders,
+        found: FoundPartitionDirs,
         ahead: Preloader,
         disabled_checks: DisabledSafetyChecks,
         clock: Arc<dyn Clock>,
         rng: SeededRng,
     ) -> Self {
-        let moves = Moves::new(found.futures);
+        let moves = LogDirMoves::new(found.futures);
         Self {
             node: NodeId(config.node_id),
             clock,
@@ -156,7 +156,7 @@ impl Partitions {
             dirs_gone: AtomicBool::new(false),
             away: Mutex::default(),
             cordoned: Mutex::default(),
-            assignments: Assignments::default(),
+            assignments: PendingDirAssignments::default(),
             want_schemas: AtomicBool::new(false),
             may_be_compacted: AtomicBool::new(false),
             ahead,
@@ -261,7 +261,7 @@ impl Partitions {
         if let Some(own) = image.broker(self.node) {
             *self.cordoned.lock() = own.record.cordoned_log_dirs.clone().unwrap_or_default();
         }
-        let (mut missing, mut renamed) = (Vec::new(), Renamed::default());
+        let (mut missing, mut renamed) = (Vec::new(), UnsyncedRenames::default());
         for id in &changes.topics {
             match image.topics().by_id(*id) {
                 Some(topic) => self.follow(config, image, topic, &mut missing, &mut renamed),
@@ -298,8 +298,8 @@ impl Partitions {
         config: &NodeConfig,
         image: &MetadataImage,
         topic: &'i TopicImage,
-        missing: &mut Vec<Missing<'i>>,
-        renamed: &mut Renamed,
+        missing: &mut Vec<UnopenedPartition<'i>>,
+        renamed: &mut UnsyncedRenames,
     ) {
         let mut settings = None;
         for (index, registration) in topic.partitions_from(0) {
@@ -320,7 +320,7 @@ impl Partitions {
                 continue;
             }
             let settings = settings.get_or_insert_with(|| self.resolve(config, image, topic.name())).clone();
-            missing.push(Missing { tp, id: topic.id(), registration, settings });
+            missing.push(UnopenedPartition { tp, id: topic.id(), registration, settings });
         }
     }
 

@@ -3,7 +3,7 @@
 use crate::ReplicaManager;
 use crate::partition::{Partition, Signal};
 use log_dirs::LogDirHandle;
-use network::Timers;
+use network::TimerPool;
 use node_context::broker_config;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ impl ReplicaManager {
     }
 
     /// Waits for `signal` until `deadline`. Returns false on timeout.
-    pub async fn wait(&self, timers: &Timers, signal: &Signal, deadline: Monotonic) -> bool {
+    pub async fn wait(&self, timers: &TimerPool, signal: &Signal, deadline: Monotonic) -> bool {
         let left = deadline.since(self.context.clock.monotonic());
         if left.is_zero() {
             return false;

@@ -13,7 +13,7 @@
 //! re-created only to replicate from another node.
 
 use super::Partitions;
-use super::partition::{Checkpoints, NotMoved, Partition, REST_BYTES_MAX, append_piece};
+use super::partition::{Checkpoints, LogDirMoveError, Partition, REST_BYTES_MAX, append_piece};
 use crate::ReplicaManager;
 use crate::flush::checkpoint;
 use log_dirs::LogDirHandle;
@@ -55,7 +55,7 @@ pub struct Left {
 }
 
 /// A requested move.
-struct Move {
+struct LogDirMove {
     tp: TopicPartition,
     to: usize,
     copy: Option<Log>,
@@ -77,9 +77,9 @@ pub struct Future {
 
 /// All moves of the node.
 #[derive(Default)]
-pub(super) struct Moves {
-    wanted: Mutex<BTreeMap<Key, Move>>,
-    /// The move that ran last. Moves are served round-robin.
+pub(super) struct LogDirMoves {
+    wanted: Mutex<BTreeMap<Key, LogDirMove>>,
+    /// The move that ran last. LogDirMoves are served round-robin.
     last: Mutex<Key>,
     /// The recent combined copy rate of all moves.
     copied: Mutex<Rate>,
@@ -89,9 +89,9 @@ pub(super) struct Moves {
     preferred: Mutex<BTreeMap<TopicPartition, usize>>,
 }
 
-impl Moves {
-    pub(super) fn new(left: Vec<Left>) -> Moves {
-        Moves { left: Mutex::new(left), ..Moves::default() }
+impl LogDirMoves {
+    pub(super) fn new(left: Vec<Left>) -> LogDirMoves {
+        LogDirMoves { left: Mutex::new(left), ..LogDirMoves::default() }
     }
 
     /// Takes the log directory that was requested for a partition before this node hosted it.
@@ -116,7 +116,7 @@ impl Moves {
     /// Returns the next move that is due, and takes its future log.
     fn next(&self, now: Monotonic) -> Option<(Key, usize, Option<Log>, Option<Monotonic>)> {
         let (mut wanted, mut last) = (self.wanted.lock(), self.last.lock());
-        let is_due = |(_, one): &(&Key, &Move)| one.paused_until <= now;
+        let is_due = |(_, one): &(&Key, &LogDirMove)| one.paused_until <= now;
         let after = wanted.range((Bound::Excluded(*last), Bound::Unbounded)).find(is_due);
         let key = after.or_else(|| wanted.iter().find(is_due)).map(|(key, _)| *key)?;
         *last = key;
@@ -147,7 +147,7 @@ impl Partitions {
             wanted.remove(&key)
         } else {
             let (tp, end, paused_until) = (partition.tp.clone(), Offset::ZERO, Monotonic(0));
-            wanted.insert(key, Move { tp, to, copy: None, end, bytes: 0, asked: None, paused_until })
+            wanted.insert(key, LogDirMove { tp, to, copy: None, end, bytes: 0, asked: None, paused_until })
         };
         drop(wanted);
         if before.as_ref().is_some_and(|before| before.asked.is_some()) {
@@ -219,7 +219,7 @@ impl Partitions {
             self.stays(key, &partition);
             return true;
         }
-        let turn = Turn { manager, partitions: self, partition, key, to, asked };
+        let turn = LogDirMoveStep { manager, partitions: self, partition, key, to, asked };
         match turn.take(copy) {
             Ok(Some((copy, pause, asked))) => {
                 let mut wanted = self.moves.wanted.lock();
@@ -281,7 +281,7 @@ fn discard(copy: Log) {
 }
 
 /// One step of one move.
-struct Turn<'a> {
+struct LogDirMoveStep<'a> {
     manager: &'a ReplicaManager,
     partitions: &'a Partitions,
     partition: Arc<Partition>,
@@ -292,10 +292,10 @@ struct Turn<'a> {
 
 /// The state of an unfinished move: the future log, the pause in milliseconds, and when the assignment was sent to the
 /// controller.
-type Rest = (Log, i64, Option<Monotonic>);
+type UnfinishedMove = (Log, i64, Option<Monotonic>);
 
-impl Turn<'_> {
-    fn take(&self, copy: Option<Log>) -> Result<Option<Rest>, LogError> {
+impl LogDirMoveStep<'_> {
+    fn take(&self, copy: Option<Log>) -> Result<Option<UnfinishedMove>, LogError> {
         let (wall, now) = (self.manager.context.clock.wall(), self.manager.context.clock.monotonic());
         let from = copy.as_ref().map(Log::log_end);
         let Ok(piece) = self.partition.read_for_copy(from, PIECE_BYTES) else {
@@ -370,7 +370,7 @@ impl Turn<'_> {
     }
 
     /// Replaces the current log with the future log, if that is still possible.
-    fn finish(&self, mut copy: Log) -> Result<Option<Rest>, LogError> {
+    fn finish(&self, mut copy: Log) -> Result<Option<UnfinishedMove>, LogError> {
         let (tp, to, handle) = (&self.partition.tp, self.to, self.handle());
         copy.flush()?;
         let (_, log_start) = self.partition.for_copy();
@@ -397,20 +397,20 @@ impl Turn<'_> {
         };
         handle.note_gone(tp);
         match why {
-            NotMoved::NotYet => Ok(Some((*copy, 0, self.asked))),
-            NotMoved::Useless => {
+            LogDirMoveError::NotYet => Ok(Some((*copy, 0, self.asked))),
+            LogDirMoveError::Useless => {
                 let anew = self.begin(self.partition.log_start_offset())?;
                 discard(*copy);
                 Ok(Some((anew, PAUSE_MS, None)))
             }
-            NotMoved::Failed(error) => {
+            LogDirMoveError::Failed(error) => {
                 self.assign(self.partition.dir());
                 Err(error.into())
             }
         }
     }
 
-    fn exchange(&self, copy: Log, log_start: Offset) -> Result<(), (NotMoved, Box<Log>)> {
+    fn exchange(&self, copy: Log, log_start: Offset) -> Result<(), (LogDirMoveError, Box<Log>)> {
         let (tp, to, handle) = (&self.partition.tp, self.to, self.handle());
         let old = &self.partitions.dirs[self.partition.dir()];
         let unique = Uuid::random(&mut self.partitions.rng.lock());
@@ -458,16 +458,16 @@ pub const REST: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
-    use super::Move;
-    use super::Moves;
+    use super::LogDirMove;
+    use super::LogDirMoves;
     use types::{Monotonic, Offset, TopicPartition, Uuid};
 
     #[test]
     fn ending_a_move_keeps_a_newer_move_of_the_partition() {
-        let (moves, key) = (Moves::default(), (Uuid(1), 0));
+        let (moves, key) = (LogDirMoves::default(), (Uuid(1), 0));
         let to = |to: usize| {
             let (tp, paused_until) = (TopicPartition::new("t", 0), Monotonic(0));
-            Move { tp, to, copy: None, end: Offset::ZERO, bytes: 0, asked: None, paused_until }
+            LogDirMove { tp, to, copy: None, end: Offset::ZERO, bytes: 0, asked: None, paused_until }
         };
         moves.wanted.lock().insert(key, to(1));
         assert!(moves.end(key, 1) && moves.next(Monotonic(0)).is_none());

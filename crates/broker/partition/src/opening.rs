@@ -5,10 +5,10 @@
 
 use super::Partitions;
 use super::partition::Partition;
-use super::placement::{Away, tell_away};
-use crate::placement::Missing;
+use super::placement::{OfflineLogDirId, tell_away};
+use crate::placement::UnopenedPartition;
 use log_dirs::{Commit, LogDirHandle};
-use partition_log::{Log, LogConfig, LogError, LogOptions, SyncTicket};
+use partition_log::{Log, LogConfig, LogError, LogOptions, PendingLogSync};
 use replication::Replica;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,26 +29,26 @@ struct Opened {
 }
 
 /// The new partitions of one group that are in the same log directory and share its syncs.
-struct NewIn {
+struct NewPartitionsInDir {
     /// Set if no partition can be created because the log directory no longer exists.
     absent: Option<LogError>,
     /// The temporary topic ID files, which are synced before they are renamed.
     beside: Vec<PathBuf>,
     /// Sync tickets for the new directory entries.
-    names: Vec<SyncTicket>,
+    names: Vec<PendingLogSync>,
 }
 
-impl NewIn {
+impl NewPartitionsInDir {
     /// Checks that the log directory exists, once for the whole group.
-    fn look(handle: &LogDirHandle) -> NewIn {
+    fn look(handle: &LogDirHandle) -> NewPartitionsInDir {
         let absent = if handle.is_offline() { None } else { handle.failing(handle.dir.check_present()).err() };
-        NewIn { absent, beside: Vec::new(), names: Vec::new() }
+        NewPartitionsInDir { absent, beside: Vec::new(), names: Vec::new() }
     }
 }
 
 impl Partitions {
     /// Opens or creates the partitions' logs and serves those that succeed.
-    pub(super) fn open_all(&self, missing: Vec<Missing<'_>>) {
+    pub(super) fn open_all(&self, missing: Vec<UnopenedPartition<'_>>) {
         if missing.is_empty() {
             return;
         }
@@ -59,9 +59,9 @@ impl Partitions {
         }
     }
 
-    fn open_some<'i>(&self, missing: impl Iterator<Item = Missing<'i>>, counts: &mut [usize]) {
+    fn open_some<'i>(&self, missing: impl Iterator<Item = UnopenedPartition<'i>>, counts: &mut [usize]) {
         let (mut opened, mut away) = (Vec::new(), Vec::new());
-        let mut dirs: Vec<NewIn> = self.dirs.iter().map(NewIn::look).collect();
+        let mut dirs: Vec<NewPartitionsInDir> = self.dirs.iter().map(NewPartitionsInDir::look).collect();
         for missing in missing {
             match self.open(&missing, counts, &mut dirs) {
                 Ok(Ok(log)) => opened.push((missing, log)),
@@ -83,7 +83,7 @@ impl Partitions {
 
     /// Makes the new partitions durable with two syncs per log directory: first the topic IDs, then all directory
     /// entries. Removes the partitions that fail from `opened`.
-    fn settle_new(&self, opened: &mut Vec<(Missing<'_>, Opened)>, dirs: &mut [NewIn]) {
+    fn settle_new(&self, opened: &mut Vec<(UnopenedPartition<'_>, Opened)>, dirs: &mut [NewPartitionsInDir]) {
         let written = self.each_dir(dirs, |handle, new| {
             partition_log::sync_files(handle.dir.disk().as_ref(), handle.dir.path(), &new.beside)
         });
@@ -110,8 +110,8 @@ impl Partitions {
     /// Runs one creation step on every partition and removes those for which it fails.
     fn keep_made(
         &self,
-        opened: &mut Vec<(Missing<'_>, Opened)>,
-        mut step: impl FnMut(&Missing<'_>, &mut Opened) -> bool,
+        opened: &mut Vec<(UnopenedPartition<'_>, Opened)>,
+        mut step: impl FnMut(&UnopenedPartition<'_>, &mut Opened) -> bool,
     ) {
         for (missing, log) in opened.extract_if(.., |(missing, log)| !step(missing, log)) {
             self.note_half_made(&missing, log.dir);
@@ -122,8 +122,8 @@ impl Partitions {
     /// directory offline.
     fn each_dir(
         &self,
-        dirs: &[NewIn],
-        sync: impl Fn(&LogDirHandle, &NewIn) -> Result<(), partition_log::DiskError>,
+        dirs: &[NewPartitionsInDir],
+        sync: impl Fn(&LogDirHandle, &NewPartitionsInDir) -> Result<(), partition_log::DiskError>,
     ) -> Vec<bool> {
         let done = self.dirs.iter().zip(dirs).map(|(handle, new)| {
             let synced = if new.beside.is_empty() { Ok(()) } else { sync(handle, new) };
@@ -138,10 +138,10 @@ impl Partitions {
 
     fn open(
         &self,
-        missing: &Missing<'_>,
+        missing: &UnopenedPartition<'_>,
         counts: &mut [usize],
-        dirs: &mut [NewIn],
-    ) -> Result<Result<Opened, Away>, LogError> {
+        dirs: &mut [NewPartitionsInDir],
+    ) -> Result<Result<Opened, OfflineLogDirId>, LogError> {
         let (tp, id, config) = (&missing.tp, missing.id, &missing.settings.1);
         let found = self.found.lock().get(tp).cloned();
         let known = found.as_ref().map_or(Ok(None), |found| self.log_of(tp, id, found, config));
@@ -199,10 +199,10 @@ impl Partitions {
     }
 
     /// Brings a partition whose log is open online.
-    fn serve(&self, missing: Missing<'_>, opened: Opened) {
+    fn serve(&self, missing: UnopenedPartition<'_>, opened: Opened) {
         let Opened { dir: at, mut log, is_new, high_watermark } = opened;
         self.note_place(&missing, at);
-        let Missing { tp, id, registration, settings: (topic, _) } = missing;
+        let UnopenedPartition { tp, id, registration, settings: (topic, _) } = missing;
         let handle = &self.dirs[at];
         log.attach(Arc::clone(&handle.write_ahead), id);
         // Deleted records were committed, even if the checkpointed high watermark is older.

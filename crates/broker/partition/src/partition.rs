@@ -16,12 +16,12 @@ mod waiters;
 
 use arc_swap::ArcSwap;
 use config::{Durability, TopicConfig};
-use log_dirs::{Commit, Committer, Flusher, LogDirHandle, Room};
+use log_dirs::{Commit, Committer, DiskSpaceBudget, Flusher, LogDirHandle};
 use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
-use partition_log::{DiskError, FlushTicket, GivenUp, Log, LogConfig, SyncTicket};
+use partition_log::{DiskError, GivenUp, Log, LogConfig, PendingLogFlush, PendingLogSync};
 use protocol::messages::describe_producers_response::ProducerState;
-use replication::{Decision, Follower, Gathering, IsrWish, Replica};
+use replication::{CommitBatchingPolicy, Decision, Follower, IsrProposal, Replica};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use telemetry::{ReplicaMetrics, TopicTraffic};
@@ -29,7 +29,7 @@ use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal,
 
 pub use append::{Written, end_batch};
 pub use follow::Copied;
-pub use moved::{NotMoved, REST_BYTES_MAX, append_piece};
+pub use moved::{LogDirMoveError, REST_BYTES_MAX, append_piece};
 pub use read::PartitionView;
 pub use read::{FoundOffset, ReadOutcome, ReadRequest};
 pub use replication::Isolation;
@@ -65,7 +65,7 @@ pub struct Home {
     /// The log directory's flusher.
     pub flusher: Arc<Flusher>,
     /// The disk space available to producers.
-    pub room: Arc<Room>,
+    pub room: Arc<DiskSpaceBudget>,
 }
 
 impl Home {
@@ -98,7 +98,7 @@ pub trait Observer: Send + Sync {
 
 /// A partition's status in its committer's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Queued {
+enum CommitQueueStatus {
     No,
     /// To be committed within a bounded time, since no request is waiting.
     Later,
@@ -135,12 +135,12 @@ struct State {
     has_tier_gap: bool,
     /// Whether the log is empty and may have to start after the records in tiered storage.
     awaits_tiers: bool,
-    queued: Queued,
+    queued: CommitQueueStatus,
     deleted: bool,
     /// Requests that wait for records to be committed.
     commits: Vec<(Awaited, Arc<Signal>)>,
     /// The commit batching state. Created once several requests have waited concurrently.
-    gathering: Option<Box<Gathering>>,
+    gathering: Option<Box<CommitBatchingPolicy>>,
     /// The waiters for each kind of event.
     readers: Vec<(Arc<Signal>, Event)>,
     /// The coordinator shard that writes to this partition, if any.
@@ -159,9 +159,9 @@ impl State {
 
     /// Returns how to enqueue the partition with the committer to reach status `how`. Returns `No` if it already has,
     /// or will after the commit batching delay.
-    fn queue(&mut self, how: Queued) -> Queued {
+    fn queue(&mut self, how: CommitQueueStatus) -> CommitQueueStatus {
         if !self.replica.awaits_sync() || self.queued >= how || self.is_gathering() {
-            return Queued::No;
+            return CommitQueueStatus::No;
         }
         self.queued = how;
         how
@@ -199,12 +199,12 @@ impl State {
     }
 
     /// Returns the waiters and observer to notify if the high watermark has advanced past `before`.
-    fn moved(&mut self, before: Offset) -> Moved {
+    fn moved(&mut self, before: Offset) -> HighWatermarkWakeups {
         let now = self.replica.high_watermark();
         if now <= before {
-            return Moved::default();
+            return HighWatermarkWakeups::default();
         }
-        Moved { woken: self.woken(), observer: self.observer.clone().map(|observer| (observer, now)) }
+        HighWatermarkWakeups { woken: self.woken(), observer: self.observer.clone().map(|observer| (observer, now)) }
     }
 
     /// Removes and returns all waiters, which must recheck whether their wait can still succeed.
@@ -243,12 +243,12 @@ impl State {
 
 /// The waiters and observer to notify of a new high watermark, once no lock is held.
 #[derive(Default)]
-struct Moved {
+struct HighWatermarkWakeups {
     woken: Vec<Arc<Signal>>,
     observer: Option<(Weak<dyn Observer>, Offset)>,
 }
 
-impl Moved {
+impl HighWatermarkWakeups {
     fn tell(self) {
         wake(self.woken);
         if let Some((observer, high_watermark)) = self.observer
@@ -285,7 +285,7 @@ impl Partition {
             knows_tiers: false,
             has_tier_gap: false,
             awaits_tiers: false,
-            queued: Queued::No,
+            queued: CommitQueueStatus::No,
             deleted: false,
             commits: Vec::new(),
             gathering: None,
@@ -314,11 +314,11 @@ impl Partition {
         self.state.lock()
     }
 
-    fn enqueue(self: &Arc<Self>, how: Queued) {
+    fn enqueue(self: &Arc<Self>, how: CommitQueueStatus) {
         match how {
-            Queued::No => {}
-            Queued::Later => self.home.load().committer.enqueue_later(Arc::clone(self) as Arc<dyn Commit>),
-            Queued::Now => self.home.load().committer.enqueue(Arc::clone(self) as Arc<dyn Commit>),
+            CommitQueueStatus::No => {}
+            CommitQueueStatus::Later => self.home.load().committer.enqueue_later(Arc::clone(self) as Arc<dyn Commit>),
+            CommitQueueStatus::Now => self.home.load().committer.enqueue(Arc::clone(self) as Arc<dyn Commit>),
         }
     }
 
@@ -381,7 +381,7 @@ impl Partition {
             moved.woken.extend(state.all_waiters());
         }
         // The replica fetcher no longer requests a commit for the last replicated records, so do it here.
-        let enqueue = if is_elected { state.queue(Queued::Now) } else { Queued::No };
+        let enqueue = if is_elected { state.queue(CommitQueueStatus::Now) } else { CommitQueueStatus::No };
         drop(state);
         self.enqueue(enqueue);
         moved.tell();
@@ -413,7 +413,7 @@ impl Partition {
     }
 
     /// Returns the ISR change to propose, if this node is the leader and one is due.
-    pub fn isr_wish(&self, now: Monotonic, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrWish> {
+    pub fn isr_wish(&self, now: Monotonic, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrProposal> {
         let serves = |follower: Follower| image.may_be_in_sync(follower.node, follower.broker_epoch);
         let mut state = self.lock();
         let log_start = state.log.log_start();
@@ -422,7 +422,7 @@ impl Partition {
     }
 
     /// Handles the controller's rejection of an ISR change.
-    pub fn on_isr_refused(&self, wish: &IsrWish) {
+    pub fn on_isr_refused(&self, wish: &IsrProposal) {
         let mut state = self.lock();
         let before = state.replica.high_watermark();
         state.replica.on_refused(wish.partition_epoch);
@@ -451,7 +451,7 @@ impl Partition {
         self.config.store(config);
         state.log.reconfigure(log);
         let woken = if moved { state.woken() } else { Vec::new() };
-        let enqueue = state.queue(Queued::Now);
+        let enqueue = state.queue(CommitQueueStatus::Now);
         drop(state);
         self.enqueue(enqueue);
         wake(woken);
@@ -518,7 +518,7 @@ impl Partition {
     /// for a clean restart.
     ///
     /// Returns `None` if there is nothing to sync, or the partition is no longer in log directory `dir`.
-    pub(crate) fn flush_ticket(&self, dir: usize, closes: bool) -> Result<Option<FlushTicket>, DiskError> {
+    pub(crate) fn flush_ticket(&self, dir: usize, closes: bool) -> Result<Option<PendingLogFlush>, DiskError> {
         let mut state = self.lock();
         if state.deleted || self.dir() != dir {
             return Ok(None);
@@ -527,13 +527,13 @@ impl Partition {
     }
 
     /// Runs the flush step that follows syncing the files of `ticket`.
-    pub(crate) fn name_flushed(&self, ticket: &FlushTicket) -> Result<(), DiskError> {
+    pub(crate) fn name_flushed(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(()) } else { state.log.name_flushed(ticket) }
     }
 
     /// Records that everything in `ticket` is on disk.
-    pub(crate) fn on_flushed(&self, ticket: &FlushTicket) -> Result<(), DiskError> {
+    pub(crate) fn on_flushed(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(()) } else { state.log.on_flushed(ticket) }
     }
@@ -584,20 +584,20 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
 }
 
 impl Commit for Partition {
-    fn ticket(&self, of: &Committer) -> Result<Option<SyncTicket>, DiskError> {
+    fn ticket(&self, of: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         let mut state = self.lock();
         if !self.is_committed_by(of) {
             return Ok(None);
         }
-        state.queued = Queued::No;
+        state.queued = CommitQueueStatus::No;
         if state.deleted {
             return Ok(None);
         }
         let gives_way = state.replica.is_catching_up();
-        Ok(state.log.ticket()?.map(|ticket| SyncTicket { gives_way, ..ticket }))
+        Ok(state.log.ticket()?.map(|ticket| PendingLogSync { gives_way, ..ticket }))
     }
 
-    fn synced(self: Arc<Self>, ticket: &SyncTicket) {
+    fn synced(self: Arc<Self>, ticket: &PendingLogSync) {
         let mut state = self.lock();
         let Some(up_to) = state.log.durable_end(ticket) else { return };
         let before = state.replica.high_watermark();

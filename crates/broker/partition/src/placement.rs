@@ -3,7 +3,7 @@
 //!
 //! A partition that the metadata assigns to a log directory (KIP-858) is opened or created there or nowhere.
 //! Re-creating it elsewhere would silently lose acknowledged records. A partition that this node's controller creates
-//! has a log directory from its first metadata record ([`Placement`]). So a partition that startup does not find is
+//! has a log directory from its first metadata record ([`LogDirAssigner`]). So a partition that startup does not find is
 //! either in that directory or was never created. It is opened or created once the directory is back, however many
 //! restarts later.
 //!
@@ -22,14 +22,14 @@ use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
 use metadata::{MetadataImage, PartitionRegistration};
 use partition_log::{Owner, owner};
-use raft_runtime::Placement;
+use raft_runtime::LogDirAssigner;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use types::{NodeId, TopicPartition, Uuid};
 
 /// The partition directories that startup finds in the log directories.
 #[derive(Default)]
-pub struct Folders {
+pub struct FoundPartitionDirs {
     /// The first directory found for each partition.
     pub first: BTreeMap<TopicPartition, Found>,
     /// Further directories for the same partitions, in other log directories.
@@ -38,7 +38,7 @@ pub struct Folders {
     pub futures: Vec<Left>,
 }
 
-impl Folders {
+impl FoundPartitionDirs {
     /// Adds a partition directory.
     pub fn add(&mut self, tp: TopicPartition, found: Found) {
         match self.first.entry(tp) {
@@ -50,7 +50,7 @@ impl Folders {
 
 /// The ID of a partition's log directory that is missing from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Away(Uuid);
+pub(super) struct OfflineLogDirId(Uuid);
 
 impl Partitions {
     /// Resolves duplicate partition directories in favor of the one whose topic ID is in the metadata. Call this before
@@ -128,7 +128,11 @@ impl Partitions {
     }
 
     /// Chooses the log directory for a partition that has no directory yet.
-    pub(super) fn choose_dir(&self, missing: &Missing<'_>, counts: &[usize]) -> Result<usize, Away> {
+    pub(super) fn choose_dir(
+        &self,
+        missing: &UnopenedPartition<'_>,
+        counts: &[usize],
+    ) -> Result<usize, OfflineLogDirId> {
         self.own_dir(missing, counts).or_else(|away| {
             let at = self.emptiest_dir(counts).filter(|_| self.may_copy_anew(missing.registration)).ok_or(away)?;
             tracing::info!(partition = %missing.tp, "the replica's log dir is gone; replicating it again from the leader");
@@ -146,29 +150,29 @@ impl Partitions {
     }
 
     /// Returns the log directory named in the metadata, or else the one with the fewest partitions.
-    fn own_dir(&self, missing: &Missing<'_>, counts: &[usize]) -> Result<usize, Away> {
+    fn own_dir(&self, missing: &UnopenedPartition<'_>, counts: &[usize]) -> Result<usize, OfflineLogDirId> {
         let assigned = missing.registration.directory_of(self.node);
         let preferred = self.moves.take_preferred(&missing.tp).filter(|at| self.is_usable(*at));
         match assigned {
             // The partition was being moved, so its log exists somewhere.
-            _ if self.has_future(&missing.tp, missing.id) => Err(Away(Uuid::LOST_DIR)),
-            Uuid::LOST_DIR => Err(Away(assigned)),
+            _ if self.has_future(&missing.tp, missing.id) => Err(OfflineLogDirId(Uuid::LOST_DIR)),
+            Uuid::LOST_DIR => Err(OfflineLogDirId(assigned)),
             // A log directory from the previous run may have the partition. The metadata may name a different one if it
             // reflects a move that was unfinished or canceled.
             id if (id.is_reserved_dir() || may_have_moved(missing.registration))
                 && self.dirs_gone.load(Ordering::Relaxed) =>
             {
-                Err(Away(Uuid::LOST_DIR))
+                Err(OfflineLogDirId(Uuid::LOST_DIR))
             }
-            id if id.is_reserved_dir() && preferred.is_some() => preferred.ok_or(Away(id)),
-            id if id.is_reserved_dir() => self.emptiest_dir(counts).ok_or(Away(id)),
-            id => self.dir_of_id(id).filter(|at| !self.dirs[*at].is_offline()).ok_or(Away(id)),
+            id if id.is_reserved_dir() && preferred.is_some() => preferred.ok_or(OfflineLogDirId(id)),
+            id if id.is_reserved_dir() => self.emptiest_dir(counts).ok_or(OfflineLogDirId(id)),
+            id => self.dir_of_id(id).filter(|at| !self.dirs[*at].is_offline()).ok_or(OfflineLogDirId(id)),
         }
     }
 
     /// Records that a partition cannot be opened on this node. If its log directory is unknown, reports it to the
     /// controller as lost, because the next startup will not know which directories existed.
-    pub(super) fn note_away(&self, missing: &Missing<'_>, away: Away) {
+    pub(super) fn note_away(&self, missing: &UnopenedPartition<'_>, away: OfflineLogDirId) {
         self.away.lock().insert(missing.tp.clone(), missing.id);
         if away.0 == Uuid::LOST_DIR && missing.registration.directory_of(self.node) != Uuid::LOST_DIR {
             self.assign(missing, Uuid::LOST_DIR);
@@ -177,7 +181,7 @@ impl Partitions {
 
     /// Pins a partition to the log directory in which its creation failed. A partition directory may remain there, and
     /// a second one in another log directory would prevent the node from starting.
-    pub(super) fn note_half_made(&self, missing: &Missing<'_>, dir: usize) {
+    pub(super) fn note_half_made(&self, missing: &UnopenedPartition<'_>, dir: usize) {
         self.note_place(missing, dir);
         if self.dirs[dir].is_offline() {
             self.away.lock().insert(missing.tp.clone(), missing.id);
@@ -185,7 +189,7 @@ impl Partitions {
     }
 
     /// Reports a partition's log directory to the controller if the metadata names a different one.
-    pub(super) fn note_place(&self, missing: &Missing<'_>, dir: usize) {
+    pub(super) fn note_place(&self, missing: &UnopenedPartition<'_>, dir: usize) {
         if let Some(id) =
             self.dirs[dir].dir.meta().directory_id.filter(|id| *id != missing.registration.directory_of(self.node))
         {
@@ -193,12 +197,12 @@ impl Partitions {
         }
     }
 
-    fn assign(&self, missing: &Missing<'_>, directory: Uuid) {
+    fn assign(&self, missing: &UnopenedPartition<'_>, directory: Uuid) {
         self.assignments.add((missing.id, missing.tp.partition.0), directory);
     }
 }
 
-impl Placement for Partitions {
+impl LogDirAssigner for Partitions {
     /// Assigns new replicas to the log directories with the fewest partitions. If a directory fails before a replica is
     /// created, the replica waits for that directory.
     fn place(&self, image: &MetadataImage, records: &mut [VersionedRecord]) {
@@ -220,10 +224,10 @@ fn may_have_moved(partition: &PartitionRegistration) -> bool {
 }
 
 /// Logs one error per missing log directory about the partitions in it.
-pub(super) fn tell_away(away: &[(TopicPartition, Away)]) {
-    let mut by_dir: BTreeMap<Away, Vec<&TopicPartition>> = BTreeMap::new();
+pub(super) fn tell_away(away: &[(TopicPartition, OfflineLogDirId)]) {
+    let mut by_dir: BTreeMap<OfflineLogDirId, Vec<&TopicPartition>> = BTreeMap::new();
     away.iter().for_each(|(tp, dir)| by_dir.entry(*dir).or_default().push(tp));
-    for (Away(id), partitions) in by_dir {
+    for (OfflineLogDirId(id), partitions) in by_dir {
         let directory = if id.is_reserved_dir() { "unknown".to_owned() } else { id.to_string() };
         tracing::error!(
             directory_id = directory,
@@ -236,7 +240,7 @@ pub(super) fn tell_away(away: &[(TopicPartition, Away)]) {
 }
 
 /// A partition that the metadata assigns to this node and that is not open yet.
-pub(crate) struct Missing<'i> {
+pub(crate) struct UnopenedPartition<'i> {
     pub(crate) tp: TopicPartition,
     pub(crate) id: Uuid,
     pub(crate) registration: &'i PartitionRegistration,

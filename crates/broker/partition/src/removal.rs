@@ -20,7 +20,7 @@ const RENAMED_AT_ONCE: usize = 512;
 
 /// The directories renamed since the log directories were last synced.
 #[derive(Default)]
-pub(super) struct Renamed {
+pub(super) struct UnsyncedRenames {
     folders: usize,
     /// The indexes of the affected log directories.
     dirs: BTreeSet<usize>,
@@ -28,7 +28,13 @@ pub(super) struct Renamed {
 
 impl Partitions {
     /// Removes a deleted topic's partitions and renames their directories for deletion.
-    pub(super) fn remove_topic(&self, id: Uuid, config: &NodeConfig, image: &MetadataImage, renamed: &mut Renamed) {
+    pub(super) fn remove_topic(
+        &self,
+        id: Uuid,
+        config: &NodeConfig,
+        image: &MetadataImage,
+        renamed: &mut UnsyncedRenames,
+    ) {
         let removed: Vec<_> = self.by_id.write().extract_if((id, 0)..=(id, i32::MAX), |_, _| true).collect();
         for (_, partition) in removed {
             let (files, delay_ms) = partition.delete();
@@ -45,7 +51,7 @@ impl Partitions {
     }
 
     /// Removes a partition that was reassigned to other nodes and renames its directory for deletion.
-    pub(super) fn remove_partition(&self, id: Uuid, index: i32, renamed: &mut Renamed) {
+    pub(super) fn remove_partition(&self, id: Uuid, index: i32, renamed: &mut UnsyncedRenames) {
         let Some(partition) = self.by_id.write().remove(&(id, index)) else { return };
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
         let (files, delay_ms) = partition.delete();
@@ -58,7 +64,7 @@ impl Partitions {
 
     /// Renames a deleted partition's directory for deletion. A failure takes the log directory offline, because a
     /// directory that keeps its name would be mistaken for a live partition. `files` are the log's open files.
-    fn put_away(&self, tp: &TopicPartition, dir: usize, files: GivenUp, delay_ms: i64, renamed: &mut Renamed) {
+    fn put_away(&self, tp: &TopicPartition, dir: usize, files: GivenUp, delay_ms: i64, renamed: &mut UnsyncedRenames) {
         match self.rename(tp, dir, "delete", renamed) {
             Ok(path) => self.dirs[dir].deletions.add(Deletion::of_folder(path, files, delay_ms)),
             Err(error) => {
@@ -70,7 +76,13 @@ impl Partitions {
         }
     }
 
-    fn rename(&self, tp: &TopicPartition, dir: usize, why: &str, renamed: &mut Renamed) -> Result<PathBuf, LogError> {
+    fn rename(
+        &self,
+        tp: &TopicPartition,
+        dir: usize,
+        why: &str,
+        renamed: &mut UnsyncedRenames,
+    ) -> Result<PathBuf, LogError> {
         let handle = &self.dirs[dir];
         handle.note_gone(tp);
         let unique = Uuid::random(&mut self.rng.lock());
@@ -80,7 +92,7 @@ impl Partitions {
     }
 
     /// Makes the renames durable. A failure takes the log directory offline.
-    pub(super) fn sync_renamed(&self, renamed: Renamed) {
+    pub(super) fn sync_renamed(&self, renamed: UnsyncedRenames) {
         for handle in renamed.dirs.into_iter().map(|dir| &self.dirs[dir]) {
             if let Err(error) = sync_names(handle) {
                 tracing::error!(dir = %handle.dir.path().display(), %error, "failed to sync directory renames; a crash may undo them");
@@ -91,11 +103,17 @@ impl Partitions {
     /// Renames a directory that does not belong to the partition of that name as a stray. Strays are never deleted
     /// (KIP-858).
     pub(super) fn put_aside(&self, tp: &TopicPartition, dir: usize, why: &str) -> Result<(), LogError> {
-        self.rename_stray(tp, dir, why, &mut Renamed::default())?;
+        self.rename_stray(tp, dir, why, &mut UnsyncedRenames::default())?;
         sync_names(&self.dirs[dir])
     }
 
-    fn rename_stray(&self, tp: &TopicPartition, dir: usize, why: &str, renamed: &mut Renamed) -> Result<(), LogError> {
+    fn rename_stray(
+        &self,
+        tp: &TopicPartition,
+        dir: usize,
+        why: &str,
+        renamed: &mut UnsyncedRenames,
+    ) -> Result<(), LogError> {
         let path = self.rename(tp, dir, "stray", renamed)?;
         tracing::warn!(partition = %tp, folder = %path.display(), why, "renamed a stray partition directory");
         Ok(())
@@ -105,7 +123,7 @@ impl Partitions {
     /// never deleted (KIP-858).
     pub fn put_strays_aside(&self) {
         self.dirs_gone.store(false, Ordering::Relaxed);
-        let mut renamed = Renamed::default();
+        let mut renamed = UnsyncedRenames::default();
         let twins = std::mem::take(&mut *self.twins.lock());
         for (tp, found) in std::mem::take(&mut *self.found.lock()).into_iter().chain(twins) {
             if let Err(error) = self.rename_stray(&tp, found.dir, "it does not belong to any topic", &mut renamed) {

@@ -2,7 +2,7 @@
 
 use super::Key;
 use super::metadata_topic::leads;
-use super::work::{PAUSE_MAX, Paused, Work};
+use super::work::{PAUSE_MAX, TieringBackoff, TieringWorker};
 use crate::error::TieringError;
 use client::{Isolation, read_to_end};
 use config::Origin;
@@ -22,7 +22,7 @@ const SEARCH_EVERY: Duration = Duration::from_hours(6);
 /// The delay before the first scan. It is short because a killed node may have left orphans behind.
 const FIRST_SEARCH: Duration = Duration::from_mins(10);
 
-impl Work {
+impl TieringWorker {
     /// Deletes a remote segment, complete or partial. The deletion is recorded both before and after its objects are
     /// removed.
     pub(super) async fn delete(&self, place: &Place, id: Uuid) -> Result<(), TieringError> {
@@ -84,7 +84,7 @@ impl Work {
                 }
                 Err(why) => {
                     let until = Instant::now() + PAUSE_MAX;
-                    self.paused.borrow_mut().insert(key, Paused { until, time: PAUSE_MAX });
+                    self.paused.borrow_mut().insert(key, TieringBackoff { until, time: PAUSE_MAX });
                     self.manager.context.metrics.tiers.failures.add(1);
                     tracing::warn!(topic_id = %key.0, partition = key.1, %why, "copies of a deleted topic stay for now");
                 }

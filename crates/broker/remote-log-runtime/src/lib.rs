@@ -28,8 +28,8 @@ use tokio::sync::{Semaphore, watch};
 use types::{ConfigError, Monotonic, Offset, Uuid};
 
 pub use reads::{TieredRecords, Wanted, begin, pause_after_failure, to_send, wait_max};
-pub use state::StateAfter;
-pub use work::{OwnCluster, run};
+pub use state::DerivedLogState;
+pub use work::{LocalClusterAccess, run};
 
 /// A partition, identified by topic ID and index.
 type Key = (Uuid, i32);
@@ -38,7 +38,7 @@ type Key = (Uuid, i32);
 pub struct RemoteLogManager {
     store: Arc<Store>,
     reader: Arc<Reader>,
-    known: Mutex<Known>,
+    known: Mutex<RemoteMetadataCache>,
     /// The offset up to which each metadata partition has been read.
     read_to: watch::Sender<BTreeMap<i32, Offset>>,
     /// The runtime that serves remote reads, once it is running.
@@ -53,7 +53,7 @@ pub struct RemoteLogManager {
 
 /// The remote log metadata read so far.
 #[derive(Default)]
-struct Known {
+struct RemoteMetadataCache {
     logs: BTreeMap<Key, (Arc<Place>, RemoteLog)>,
     /// The [`RemoteLog::deleted_end`] of each partition. It outlives the entry in `logs`.
     deleted_ends: BTreeMap<Key, Offset>,
@@ -65,7 +65,7 @@ struct Known {
     partitions: i32,
 }
 
-impl Known {
+impl RemoteMetadataCache {
     /// Returns whether all of a partition's metadata written before this node started reading has been loaded.
     fn is_complete(&self, key: Key) -> bool {
         self.partitions > 0 && self.complete.contains(&remote_log::metadata_partition(key.0, key.1, self.partitions))

@@ -3,11 +3,12 @@
 use super::RemoteLogManager;
 use crate::error::TieringError;
 use client::{
-    Admin, Client, Consumer, ConsumerOptions, Error, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend,
+    Admin, Client, Consumer, ConsumerOptions, Error, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord,
+    Start,
 };
 use partition::ReplicaManager;
 use record::Header;
-use remote_log::{Blueprint, Event, METADATA_TOPIC, Place};
+use remote_log::{Event, METADATA_TOPIC, Place, TopicDefinition};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -72,7 +73,7 @@ impl MetadataTopic {
         now_ms: i64,
     ) -> Result<(), TieringError> {
         let partition = remote_log::metadata_partition(place.topic_id, place.partition, self.partitions);
-        let header = blueprint.map(|text| Header { key: Blueprint::HEADER, value: Some(text.as_bytes()) });
+        let header = blueprint.map(|text| Header { key: TopicDefinition::HEADER, value: Some(text.as_bytes()) });
         let headers = header.as_slice();
         let mut end = 0;
         let written = async {
@@ -81,7 +82,8 @@ impl MetadataTopic {
             for event in events {
                 let value = remote_log::encode(place, event);
                 let (partition, value) = (Some(partition), Some(&value[..]));
-                let record = ToSend { partition, value, headers, timestamp_ms: now_ms, ..ToSend::default() };
+                let record =
+                    ProducerRecord { partition, value, headers, timestamp_ms: now_ms, ..ProducerRecord::default() };
                 deliveries.push(producer.send(METADATA_TOPIC, &record).await?);
             }
             for delivery in deliveries {
@@ -201,7 +203,7 @@ fn take(manager: &ReplicaManager, tiers: &RemoteLogManager, records: &client::Pa
                 let key = (place.topic_id, place.partition);
                 changed.insert(key);
                 tiers.fold(place, event);
-                let blueprint = record.headers().find(|(name, _)| name == Blueprint::HEADER).and_then(|(_, text)| text);
+                let blueprint = record.headers().find(|(name, _)| name == TopicDefinition::HEADER).and_then(|(_, text)| text);
                 if let Some(text) = blueprint {
                     tiers.known.lock().blueprints.insert(key, String::from_utf8_lossy(text).into());
                 }

@@ -1,7 +1,7 @@
 //! Reads from tiered storage for consumers: batches for Fetch, and timestamp lookups for ListOffsets.
 
 use super::{Key, RemoteLogManager};
-use network::{FileRange, HeldSend, SendFile, Timers};
+use network::{FileRange, OffloadedSend, SendFile, TimerPool};
 use node_context::broker_config;
 use partition::ReplicaManager;
 use partition::partition::{FoundOffset, Isolation, Partition};
@@ -48,9 +48,9 @@ pub struct TieredRecords {
 /// Remote records as part of a response. The connection sends them directly from the cache, because copying them for
 /// each client would take as long as fetching them.
 #[derive(Debug)]
-struct Brought(Records);
+struct CachedRemoteRecords(Records);
 
-impl SendFile for Brought {
+impl SendFile for CachedRemoteRecords {
     fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
         None
     }
@@ -66,10 +66,10 @@ impl SendFile for Brought {
 
 /// Returns a range of `records` for sending.
 pub fn to_send(records: Records, from: usize, len: usize) -> FileRange {
-    FileRange { file: Arc::new(Brought(records)), position: from as u64, len }
+    FileRange { file: Arc::new(CachedRemoteRecords(records)), position: from as u64, len }
 }
 
-type Reading<T> = JoinHandle<Result<T, Refusal>>;
+type RemoteReadHandle<T> = JoinHandle<Result<T, Refusal>>;
 
 fn refusal(fault: &Fault) -> Refusal {
     Refusal::new(ErrorCode::KafkaStorageError, format!("tiered storage cannot be read: {fault}"))
@@ -84,7 +84,7 @@ pub fn begin(
     manager: &ReplicaManager,
     tiers: Option<&Arc<RemoteLogManager>>,
     wanted: Wanted,
-) -> Result<Reading<TieredRecords>, Refusal> {
+) -> Result<RemoteReadHandle<TieredRecords>, Refusal> {
     let off = || {
         Refusal::new(ErrorCode::KafkaStorageError, "the records are in tiered storage, which is disabled on this node")
     };
@@ -116,7 +116,7 @@ pub fn wait_max(manager: &ReplicaManager) -> Duration {
 }
 
 /// Delays the response to a failed read, at most until `deadline`, because clients retry immediately.
-pub async fn pause_after_failure(manager: &ReplicaManager, timers: &Timers, deadline: Monotonic) {
+pub async fn pause_after_failure(manager: &ReplicaManager, timers: &TimerPool, deadline: Monotonic) {
     let left = deadline.since(manager.context.clock.monotonic()).min(PAUSE_MAX);
     let _is_over: Option<()> = timers.within(left, std::future::pending()).await;
 }
@@ -129,7 +129,7 @@ impl RemoteLogManager {
         key: Key,
         partition: Arc<Partition>,
         time: Timestamp,
-    ) -> Result<Reading<Option<FoundOffset>>, Refusal> {
+    ) -> Result<RemoteReadHandle<Option<FoundOffset>>, Refusal> {
         let tiers = Arc::clone(self);
         self.spawn(async move { tiers.find_time(key, &partition, time).await })
     }
@@ -137,7 +137,7 @@ impl RemoteLogManager {
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         reading: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-    ) -> Result<Reading<T>, Refusal> {
+    ) -> Result<RemoteReadHandle<T>, Refusal> {
         let runtime = self.reads.get().ok_or_else(|| busy("tiered storage is not ready for reads yet"))?;
         let permit = Arc::clone(&self.reads_max).try_acquire_owned();
         let permit =
@@ -152,7 +152,7 @@ impl RemoteLogManager {
     /// Sends records on one of the remote read threads. These have lower priority than the event loops, so copying
     /// megabytes into a socket does not delay consumers at the log end. Returns `None` if all cores are already
     /// sending.
-    pub fn send_aside(&self, send: HeldSend) -> Option<JoinHandle<usize>> {
+    pub fn send_aside(&self, send: OffloadedSend) -> Option<JoinHandle<usize>> {
         let permit = Arc::clone(&self.senders_max).try_acquire_owned().ok()?;
         Some(self.reads.get()?.spawn_blocking(move || {
             let sent = send();

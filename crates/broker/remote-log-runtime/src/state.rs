@@ -3,13 +3,13 @@
 use super::{Key, RemoteLogManager};
 use bytes::Bytes;
 use remote_log::layout::IndexKind;
-use remote_log::{Lineage, Place, RemoteLog, SegmentState};
+use remote_log::{LeaderEpochHistory, Place, RemoteLog, SegmentState};
 use remote_storage::{Copied, Fault};
 use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch, Offset, Refusal, Uuid};
 
 /// The state that a log derives from the records before its end.
-pub struct StateAfter {
+pub struct DerivedLogState {
     /// The contents of `leader-epoch-checkpoint`.
     pub epochs: Bytes,
     /// The producer state snapshot.
@@ -18,10 +18,10 @@ pub struct StateAfter {
 
 impl RemoteLogManager {
     /// Reads the state at the end of a remote segment.
-    pub(super) async fn state_after(&self, copied: &Copied) -> Result<StateAfter, Fault> {
+    pub(super) async fn state_after(&self, copied: &Copied) -> Result<DerivedLogState, Fault> {
         let epochs = self.reader.index(copied, IndexKind::Epochs).await?;
         let producers = self.reader.index(copied, IndexKind::Producers).await?;
-        Ok(StateAfter { epochs, producers })
+        Ok(DerivedLogState { epochs, producers })
     }
 
     /// Returns whether the metadata lists the segment as fully uploaded.
@@ -36,7 +36,7 @@ impl RemoteLogManager {
         let known = self.known.lock();
         let Some((place, log)) = known.logs.get(&key) else { return Vec::new() };
         let holding = log.holding(offset).filter_map(|segment| {
-            let epoch = Lineage::new(segment.epochs.clone()).epoch_of(offset)?;
+            let epoch = LeaderEpochHistory::new(segment.epochs.clone()).epoch_of(offset)?;
             Some((Copied { place: Arc::clone(place), segment: Arc::new(segment.clone()) }, epoch))
         });
         let mut found: Vec<_> = holding.collect();
@@ -45,7 +45,7 @@ impl RemoteLogManager {
     }
 
     /// Reads the state at the end of a remote segment on the remote read thread.
-    pub async fn fetch_state(self: &Arc<Self>, copied: Copied) -> Result<StateAfter, Refusal> {
+    pub async fn fetch_state(self: &Arc<Self>, copied: Copied) -> Result<DerivedLogState, Refusal> {
         let tiers = Arc::clone(self);
         let reading = self.spawn(async move {
             let state = tiers.state_after(&copied).await;
@@ -67,11 +67,11 @@ impl RemoteLogManager {
 }
 
 /// Parses a `leader-epoch-checkpoint` file: a version, a count, and one line per epoch.
-fn lineage(text: &[u8]) -> Lineage {
+fn lineage(text: &[u8]) -> LeaderEpochHistory {
     let text = String::from_utf8_lossy(text);
     let entry = |line: &str| {
         let (epoch, start) = line.split_once(' ')?;
         Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.trim().parse().ok()?)))
     };
-    Lineage::new(text.lines().skip(2).filter_map(entry).collect())
+    LeaderEpochHistory::new(text.lines().skip(2).filter_map(entry).collect())
 }

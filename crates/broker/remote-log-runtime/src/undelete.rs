@@ -7,16 +7,16 @@
 //! belongs to both topics until the next leader completes the transfer.
 
 use super::Key;
-use super::work::Work;
+use super::work::TieringWorker;
 use crate::error::TieringError;
 use config::Origin;
 use partition::partition::Partition;
 use remote_log::layout::reference;
-use remote_log::{Blueprint, DeletionState, Event, Place, RemoteSegment, SegmentState};
+use remote_log::{DeletionState, Event, Place, RemoteSegment, SegmentState, TopicDefinition};
 
 const TOPIC: i8 = 2;
 
-impl Work {
+impl TieringWorker {
     /// Adopts the remote segments of the deleted topic that this one restores. Returns false if it restores none.
     pub(super) async fn take_over(&self, key: Key, partition: &Partition) -> Result<bool, TieringError> {
         let Some(origin) = partition.origin() else { return Ok(false) };
@@ -68,7 +68,7 @@ impl Work {
         let topic = image.topics().by_id(place.topic_id)?;
         let first = topic.partition(0)?;
         let configs = image.configs(TOPIC, topic.name()).filter(|(name, _)| *name != Origin::CONFIG);
-        let now = Blueprint {
+        let now = TopicDefinition {
             partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
             // Replicas that are being added do not count twice.
             replicas: i16::try_from(first.replicas.len() - first.adding.len()).unwrap_or(i16::MAX),

@@ -5,7 +5,7 @@ use super::metadata_topic::{MetadataTopic, follow};
 use super::{Key, RemoteLogManager};
 use crate::error::TieringError;
 use client::{Client, ClientOptions};
-use network::{ChannelOptions, ClientSecurity, Peers};
+use network::{ChannelOptions, ClientSecurity, PeerTransport};
 use node_context::broker_config;
 use partition::ReplicaManager;
 use partition::partition::Partition;
@@ -33,31 +33,31 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(300);
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The connection settings for the node's own cluster.
-pub struct OwnCluster {
+pub struct LocalClusterAccess {
     /// The address of the node's inter-broker listener.
     pub bootstrap: String,
     /// The TLS and SASL settings for that listener.
     pub security: Option<Arc<ClientSecurity>>,
     /// In-memory transport used by the simulator. `None` in production.
-    pub peers: Option<Arc<dyn Peers>>,
+    pub peers: Option<Arc<dyn PeerTransport>>,
 }
 
 /// A partition's backoff after a failure.
-pub(super) struct Paused {
+pub(super) struct TieringBackoff {
     pub(super) until: Instant,
     pub(super) time: Duration,
 }
 
-pub(super) struct Work {
+pub(super) struct TieringWorker {
     pub(super) manager: Arc<ReplicaManager>,
     pub(super) tiers: Arc<RemoteLogManager>,
     pub(super) client: Client,
     topic: MetadataTopic,
-    pub(super) paused: RefCell<BTreeMap<Key, Paused>>,
+    pub(super) paused: RefCell<BTreeMap<Key, TieringBackoff>>,
 }
 
 /// Runs the tiering tasks until dropped. Must run where local tasks can be spawned.
-pub async fn run(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogManager>, cluster: OwnCluster) {
+pub async fn run(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogManager>, cluster: LocalClusterAccess) {
     let interval = manager.context.config.number("remote.log.manager.task.interval.ms");
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
     // Most nodes with tiered storage enabled have no tiered topics at first.
@@ -68,7 +68,7 @@ pub async fn run(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogManager>, clu
     }
     let (client, topic) = open(&manager, &cluster).await;
     tokio::task::spawn_local(follow(Arc::clone(&manager), Arc::clone(&tiers), client.clone(), topic.partitions()));
-    let work = Rc::new(Work { manager, tiers, client, topic, paused: RefCell::default() });
+    let work = Rc::new(TieringWorker { manager, tiers, client, topic, paused: RefCell::default() });
     tokio::task::spawn_local(Rc::clone(&work).search_for_orphans());
     loop {
         let went_on = work.round().await;
@@ -79,7 +79,7 @@ pub async fn run(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogManager>, clu
     }
 }
 
-async fn open(manager: &ReplicaManager, cluster: &OwnCluster) -> (Client, MetadataTopic) {
+async fn open(manager: &ReplicaManager, cluster: &LocalClusterAccess) -> (Client, MetadataTopic) {
     let client_id = format!("thalweg-tiers-{}", manager.context.node_id);
     let (security, peers) = (cluster.security.clone(), cluster.peers.clone());
     let channel = ChannelOptions { client_id, security, peers, ..ChannelOptions::default() };
@@ -105,7 +105,7 @@ async fn open(manager: &ReplicaManager, cluster: &OwnCluster) -> (Client, Metada
     }
 }
 
-impl Work {
+impl TieringWorker {
     /// Processes every due partition once. Returns whether any has more work to do immediately.
     async fn round(self: &Rc<Self>) -> bool {
         let all = self.manager.partitions.with_keys().into_iter();
@@ -148,7 +148,7 @@ impl Work {
             Err(why) => {
                 let before = self.paused.borrow().get(&key).map(|paused| paused.time);
                 let time = before.map_or(PAUSE_MIN, |time| (2 * time).min(PAUSE_MAX));
-                self.paused.borrow_mut().insert(key, Paused { until: Instant::now() + time, time });
+                self.paused.borrow_mut().insert(key, TieringBackoff { until: Instant::now() + time, time });
                 self.manager.context.metrics.tiers.failures.add(1);
                 tracing::warn!(partition = %partition.tp, %why, again_in_s = time.as_secs(), "tiered storage lags behind");
                 false

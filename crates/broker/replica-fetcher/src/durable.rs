@@ -8,7 +8,7 @@ use crate::Dependencies;
 use log_dirs::Committer;
 use partition::flush::sync_round;
 use partition::partition::{CommitGroup, Partition, Signal};
-use partition_log::SyncTicket;
+use partition_log::PendingLogSync;
 use std::cell::Cell;
 use std::sync::Arc;
 use tokio::time::Duration;
@@ -24,7 +24,7 @@ const AHEAD_OF_REQUESTS_BYTES_MAX: usize = 3 << 20;
 
 /// Which threads may sync replicated records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Syncs {
+pub enum FollowerSyncMode {
     /// The replica fetcher thread as well as the committers.
     MayBlock,
     /// Only the committers. The simulator splits their group commits into steps.
@@ -32,14 +32,14 @@ pub enum Syncs {
 }
 
 /// The commit state shared by a node's replica fetchers.
-pub(super) struct Commits {
-    syncs: Syncs,
+pub(super) struct FetcherCommitState {
+    syncs: FollowerSyncMode,
     /// The leader whose records were committed last.
     last: Cell<NodeId>,
 }
 
-impl Commits {
-    pub(super) fn new(syncs: Syncs) -> Self {
+impl FetcherCommitState {
+    pub(super) fn new(syncs: FollowerSyncMode) -> Self {
         Self { syncs, last: Cell::new(NodeId::NONE) }
     }
 
@@ -47,7 +47,7 @@ impl Commits {
     /// directory.
     pub(super) async fn wait(&self, deps: &Dependencies, leader: NodeId, partitions: &[Arc<Partition>]) {
         let is_alone = self.last.replace(leader) == leader;
-        wait(deps, partitions, if is_alone { self.syncs } else { Syncs::ByCommitters }).await;
+        wait(deps, partitions, if is_alone { self.syncs } else { FollowerSyncMode::ByCommitters }).await;
     }
 }
 
@@ -58,7 +58,7 @@ pub(super) fn is_too_far_ahead<'a>(ahead_bytes: usize, mut committers: impl Iter
 }
 
 /// Waits until `partitions` have nothing left to sync.
-pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syncs: Syncs) {
+pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syncs: FollowerSyncMode) {
     let signal = Arc::new(Signal::default());
     loop {
         let mut group = CommitGroup::default();
@@ -74,8 +74,8 @@ pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syn
             return;
         }
         match &deps.manager.log_dirs[..] {
-            [handle] if syncs == Syncs::MayBlock => {
-                let sync = |tickets: &[SyncTicket]| {
+            [handle] if syncs == FollowerSyncMode::MayBlock => {
+                let sync = |tickets: &[PendingLogSync]| {
                     sync_round(handle, &deps.context.metrics, deps.context.clock.as_ref(), tickets)
                 };
                 handle.committer.commit_here(group.take(), &sync, &|error| handle.set_offline(error));
@@ -94,17 +94,17 @@ pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syn
 mod tests {
     use super::is_too_far_ahead;
     use log_dirs::{Commit, Committer};
-    use partition_log::{DiskError, SyncTicket};
+    use partition_log::{DiskError, PendingLogSync};
     use std::sync::Arc;
     use test_util::ManualClock;
 
     struct Clean;
 
     impl Commit for Clean {
-        fn ticket(&self, _: &Committer) -> Result<Option<SyncTicket>, DiskError> {
+        fn ticket(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
             Ok(None)
         }
-        fn synced(self: Arc<Self>, _: &SyncTicket) {}
+        fn synced(self: Arc<Self>, _: &PendingLogSync) {}
         fn failed(&self, _: &Committer, _: &DiskError) {}
     }
 

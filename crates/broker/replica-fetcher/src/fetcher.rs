@@ -10,10 +10,10 @@
 
 mod truncate;
 
-use super::durable::{Commits, Syncs};
+use super::durable::{FetcherCommitState, FollowerSyncMode};
 use super::{Key, Side, durable};
 use crate::Dependencies;
-use network::{Address, Outbound, PeerError, Peers};
+use network::{Address, Outbound, PeerError, PeerTransport};
 use parking_lot::Mutex;
 use partition::partition::{Copied, Partition};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
@@ -42,12 +42,12 @@ const THROTTLED_MAX: Duration = Duration::from_secs(1);
 
 /// Pending changes to the set of partitions fetched from one leader.
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct FetcherMailbox {
     changes: Mutex<BTreeMap<Key, Option<Arc<Partition>>>>,
     has_changed: Notify,
 }
 
-impl Line {
+impl FetcherMailbox {
     /// Adds a partition, or makes the fetcher re-evaluate it.
     pub(super) fn add(&self, key: Key, partition: Arc<Partition>) {
         self.changes.lock().insert(key, Some(partition));
@@ -74,7 +74,7 @@ impl Line {
 }
 
 /// The fetch state of one partition.
-struct Followed {
+struct PartitionFetchState {
     partition: Arc<Partition>,
     /// The fetch position stored in the session; `None` if the partition is not in the session.
     asked: Option<Copied>,
@@ -108,9 +108,9 @@ enum Outcome {
 pub(super) struct Fetcher {
     deps: Arc<Dependencies>,
     leader: NodeId,
-    line: Arc<Line>,
-    commits: Rc<Commits>,
-    followed: BTreeMap<Key, Followed>,
+    line: Arc<FetcherMailbox>,
+    commits: Rc<FetcherCommitState>,
+    followed: BTreeMap<Key, PartitionFetchState>,
     /// The partitions whose fetch position may differ from the session's.
     changed: BTreeSet<Key>,
     /// The partitions that are still in the session but are no longer fetched.
@@ -121,7 +121,12 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    pub(super) fn new(deps: Arc<Dependencies>, leader: NodeId, line: Arc<Line>, commits: Rc<Commits>) -> Self {
+    pub(super) fn new(
+        deps: Arc<Dependencies>,
+        leader: NodeId,
+        line: Arc<FetcherMailbox>,
+        commits: Rc<FetcherCommitState>,
+    ) -> Self {
         let (followed, changed, forgotten) = Default::default();
         Self { deps, leader, line, commits, followed, changed, forgotten, session: (0, 0), ahead_bytes: 0 }
     }
@@ -150,7 +155,10 @@ impl Fetcher {
             let asked = before.and_then(|before| before.asked);
             match partition {
                 Some(partition) => {
-                    self.followed.insert(key, Followed { partition, asked, paused_until: None, backoff: FIRST_PAUSE });
+                    self.followed.insert(
+                        key,
+                        PartitionFetchState { partition, asked, paused_until: None, backoff: FIRST_PAUSE },
+                    );
                     self.changed.insert(key);
                 }
                 None if asked.is_some() => drop(self.forgotten.insert(key)),
@@ -177,7 +185,7 @@ impl Fetcher {
         let partitions = wanted.iter().filter_map(|(key, _)| Some(&self.followed.get(key)?.partition));
         let unsynced: Vec<Arc<Partition>> = partitions.filter(|partition| partition.awaits_sync()).cloned().collect();
         if !unsynced.is_empty() {
-            durable::wait(&self.deps, &unsynced, Syncs::ByCommitters).await;
+            durable::wait(&self.deps, &unsynced, FollowerSyncMode::ByCommitters).await;
         }
     }
 
@@ -454,7 +462,7 @@ fn throttled(deps: &Dependencies, partition: &Partition) -> Option<Duration> {
 
 /// Asks the leader to complete this follower's delayed fetch now. If this fails, the fetch simply waits out its
 /// timeout.
-fn nudge(peers: &dyn Peers, leader: &Address, follower: &ReplicaState, timeout: Duration) {
+fn nudge(peers: &dyn PeerTransport, leader: &Address, follower: &ReplicaState, timeout: Duration) {
     let request = FetchRequest { replica_state: follower.clone(), session_epoch: -1, ..FetchRequest::default() };
     let request =
         Outbound::new(&request, FETCH_VERSION, timeout).expect("an empty Fetch request can always be encoded");

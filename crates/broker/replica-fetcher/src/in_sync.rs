@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use partition::partition::Partition;
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
-use replication::IsrWish;
+use replication::IsrProposal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,16 +21,16 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff after a failed request.
 const PAUSE: Duration = Duration::from_millis(100);
 
-type Wishes = BTreeMap<Key, (Arc<Partition>, IsrWish)>;
+type PendingIsrChanges = BTreeMap<Key, (Arc<Partition>, IsrProposal)>;
 
 /// The ISR changes waiting to be sent. There is at most one per partition, because the next depends on its outcome.
 #[derive(Default)]
-pub struct InSync {
-    wishes: Mutex<Wishes>,
+pub struct AlterPartitionQueue {
+    wishes: Mutex<PendingIsrChanges>,
     has_some: Notify,
 }
 
-impl InSync {
+impl AlterPartitionQueue {
     /// Queues an ISR change for the partition, if one is due.
     pub fn look(&self, key: Key, partition: &Arc<Partition>, image: &MetadataImage, now: Monotonic, lag_max_ms: i64) {
         if let Some(wish) = partition.isr_wish(now, lag_max_ms, image) {
@@ -40,7 +40,7 @@ impl InSync {
     }
 
     /// Queues proposals for the next request, unless newer ones exist.
-    fn keep(&self, wishes: impl IntoIterator<Item = (Key, (Arc<Partition>, IsrWish))>) {
+    fn keep(&self, wishes: impl IntoIterator<Item = (Key, (Arc<Partition>, IsrProposal))>) {
         let mut waiting = self.wishes.lock();
         for (key, wish) in wishes {
             if waiting.get(&key).is_none_or(|(_, known)| known.partition_epoch < wish.1.partition_epoch) {
@@ -71,7 +71,7 @@ pub(super) async fn run(deps: Arc<Dependencies>) {
     }
 }
 
-fn request(deps: &Dependencies, wishes: &Wishes) -> AlterPartitionRequest {
+fn request(deps: &Dependencies, wishes: &PendingIsrChanges) -> AlterPartitionRequest {
     let broker_epoch = deps.context.epoch.load(Ordering::Acquire);
     let state = |broker_id: i32, broker_epoch: i64| BrokerState { broker_id, broker_epoch, ..BrokerState::default() };
     let mut topics: Vec<TopicData> = Vec::new();
@@ -103,7 +103,7 @@ fn request(deps: &Dependencies, wishes: &Wishes) -> AlterPartitionRequest {
 
 /// Handles an AlterPartition response. An accepted change arrives through the metadata, as does the newer state that
 /// made a proposal stale. A proposal rejected for its content leaves the ISR unchanged.
-fn settle(wishes: &Wishes, response: &AlterPartitionResponse) {
+fn settle(wishes: &PendingIsrChanges, response: &AlterPartitionResponse) {
     for topic in &response.topics {
         for answer in &topic.partitions {
             let code = ErrorCode::from_code(answer.error_code);

@@ -10,11 +10,11 @@ mod in_sync;
 mod throttle;
 
 use config::NodeConfig;
-use durable::Commits;
-use fetcher::{Fetcher, Line};
-use in_sync::InSync;
+use durable::FetcherCommitState;
+use fetcher::{Fetcher, FetcherMailbox};
+use in_sync::AlterPartitionQueue;
 use metadata::{Changes, MetadataImage};
-use network::Peers;
+use network::PeerTransport;
 use node_context::NodeContext;
 use parking_lot::Mutex;
 use partition::ReplicaManager;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use types::{NodeId, Uuid};
 
-pub use durable::Syncs;
+pub use durable::FollowerSyncMode;
 pub use throttle::{Side, Throttle};
 
 /// A partition, identified by topic ID and index.
@@ -46,20 +46,20 @@ pub struct Replicas {
     /// The leader that each partition is fetched from.
     copied: Mutex<BTreeMap<Key, NodeId>>,
     /// The partition changes for each leader's fetcher.
-    lines: Mutex<BTreeMap<NodeId, Arc<Line>>>,
+    lines: Mutex<BTreeMap<NodeId, Arc<FetcherMailbox>>>,
     /// Notified when a leader is added.
     has_new: Notify,
     /// The ISR changes to propose to the controller.
-    pub in_sync: InSync,
+    pub in_sync: AlterPartitionQueue,
     /// The connections to leaders.
-    pub peers: Arc<dyn Peers>,
+    pub peers: Arc<dyn PeerTransport>,
     /// The replication quotas (KIP-73).
     pub throttle: Throttle,
 }
 
 impl Replicas {
     /// Creates the state of a node that follows no leader yet.
-    pub fn new(config: &NodeConfig, peers: Arc<dyn Peers>) -> Arc<Self> {
+    pub fn new(config: &NodeConfig, peers: Arc<dyn PeerTransport>) -> Arc<Self> {
         let (copied, lines, has_new, in_sync) = Default::default();
         let (node, throttle) = (NodeId(config.node_id), Throttle::new(config));
         Arc::new(Self { node, copied, lines, has_new, in_sync, peers, throttle })
@@ -107,7 +107,7 @@ impl Replicas {
         gone.into_iter().for_each(|(key, leader)| self.line(leader).remove(key));
     }
 
-    fn line(&self, leader: NodeId) -> Arc<Line> {
+    fn line(&self, leader: NodeId) -> Arc<FetcherMailbox> {
         let mut lines = self.lines.lock();
         let line = lines.entry(leader).or_insert_with(|| {
             self.has_new.notify_one();
@@ -122,13 +122,13 @@ impl Replicas {
         self: Arc<Self>,
         manager: Arc<ReplicaManager>,
         tiers: Option<Arc<RemoteLogManager>>,
-        syncs: Syncs,
+        syncs: FollowerSyncMode,
     ) {
         let deps = Arc::new(Dependencies { context: Arc::clone(&manager.context), manager, replicas: self, tiers });
         let _vital = deps.context.halt.on_panic("replication");
         deps.replicas.peers.run_on_this_loop();
         tokio::task::spawn_local(in_sync::run(Arc::clone(&deps)));
-        let (mut known, commits) = (BTreeSet::new(), Rc::new(Commits::new(syncs)));
+        let (mut known, commits) = (BTreeSet::new(), Rc::new(FetcherCommitState::new(syncs)));
         loop {
             let lines = deps.replicas.lines.lock().clone();
             for (leader, line) in lines {

@@ -6,7 +6,7 @@
 
 mod awake;
 
-use awake::Awake;
+use awake::ActivePartitions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,14 +96,14 @@ pub struct Fetched {
     pub failed: bool,
 }
 
-struct Cached {
+struct CachedPartition {
     key: PartitionKey,
     request: PartitionRequest,
     high_watermark: i64,
     log_start: i64,
 }
 
-impl Cached {
+impl CachedPartition {
     fn asked(&self) -> (PartitionKey, PartitionRequest) {
         (self.key.clone(), self.request)
     }
@@ -113,12 +113,12 @@ struct Session {
     epoch: i32,
     last_used: Monotonic,
     uses_ids: bool,
-    partitions: Vec<Cached>,
+    partitions: Vec<CachedPartition>,
     index: BTreeMap<PartitionKey, usize>,
     /// The position at which the next response starts, so that busy partitions do not starve others.
     start: usize,
     /// The active partitions; `None` while no partition is idle, as in consumer sessions.
-    awake: Option<Awake>,
+    awake: Option<ActivePartitions>,
 }
 
 impl Session {
@@ -127,7 +127,7 @@ impl Session {
             Some(at) => *at,
             None => {
                 self.index.insert(key.clone(), self.partitions.len());
-                self.partitions.push(Cached { key, request, high_watermark: -1, log_start: -1 });
+                self.partitions.push(CachedPartition { key, request, high_watermark: -1, log_start: -1 });
                 self.partitions.len() - 1
             }
         };
@@ -283,7 +283,7 @@ impl FetchSessions {
         period: Duration,
     ) {
         let Some(Session { awake, index, .. }) = self.sessions.get_mut(&id) else { return };
-        let awake = awake.get_or_insert_with(|| Awake::new(index.len(), now, period));
+        let awake = awake.get_or_insert_with(|| ActivePartitions::new(index.len(), now, period));
         keys.filter_map(|key| index.get(key)).for_each(|at| awake.rest(*at));
     }
 

@@ -36,10 +36,10 @@ const PAUSE_MAX: u32 = 2_048;
 
 /// Decides whether a leader delays syncing and replicating its newest records in order to batch them.
 #[derive(Clone, Debug)]
-pub struct Gathering {
+pub struct CommitBatchingPolicy {
     /// When the current round started.
     round_began: Monotonic,
-    hold: Option<Hold>,
+    hold: Option<BatchingDelay>,
     /// The remaining rounds without batching. The next field is the pause after the next miss.
     paused: u32,
     pause: u32,
@@ -50,12 +50,12 @@ pub struct Gathering {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Hold {
+struct BatchingDelay {
     requests: usize,
     until: Monotonic,
 }
 
-impl Gathering {
+impl CommitBatchingPolicy {
     /// Creates the state with a round starting at `now`.
     #[must_use]
     pub fn new(now: Monotonic) -> Self {
@@ -68,7 +68,7 @@ impl Gathering {
     }
 
     /// Records a commit that completed requests. `waited` requests were waiting before it, and `left` of them still
-    /// are. If a delay starts, returns its deadline, at which [`Gathering::release`] must be called.
+    /// are. If a delay starts, returns its deadline, at which [`CommitBatchingPolicy::release`] must be called.
     pub fn on_commit(&mut self, now: Monotonic, waited: usize, left: usize) -> Option<Monotonic> {
         if self.hold.is_some() {
             return None;
@@ -90,7 +90,7 @@ impl Gathering {
                 (self.depth, self.chances) = (Some(waited), DEEP_CHANCES);
             }
             let rounds = if self.chances > 0 { DEEP_ROUNDS } else { ROUNDS };
-            self.hold = Some(Hold { requests: waited, until: now.plus((round * rounds).min(HOLD_MAX)) });
+            self.hold = Some(BatchingDelay { requests: waited, until: now.plus((round * rounds).min(HOLD_MAX)) });
         }
         self.hold.map(|hold| hold.until)
     }

@@ -10,5 +10,5 @@ mod replica;
 pub use fetch_sessions::{
     FetchKind, FetchSessions, Fetched, PartitionKey, PartitionRequest, SessionRequest, SessionTopic,
 };
-pub use gathering::Gathering;
-pub use replica::{Decision, DisabledSafetyChecks, Follower, Isolation, IsrWish, Replica};
+pub use gathering::CommitBatchingPolicy;
+pub use replica::{Decision, DisabledSafetyChecks, Follower, Isolation, IsrProposal, Replica};

@@ -56,7 +56,7 @@ pub struct Follower {
 
 /// An ISR change that a leader proposes to the controller (AlterPartition).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IsrWish {
+pub struct IsrProposal {
     /// The followers in the proposed ISR.
     pub followers: Vec<Follower>,
     /// The leader's current epoch.
@@ -94,7 +94,7 @@ struct Progress {
 
 /// The other replicas of a partition.
 #[derive(Clone, Debug, Default)]
-struct Others {
+struct PeerReplicas {
     /// All replicas, including this node.
     replicas: Vec<NodeId>,
     /// The in-sync replicas, including this node.
@@ -109,7 +109,7 @@ struct Others {
     told: Offset,
 }
 
-impl Others {
+impl PeerReplicas {
     /// Returns the ISR plus the pending additions, which the controller may already have accepted.
     fn maximal_isr(&self, disabled_checks: DisabledSafetyChecks) -> impl Iterator<Item = &NodeId> {
         self.isr
@@ -136,7 +136,7 @@ pub struct Replica {
     /// The log end offset when this epoch's leader was elected.
     epoch_start: Offset,
     /// The other replicas; `None` while this is the only one.
-    others: Option<Box<Others>>,
+    others: Option<Box<PeerReplicas>>,
 }
 
 impl Replica {
@@ -423,7 +423,7 @@ impl Replica {
     #[must_use]
     pub fn is_settled(&self, node: NodeId) -> bool {
         let has_all = |progress: &Progress| progress.node == node && progress.end == self.log_end;
-        let is_in_sync = |others: &Others| others.isr.contains(&node) && others.progress.iter().any(has_all);
+        let is_in_sync = |others: &PeerReplicas| others.isr.contains(&node) && others.progress.iter().any(has_all);
         self.leads() && self.high_watermark == self.log_end && self.others.as_deref().is_some_and(is_in_sync)
     }
 
@@ -433,7 +433,7 @@ impl Replica {
     ///
     /// A follower is added only if it has fetched recently and `serves` accepts its broker. The controller rejects a
     /// proposal as a whole, so one dead but caught-up follower would keep all others out.
-    pub fn wish(&mut self, now: Monotonic, lag_max_ms: i64, serves: impl Fn(Follower) -> bool) -> Option<IsrWish> {
+    pub fn wish(&mut self, now: Monotonic, lag_max_ms: i64, serves: impl Fn(Follower) -> bool) -> Option<IsrProposal> {
         let (committed, disabled_checks, node) =
             (self.high_watermark.max(self.epoch_start), self.disabled_checks, self.node);
         let leads = self.leads();
@@ -457,7 +457,7 @@ impl Replica {
         }
         let followers = wanted.iter().map(follower).collect();
         others.wished = Some(isr);
-        Some(IsrWish { followers, leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch })
+        Some(IsrProposal { followers, leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch })
     }
 
     /// Clears the pending proposal after the controller rejected it for a reason other than being stale. Returns true

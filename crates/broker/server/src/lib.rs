@@ -11,7 +11,7 @@ pub use apis::api::served_apis;
 pub use apis::request::schemas::{Judge, RecordSchemas};
 pub use node::{
     Environment, Network, Node, SequentialExecutor, ServiceHost, StartError, SteppedConnection, SteppedNode,
-    TiersOutside,
+    TieredStorageDeps,
 };
 pub use node_context::PeerConnections;
 pub use partition::{DisabledSafetyChecks, PartitionView, Workers};

@@ -20,15 +20,15 @@ mod threads;
 mod watches;
 
 use crate::node::lifecycle::HEARTBEAT_VERSION;
-use crate::node::metrics_http::Observed;
+use crate::node::metrics_http::MonitoredNode;
 use apis::Broker;
 use apis::request::liveness;
 use apis::request::schemas::RecordSchemas;
-use build::{Built, build};
+use build::{UnstartedNode, build};
 use config::NodeConfig;
 use log_dirs::{LogDirHandle, RecoveryProgress};
 use network::{ClientSecurity, ShutdownTrigger};
-use on_demand::OnDemand;
+use on_demand::OnDemandThread;
 use parking_lot::{Condvar, Mutex};
 use partition::flush::{checkpoint, flush_logs};
 use partition_log::{CleanShutdown, LogError, checkpoint_name};
@@ -43,7 +43,7 @@ use threads::SHORT_TICK;
 use tokio::sync::oneshot;
 use types::{NodeId, Refusal};
 
-pub use environment::{Environment, Network, SequentialExecutor, TiersOutside};
+pub use environment::{Environment, Network, SequentialExecutor, TieredStorageDeps};
 use node_context::stage;
 pub use services::ServiceHost;
 pub use stepped::{SteppedConnection, SteppedNode};
@@ -95,7 +95,7 @@ impl From<partition_log::DiskError> for StartError {
 pub struct Node {
     broker: Arc<Broker>,
     bound: Vec<(String, SocketAddr)>,
-    observed: Arc<Observed>,
+    observed: Arc<MonitoredNode>,
     observation: Option<http_server::Service>,
     trigger: Option<ShutdownTrigger>,
     loops: Vec<JoinHandle<()>>,
@@ -103,7 +103,7 @@ pub struct Node {
     flushers: Vec<JoinHandle<()>>,
     housekeeping: Vec<JoinHandle<()>>,
     /// The log cleaners and the task that removes deleted files.
-    chores: Vec<Arc<OnDemand>>,
+    chores: Vec<Arc<OnDemandThread>>,
     coordinators: Option<JoinHandle<()>>,
     publisher: Option<JoinHandle<()>>,
     /// The Raft and replication threads. They run only if there may be other nodes.
@@ -113,7 +113,7 @@ pub struct Node {
     /// The tiered storage threads, each with its shutdown signal.
     tiers: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
     /// The consumer lag sampler and its shutdown signal.
-    lag: Option<(oneshot::Sender<()>, Arc<OnDemand>)>,
+    lag: Option<(oneshot::Sender<()>, Arc<OnDemandThread>)>,
     stop: Arc<(Mutex<bool>, Condvar)>,
 }
 
@@ -127,9 +127,10 @@ impl Node {
     pub fn start(config: NodeConfig, environment: Environment) -> Result<Node, StartError> {
         let started = environment.clock.monotonic();
         let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
-        let observed = Arc::new(Observed::new(Arc::clone(&progress)));
+        let observed = Arc::new(MonitoredNode::new(Arc::clone(&progress)));
         let observation = metrics_http::start(&config.metrics_listen, Arc::clone(&observed))?;
-        let Built { broker, addresses, sockets, registration, is_cluster } = build(config, &environment, &progress)?;
+        let UnstartedNode { broker, addresses, sockets, registration, is_cluster } =
+            build(config, &environment, &progress)?;
         observed.broker.get_or_init(|| Arc::clone(&broker));
         let mut node = Node {
             broker,

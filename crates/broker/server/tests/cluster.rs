@@ -34,7 +34,7 @@ mod cluster {
 
 use client::{
     Admin, Client, ClientOptions, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic, Producer,
-    ProducerOptions, Start, ToSend,
+    ProducerOptions, ProducerRecord, Start,
 };
 use cluster::nodes::Cluster;
 use std::collections::BTreeMap;
@@ -91,7 +91,7 @@ async fn begin(cluster: Cluster, partitions: i32) -> (Cluster, Client, Producer)
 async fn produce(producer: &Producer, topic: &str, values: std::ops::Range<u32>) {
     for value in values {
         let value = value.to_string();
-        let record = ToSend { partition: Some(0), value: Some(value.as_bytes()), ..ToSend::default() };
+        let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
         let delivery = producer.send(topic, &record).await.expect("it is taken");
         tokio::time::timeout(PATIENCE, delivery.wait()).await.expect("in time").expect("it is confirmed");
     }

@@ -10,7 +10,7 @@
 mod node;
 
 use config::NodeConfig;
-use network::{Outgoing, Reply};
+use network::{OutgoingResponse, Reply};
 use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
 use protocol::ApiKey;
 use protocol::frame::encode_request;
@@ -139,7 +139,7 @@ impl Bench {
     }
 
     /// Processes one frame and returns its response, running commits as needed.
-    fn answer(&mut self, frame: &[u8]) -> Option<Outgoing> {
+    fn answer(&mut self, frame: &[u8]) -> Option<OutgoingResponse> {
         match self.connection.call(frame) {
             Reply::Now(outgoing) => Some(outgoing),
             Reply::Later(mut pending) => {

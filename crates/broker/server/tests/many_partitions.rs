@@ -9,7 +9,7 @@
 mod node;
 
 use config::NodeConfig;
-use network::{Outgoing, Reply};
+use network::{OutgoingResponse, Reply};
 use parking_lot::{Condvar, Mutex};
 use partition_log::{BoundedDisk, Disk, DiskFile, DiskFileWrapper, DiskWrapper, Entry, OpenMode, RealDisk};
 use protocol::ApiKey;
@@ -33,7 +33,7 @@ static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
 
 /// Disk call counts by type.
 #[derive(Debug, Default)]
-struct Calls {
+struct DiskCallCounts {
     open: AtomicU64,
     /// Metadata calls: everything except opens, reads, writes and syncs.
     names: AtomicU64,
@@ -47,7 +47,7 @@ struct Calls {
     files_max: AtomicI64,
 }
 
-impl Calls {
+impl DiskCallCounts {
     fn of_all(&self) -> u64 {
         [&self.open, &self.names, &self.reads, &self.writes, &self.syncs]
             .iter()
@@ -57,13 +57,13 @@ impl Calls {
 }
 
 #[derive(Debug, Default)]
-struct CountingDisk(Arc<Calls>);
+struct CountingDisk(Arc<DiskCallCounts>);
 
 #[derive(Debug)]
 struct CountingFile {
     inner: Arc<dyn DiskFile>,
     is_segment: bool,
-    calls: Arc<Calls>,
+    calls: Arc<DiskCallCounts>,
 }
 
 impl Drop for CountingFile {
@@ -150,21 +150,21 @@ impl DiskWrapper for CountingDisk {
     }
 }
 
-struct Wide {
+struct ManyPartitionsFixture {
     /// A relative path, so that the directory's depth does not affect the per-partition memory measured.
     folder: Scratch,
-    calls: Arc<Calls>,
+    calls: Arc<DiskCallCounts>,
     environment: Environment,
 }
 
-impl Wide {
-    fn new(name: &str, segments_open_max: usize) -> Wide {
+impl ManyPartitionsFixture {
+    fn new(name: &str, segments_open_max: usize) -> ManyPartitionsFixture {
         let folder = Scratch::within(Path::new("."), name);
         node::format(&folder, &[]);
         let disk = CountingDisk::default();
         let calls = Arc::clone(&disk.0);
         let disk = Arc::new(BoundedDisk::new(Arc::new(disk), segments_open_max));
-        Wide { folder, calls, environment: Environment { disk, ..Environment::real() } }
+        ManyPartitionsFixture { folder, calls, environment: Environment { disk, ..Environment::real() } }
     }
 
     fn start(&self) -> (SteppedNode, SteppedConnection) {
@@ -184,7 +184,7 @@ fn commit(node: &mut SteppedNode) {
     }
 }
 
-fn answer(node: &mut SteppedNode, connection: &mut SteppedConnection, frame: &[u8]) -> Option<Outgoing> {
+fn answer(node: &mut SteppedNode, connection: &mut SteppedConnection, frame: &[u8]) -> Option<OutgoingResponse> {
     match connection.call(frame) {
         Reply::Now(outgoing) => Some(outgoing),
         Reply::Later(mut pending) => {
@@ -277,7 +277,7 @@ fn each(count: impl Into<i64>) -> f64 {
 
 /// Returns the heap bytes per partition after creation and after a restart.
 fn many_partitions_are_made_stopped_and_found_again(folder: &str) -> [f64; 2] {
-    let wide = Wide::new(folder, 1 << 20);
+    let wide = ManyPartitionsFixture::new(folder, 1 << 20);
     let calls = Arc::clone(&wide.calls);
     let (mut node, mut connection) = wide.start();
     answer(&mut node, &mut connection, &create("narrow", 1));
@@ -315,7 +315,7 @@ fn many_partitions_are_made_stopped_and_found_again(folder: &str) -> [f64; 2] {
 
 fn many_partitions_are_written_with_few_descriptors() {
     const SEGMENTS_OPEN: usize = 50;
-    let wide = Wide::new("wide-written", SEGMENTS_OPEN);
+    let wide = ManyPartitionsFixture::new("wide-written", SEGMENTS_OPEN);
     let calls = Arc::clone(&wide.calls);
     let (mut node, mut connection) = wide.start();
     answer(&mut node, &mut connection, &create("wide", PARTITIONS));
@@ -334,7 +334,7 @@ fn many_partitions_are_written_with_few_descriptors() {
 /// The committer keeps running while the publisher has yet to create or delete a topic's partitions. Deletion used to
 /// sync the log directory once per partition.
 fn many_partitions_come_and_go_without_holding_up_a_commit() {
-    let wide = Wide::new("wide-deleted", 1 << 20);
+    let wide = ManyPartitionsFixture::new("wide-deleted", 1 << 20);
     let (mut node, mut connection) = wide.start();
     answer(&mut node, &mut connection, &create("narrow", 1));
     let names = vec!["wide".into()];

@@ -58,7 +58,7 @@ const DEADLINE: Duration = Duration::from_secs(300);
 
 /// A disk on which writes to one file can fail and opening another can block.
 #[derive(Debug)]
-struct OwnDisk {
+struct BreakableDisk {
     inner: FaultyMemDisk,
     /// Writes to files whose path has this suffix fail while `breaks` is set.
     breaking: PathBuf,
@@ -85,7 +85,7 @@ impl DiskFileWrapper for BrokenFile {
     }
 }
 
-impl DiskWrapper for OwnDisk {
+impl DiskWrapper for BreakableDisk {
     fn target(&self) -> &dyn Disk {
         &self.inner
     }
@@ -102,15 +102,15 @@ impl DiskWrapper for OwnDisk {
     }
 }
 
-impl OwnDisk {
+impl BreakableDisk {
     fn check(&self, path: &Path) -> io::Result<()> {
         let is_unreadable = self.unreadable.lock().expect("the path").as_deref() == Some(path);
         if is_unreadable { Err(io::Error::other("input/output error")) } else { Ok(()) }
     }
 }
 
-fn own_disk(inner: &FaultyMemDisk, gated: &'static str) -> Arc<OwnDisk> {
-    Arc::new(OwnDisk {
+fn own_disk(inner: &FaultyMemDisk, gated: &'static str) -> Arc<BreakableDisk> {
+    Arc::new(BreakableDisk {
         inner: inner.clone(),
         breaking: Path::new("/d2").join(WRITE_AHEAD_FILE),
         breaks: AtomicBool::new(false),
@@ -195,40 +195,40 @@ fn creation(topic: &str, partitions: i32) -> CreateTopicsRequest<'static> {
 }
 
 /// A stepped node with one client connection.
-struct Driven {
+struct SteppedNodeFixture {
     node: SteppedNode,
     connection: SteppedConnection,
     clock: Arc<ManualClock>,
 }
 
-impl Driven {
-    fn start(disk: Arc<dyn Disk>, dirs: &[&str]) -> Driven {
+impl SteppedNodeFixture {
+    fn start(disk: Arc<dyn Disk>, dirs: &[&str]) -> SteppedNodeFixture {
         Self::start_seeded(disk, dirs, 5)
     }
 
     /// Starts a node with the given seed. A new seed yields topic IDs that no earlier start used.
-    fn start_seeded(disk: Arc<dyn Disk>, dirs: &[&str], seed: u64) -> Driven {
+    fn start_seeded(disk: Arc<dyn Disk>, dirs: &[&str], seed: u64) -> SteppedNodeFixture {
         Self::start_with(disk, config(dirs, &[]), seed)
     }
 
-    fn start_with(disk: Arc<dyn Disk>, config: NodeConfig, seed: u64) -> Driven {
+    fn start_with(disk: Arc<dyn Disk>, config: NodeConfig, seed: u64) -> SteppedNodeFixture {
         let clock = Arc::new(ManualClock::default());
         let environment = Environment { seed, ..environment(disk, &clock) };
         let mut node = SteppedNode::start(config, &environment).expect("the node starts");
         let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
-        Driven { node, connection, clock }
+        SteppedNodeFixture { node, connection, clock }
     }
 
     fn ask<R: Request + Encode, T>(&mut self, version: i16, request: &R, read: impl FnOnce(R::Response<'_>) -> T) -> T {
-        self.ask_with(version, request, Driven::commit, read)
+        self.ask_with(version, request, SteppedNodeFixture::commit, read)
     }
 
-    /// Sends a request like [`Driven::ask`], calling `turn` to advance the node until it responds.
+    /// Sends a request like [`SteppedNodeFixture::ask`], calling `turn` to advance the node until it responds.
     fn ask_with<R: Request + Encode, T>(
         &mut self,
         version: i16,
         request: &R,
-        turn: impl Fn(&mut Driven),
+        turn: impl Fn(&mut SteppedNodeFixture),
         read: impl FnOnce(R::Response<'_>) -> T,
     ) -> T {
         let frame = encode_request(R::KEY, version, 7, Some("test"), request).expect("a request")[4..].to_vec();
@@ -366,7 +366,7 @@ async fn write_ahead_log_failure_takes_only_its_log_dir_offline() {
     format(&disk, &dirs);
     let own = own_disk(&disk, "");
     own.breaks.store(true, Ordering::Relaxed);
-    let mut driven = Driven::start(Arc::clone(&own) as Arc<dyn Disk>, &dirs);
+    let mut driven = SteppedNodeFixture::start(Arc::clone(&own) as Arc<dyn Disk>, &dirs);
     driven.create("t", 12);
     let dir_of = |disk: &FaultyMemDisk, index: i32| {
         let is_there = |dir: &&&str| disk.list(&Path::new(dir).join(format!("t-{index}"))).is_ok();
@@ -390,7 +390,7 @@ async fn write_ahead_log_failure_takes_only_its_log_dir_offline() {
     // The surviving directory has an active write-ahead log, so its acknowledged records survive a power loss.
     assert!(disk.read(&Path::new("/d1").join(WRITE_AHEAD_FILE)).expect("a read").is_some());
     drop(driven);
-    let mut driven = Driven::start(Arc::new(disk.crash()), &dirs);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.crash()), &dirs);
     for (index, (start, end)) in driven.ends("t").into_iter().enumerate() {
         assert!(start == 0 && (on_second[index] || end == 2), "partition {index}: {start} to {end}");
     }
@@ -398,9 +398,9 @@ async fn write_ahead_log_failure_takes_only_its_log_dir_offline() {
 }
 
 /// Starts a node with a topic whose records are synced and checkpointed, and of which two are deleted.
-fn with_checkpoints(disk: &FaultyMemDisk) -> Driven {
+fn with_checkpoints(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format(disk, &["/d1"]);
-    let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     driven.create("t", 1);
     (0..5).for_each(|_| assert_eq!(driven.produce("t", 1, -1), [0]));
     assert!(driven.delete_records("t", 2).is_ready());
@@ -419,13 +419,13 @@ async fn recreated_topic_ignores_checkpoints_of_its_predecessor() {
         if crashes_between {
             drop(driven);
             disk = disk.crash();
-            driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+            driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
         }
         driven.create("t", 1);
         assert_eq!(driven.produce("t", 1, -1), [0]);
         drop(driven);
         // The new log ends well below the old topic's recovery point, and starts below its log start offset.
-        let mut driven = Driven::start(Arc::new(disk.crash()), &["/d1"]);
+        let mut driven = SteppedNodeFixture::start(Arc::new(disk.crash()), &["/d1"]);
         assert_eq!(driven.ends("t"), [(0, 1)], "crashed between: {crashes_between}");
         assert_eq!(driven.produce("t", 1, -1), [0]);
     }
@@ -449,7 +449,7 @@ async fn recreated_topic_does_not_inherit_high_watermark() {
         if crashes_between {
             drop(driven);
             disk = disk.crash();
-            driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+            driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
         }
         driven.create("t", 1);
         drop(driven);
@@ -467,28 +467,28 @@ async fn corrupt_topic_id_loses_no_records_and_is_not_a_stray() {
     let mut damaged = whole.clone();
     damaged[24] ^= 2;
     disk.open(file, OpenMode::Truncate).and_then(|open| open.write_all_at(&[&damaged], 0)).expect("a write");
-    let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     assert_eq!(driven.produce("t", 1, -1), [STORAGE_ERROR]);
     assert_eq!(driven.ends("t"), []);
     let names: Vec<String> = disk.list(Path::new("/d1")).expect("a list").into_iter().map(|entry| entry.name).collect();
     assert!(!names.iter().any(|name| name.ends_with("-stray")), "{names:?}");
     // After a checkpoint and a clean shutdown, the log must still count as unrecovered and stay in the checkpoints.
     driven.wait(2_000);
-    let Driven { node, connection, .. } = driven;
+    let SteppedNodeFixture { node, connection, .. } = driven;
     drop(connection);
     node.stop().expect("a clean stop");
     assert!(disk.read(Path::new("/d1/.kafka_cleanshutdown")).expect("a read").is_none());
     disk.open(file, OpenMode::Truncate).and_then(|open| open.write_all_at(&[&whole], 0)).expect("a write");
-    let mut driven = Driven::start(Arc::new(disk), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
     assert_eq!(driven.ends("t"), [(2, 5)]);
     assert_eq!(driven.produce("t", 1, -1), [0]);
 }
 
 /// An executor that records how many workers would run concurrently.
 #[derive(Debug, Default)]
-struct Counted(Mutex<Vec<usize>>);
+struct CountingExecutor(Mutex<Vec<usize>>);
 
-impl Workers for Counted {
+impl Workers for CountingExecutor {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         self.0.lock().expect("the counts").push(count);
         // Run in reverse order. The first worker to reach a log directory does all the work in it.
@@ -500,13 +500,13 @@ impl Workers for Counted {
 async fn log_loading_uses_bounded_workers_after_crash_and_clean_stop() {
     let (disk, dirs) = (FaultyMemDisk::new(1), ["/d1", "/d2"]);
     format(&disk, &dirs);
-    let mut driven = Driven::start(Arc::new(disk.clone()), &dirs);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &dirs);
     driven.create("t", 9);
     assert!(driven.produce("t", 9, -1).iter().all(|code| *code == 0));
     drop(driven);
     let disk = disk.crash();
     for (threads, expected) in [("3", vec![6]), ("100", vec![9])] {
-        let counted = Arc::new(Counted::default());
+        let counted = Arc::new(CountingExecutor::default());
         let clock = Arc::new(ManualClock::default());
         let mut environment = environment(Arc::new(disk.clone()), &clock);
         environment.workers = Arc::clone(&counted) as Arc<dyn Workers>;
@@ -539,7 +539,7 @@ fn get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
 async fn readyz_and_metrics_report_recovery_progress() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     driven.create("t", 4);
     // Produce one partition at a time to bypass the write-ahead log, which is replayed before any log is opened.
     (0..4).for_each(|index| assert_eq!(driven.produce_to("t", index..index + 1, -1), [0]));

@@ -2,7 +2,7 @@
 
 use crate::notify::{READY, notify};
 use crate::output::{Failure, line};
-use crate::signals::Endings;
+use crate::signals::ShutdownSignals;
 use http_server::Service;
 use std::fmt::Display;
 use std::pin::Pin;
@@ -33,7 +33,7 @@ pub fn client_command(verbose: u8, command: impl Future<Output = Result<(), Fail
 /// Calls `on_ready`, and serves until a termination signal arrives. Fails if one of the services does.
 pub fn serve(services: &[Service], on_ready: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
     block_on(async {
-        let mut endings = Endings::new()?;
+        let mut endings = ShutdownSignals::new()?;
         on_ready()?;
         while tokio::time::timeout(HEALTH_CHECK_INTERVAL, endings.next()).await.is_err() {
             if let Some(failed) = services.iter().find(|service| service.has_failed()) {

@@ -4,18 +4,18 @@ use crate::output::Failure;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Shutdown signal handlers. Once they are installed, these signals no longer terminate the process.
-pub struct Endings {
+pub struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
 }
 
-impl Endings {
+impl ShutdownSignals {
     /// Installs the signal handlers.
-    pub fn new() -> Result<Endings, Failure> {
+    pub fn new() -> Result<ShutdownSignals, Failure> {
         let hear =
             |kind| signal(kind).map_err(|error| Failure::said(format!("failed to install signal handlers: {error}")));
-        Ok(Endings {
+        Ok(ShutdownSignals {
             terminate: hear(SignalKind::terminate())?,
             interrupt: hear(SignalKind::interrupt())?,
             hangup: hear(SignalKind::hangup())?,

@@ -73,7 +73,7 @@ async fn answer(catalog: Catalog, client: Client, statement: &str) -> Result<(),
         }
         Outcome::Queries => {
             let queries = kept_queries(&client).await?.into_iter();
-            let row = |query: sql_server::KeptQuery| {
+            let row = |query: sql_server::StoredQuery| {
                 let state = if query.is_paused { "paused" } else { "at work" };
                 vec![query.id, state.to_owned(), query.topic, query.application, query.statement]
             };

@@ -1,6 +1,6 @@
 //! The SQL server: an engine with its HTTP and Postgres listeners.
 
-use auth::{Accounts, AuthError, BearerToken, ScramCredential, ScramHash, Secret};
+use auth::{AuthError, BearerToken, CredentialStore, ScramCredential, ScramHash, Secret};
 use authorizer::{Action, Operation, Principal, Resource};
 use cli_common::options::LogOptions;
 use cli_common::output::Failure;
@@ -68,7 +68,7 @@ fn start_http(engine: &Engine, listener: Listener, auth_config: AuthConfig) -> R
 fn start_postgres(
     engine: &Engine,
     listener: Listener,
-    accounts: Option<Arc<dyn Accounts + Send + Sync>>,
+    accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> Result<Service, Failure> {
     let entry = engine.entry();
@@ -103,7 +103,7 @@ impl Authorizer for Node {
 }
 
 /// The Postgres listener supports only SCRAM authentication.
-impl Accounts for Node {
+impl CredentialStore for Node {
     fn is_password(&self, _: &str, _: &Secret) -> bool {
         false
     }

@@ -5,12 +5,12 @@ mod rows;
 
 use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure};
-use cli_common::signals::Endings;
+use cli_common::signals::ShutdownSignals;
 use cli_common::sql::ShellArgs;
 use cli_common::time::now_millis;
 use client::{Admin, Client};
 use http_server::{Limits, Listener, ListenerOptions};
-use prompt::{Prompt, Typed};
+use prompt::{Prompt, PromptInput};
 use rows::Rows;
 use schema_registry::Cluster;
 use serde_json::json;
@@ -49,7 +49,7 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
     let Some(mut queries) = shell.queries else { return outcome.map(drop) };
     if matches!(outcome, Ok(End::OfStatements)) {
         // Persistent queries keep running until the process receives a shutdown signal.
-        let (mut endings, all_ended) = (Endings::new()?, queries.all_ended());
+        let (mut endings, all_ended) = (ShutdownSignals::new()?, queries.all_ended());
         tokio::select! {
             () = endings.next() => {}
             () = all_ended => {}
@@ -118,9 +118,9 @@ impl Shell {
         let mut prompt = Prompt::new()?;
         loop {
             let text = match prompt.read(&self.session.catalog)? {
-                Typed::Text(text) => text,
-                Typed::Nothing => continue,
-                Typed::End => return Ok(()),
+                PromptInput::Text(text) => text,
+                PromptInput::Nothing => continue,
+                PromptInput::End => return Ok(()),
             };
             match self.run_all(&text).await {
                 Err(Failure::Said(sentence)) => eprintln!("{sentence}"),
@@ -235,7 +235,7 @@ async fn answer_postgres(session: Session, port: u16) -> Result<(), Failure> {
     let options =
         ListenerOptions { limits: sql_server::postgres_limits(&Limits::default()), ..ListenerOptions::default() };
     let listener = Listener::open(&format!("127.0.0.1:{port}"), &options)?;
-    let mut endings = Endings::new()?;
+    let mut endings = ShutdownSignals::new()?;
     output::line(format_args!("ready {}", listener.address()))?;
     let clients = LocalSet::new();
     tokio::select! {

@@ -5,7 +5,7 @@ use cli_common::output::{Failure, grouped, line};
 use cli_common::time::now_millis;
 use client::{
     Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, PartitionRecords, Producer,
-    ProducerOptions, Start, ToSend,
+    ProducerOptions, ProducerRecord, Start,
 };
 use schema_registry::Cluster;
 use sql_server::Engine;
@@ -93,7 +93,8 @@ async fn write(producer: &Producer, event: Event, timestamp_ms: i64) -> Result<(
             (TOPICS[1], key)
         }
     };
-    let record = ToSend { key: Some(key.as_bytes()), value: Some(&value), timestamp_ms, ..ToSend::default() };
+    let record =
+        ProducerRecord { key: Some(key.as_bytes()), value: Some(&value), timestamp_ms, ..ProducerRecord::default() };
     producer.send(topic, &record).await?;
     Ok(())
 }

@@ -15,16 +15,16 @@ pub(crate) fn brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<(),
 
 /// A topic name or pattern. An argument is a pattern if it contains a character that is illegal in topic names.
 #[derive(Debug)]
-enum Wanted<'a> {
+enum TopicNameOrPattern<'a> {
     Name(&'a str),
     Pattern(Regex),
 }
 
-impl Wanted<'_> {
+impl TopicNameOrPattern<'_> {
     fn matches(&self, name: &str) -> bool {
         match self {
-            Wanted::Name(wanted) => *wanted == name,
-            Wanted::Pattern(pattern) => pattern.is_match(name),
+            TopicNameOrPattern::Name(wanted) => *wanted == name,
+            TopicNameOrPattern::Pattern(pattern) => pattern.is_match(name),
         }
     }
 }
@@ -36,15 +36,15 @@ pub(crate) fn is_name(word: &str) -> bool {
 
 /// Parses a topic argument. As in Kafka's tools, a pattern must match the whole name. A pattern that starts with `^`
 /// matches by prefix, as in kcat and rpk.
-fn wanted(word: &str) -> Result<Wanted<'_>, Failure> {
+fn wanted(word: &str) -> Result<TopicNameOrPattern<'_>, Failure> {
     if is_name(word) {
-        return Ok(Wanted::Name(word));
+        return Ok(TopicNameOrPattern::Name(word));
     }
     let expression = if word.starts_with('^') { word.to_owned() } else { format!("^(?:{word})$") };
     let pattern = Regex::new(&expression).map_err(|_| {
         Failure::said(format!("`{}` is not a valid topic name or regular expression", word.escape_debug()))
     })?;
-    Ok(Wanted::Pattern(pattern))
+    Ok(TopicNameOrPattern::Pattern(pattern))
 }
 
 /// Returns a predicate for topic names that match one of `words`. Every name matches if there are no words.
@@ -80,8 +80,8 @@ pub(crate) async fn topics(admin: &Admin, words: &[String]) -> Result<Vec<TopicM
     let mut found: Vec<TopicMetadata> = Vec::new();
     for word in words {
         let topics = match wanted(word)? {
-            Wanted::Name(name) => vec![topic(admin, name).await?],
-            Wanted::Pattern(pattern) => matching(admin, &pattern).await?,
+            TopicNameOrPattern::Name(name) => vec![topic(admin, name).await?],
+            TopicNameOrPattern::Pattern(pattern) => matching(admin, &pattern).await?,
         };
         if topics.is_empty() {
             return Err(none(word));
@@ -100,8 +100,8 @@ pub(crate) async fn to_delete(admin: &Admin, words: &[String], lenient: bool) ->
     let mut found = Vec::new();
     for word in words {
         match wanted(word)? {
-            Wanted::Name(name) => found.push(name.to_owned()),
-            Wanted::Pattern(pattern) => {
+            TopicNameOrPattern::Name(name) => found.push(name.to_owned()),
+            TopicNameOrPattern::Pattern(pattern) => {
                 let topics = matching(admin, &pattern).await?;
                 if topics.is_empty() && !lenient {
                     return Err(none(word));

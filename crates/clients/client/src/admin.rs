@@ -17,7 +17,7 @@ mod transactions;
 use crate::client::Client;
 pub use cluster::{
     ClusterDescription, ControllerEndpoint, FeatureLevel, LogDirDescription, LogDirReplica, ProducerDescription,
-    QuorumDescription, QuorumReplica, ServedApi,
+    QuorumDescription, QuorumReplica, SupportedApi,
 };
 pub use configs::{ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
 pub(crate) use groups::by_topic;

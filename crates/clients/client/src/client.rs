@@ -7,7 +7,7 @@ pub(crate) mod members;
 pub(crate) mod quiet;
 
 use crate::client::members::Members;
-use crate::client::quiet::QuietNodes;
+use crate::client::quiet::SharedIdleWaits;
 use crate::error::{Advertised, Error};
 use crate::metadata::{BrokerNode, ClusterMetadata, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions, ResponseFrame};
@@ -58,12 +58,12 @@ impl Lane {
 }
 
 /// A connection pool owned by one consumer or producer. Dropping it releases its connections.
-pub(crate) struct OwnLane {
+pub(crate) struct OwnedConnectionPool {
     lane: Lane,
     client: Client,
 }
 
-impl Deref for OwnLane {
+impl Deref for OwnedConnectionPool {
     type Target = Lane;
 
     fn deref(&self) -> &Lane {
@@ -71,7 +71,7 @@ impl Deref for OwnLane {
     }
 }
 
-impl Drop for OwnLane {
+impl Drop for OwnedConnectionPool {
     fn drop(&mut self) {
         self.client.inner.left.lock().push(self.lane);
     }
@@ -97,11 +97,11 @@ struct Inner {
     /// The advertised addresses that have been connected to successfully.
     reached: Mutex<BTreeSet<String>>,
     pub(crate) members: Members,
-    pub(crate) quiet: QuietNodes,
+    pub(crate) quiet: SharedIdleWaits,
 }
 
 /// A boxed future for steps that most requests start with. Boxing compiles them once here instead of once per caller.
-type Awaited<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+type BoxedRequestFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// Pseudo node ID for the connection to a bootstrap address.
 const BOOTSTRAP_NODE: i32 = i32::MIN;
@@ -130,7 +130,7 @@ impl Client {
             metadata: Mutex::new(Arc::new(ClusterMetadata::default())),
             reached: Mutex::default(),
             members: Members::default(),
-            quiet: QuietNodes::default(),
+            quiet: SharedIdleWaits::default(),
         };
         let client = Client { inner: Arc::new(inner) };
         client.refresh(Some(&[]), false).await?;
@@ -144,8 +144,8 @@ impl Client {
     }
 
     /// Allocates a dedicated connection pool.
-    pub(crate) fn new_lane(&self) -> OwnLane {
-        OwnLane { lane: Lane(self.inner.lanes.fetch_add(1, Ordering::Relaxed)), client: self.clone() }
+    pub(crate) fn new_lane(&self) -> OwnedConnectionPool {
+        OwnedConnectionPool { lane: Lane(self.inner.lanes.fetch_add(1, Ordering::Relaxed)), client: self.clone() }
     }
 
     /// Returns the shared state of the group members that use this client.
@@ -154,7 +154,7 @@ impl Client {
     }
 
     /// Returns the idle partitions that this client's consumers are waiting on.
-    pub(crate) fn quiet(&self) -> &QuietNodes {
+    pub(crate) fn quiet(&self) -> &SharedIdleWaits {
         &self.inner.quiet
     }
 
@@ -213,7 +213,11 @@ impl Client {
 
     /// Connects to a broker at its advertised address. An address that has never been reached may be misconfigured, so
     /// this warns early, because retries continue for as long as a broker restart may take.
-    fn connect_to<'a>(&'a self, metadata: &'a ClusterMetadata, broker: &'a BrokerNode) -> Awaited<'a, Channel> {
+    fn connect_to<'a>(
+        &'a self,
+        metadata: &'a ClusterMetadata,
+        broker: &'a BrokerNode,
+    ) -> BoxedRequestFuture<'a, Channel> {
         Box::pin(self.try_connect_to(metadata, broker))
     }
 
@@ -273,7 +277,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails if no broker can be reached.
-    pub fn any_channel(&self) -> Awaited<'_, Channel> {
+    pub fn any_channel(&self) -> BoxedRequestFuture<'_, Channel> {
         Box::pin(self.find_any_channel())
     }
 
@@ -348,7 +352,7 @@ impl Client {
         &'a self,
         topics: Option<&'a [&'a str]>,
         create: bool,
-    ) -> Awaited<'a, Vec<(String, types::ErrorCode)>> {
+    ) -> BoxedRequestFuture<'a, Vec<(String, types::ErrorCode)>> {
         Box::pin(self.try_refresh(topics, create))
     }
 

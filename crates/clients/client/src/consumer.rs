@@ -11,8 +11,8 @@ mod offsets;
 mod records;
 mod streams_membership;
 
-use crate::client::{BACKOFF, Client, Lane, OwnLane};
-use crate::consumer::idle_wait::Wait;
+use crate::client::{BACKOFF, Client, Lane, OwnedConnectionPool};
+use crate::consumer::idle_wait::IdleWaitRegistration;
 use crate::error::Error;
 use crate::fetch_types::{Isolation, Key};
 pub use assignor::{Assignment, Assignor, Subscription};
@@ -143,7 +143,7 @@ struct Fetched {
 /// A consumer with manual partition assignment.
 pub struct Consumer {
     client: Client,
-    lane: OwnLane,
+    lane: OwnedConnectionPool,
     options: ConsumerOptions,
     assigned: BTreeMap<Key, Assigned>,
     in_flight: JoinSet<Fetched>,
@@ -153,7 +153,7 @@ pub struct Consumer {
     /// Brokers whose last response had no records.
     quiet_nodes: BTreeSet<i32>,
     /// Shared waits on idle brokers. Dropping one ends it, and that broker is fetched from again.
-    waits: BTreeMap<i32, Wait>,
+    waits: BTreeMap<i32, IdleWaitRegistration>,
     generations: u64,
     /// Records that have been fetched but not yet returned.
     ready: Vec<PartitionRecords>,
@@ -382,7 +382,7 @@ impl Consumer {
             self.waits.remove(&node);
             return None;
         }
-        let begin = || Wait::begin(&self.client, (node, self.options.isolation), positions.clone());
+        let begin = || IdleWaitRegistration::begin(&self.client, (node, self.options.isolation), positions.clone());
         let wait = self.waits.entry(node).or_insert_with(begin);
         wait.is_asked().then(|| wait.news())
     }

@@ -10,7 +10,7 @@ const COORDINATOR_KEYS_FROM: i16 = 4;
 
 /// The coordinator type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Coordinated {
+pub(crate) enum CoordinatorKind {
     Group,
     Transactions,
 }
@@ -21,10 +21,10 @@ impl Client {
     /// # Errors
     ///
     /// Returns COORDINATOR_NOT_AVAILABLE while there is no coordinator, as well as authorization and connection errors.
-    pub(crate) async fn coordinator(&self, of: Coordinated, key: &str) -> Result<i32, Error> {
+    pub(crate) async fn coordinator(&self, of: CoordinatorKind, key: &str) -> Result<i32, Error> {
         let (key_type, kind) = match of {
-            Coordinated::Group => (0, "group"),
-            Coordinated::Transactions => (1, "transactional id"),
+            CoordinatorKind::Group => (0, "group"),
+            CoordinatorKind::Transactions => (1, "transactional id"),
         };
         let channel = self.any_channel().await?;
         // Version 0 supports only groups.

@@ -43,7 +43,7 @@ impl Default for GroupOptions {
 }
 
 /// The result of one poll.
-pub enum Polled {
+pub enum GroupConsumerEvent {
     /// These partitions were assigned, each with its starting offset.
     Assigned(BTreeMap<Place, i64>),
     /// Records from the assigned partitions.
@@ -86,19 +86,19 @@ impl GroupConsumer {
     /// # Errors
     ///
     /// Fails if the coordinator rejects the member or a partition cannot be read.
-    pub async fn poll(&mut self) -> Result<Polled, Error> {
+    pub async fn poll(&mut self) -> Result<GroupConsumerEvent, Error> {
         if !self.is_joined {
             let assigned = self.join().await?;
-            return Ok(Polled::Assigned(assigned));
+            return Ok(GroupConsumerEvent::Assigned(assigned));
         }
         loop {
             if Instant::now() >= self.membership.heartbeat_at() && !self.membership.heartbeat().await? {
                 self.is_joined = false;
                 self.consumer.unassign_all();
-                return Ok(Polled::Revoked);
+                return Ok(GroupConsumerEvent::Revoked);
             }
             tokio::select! {
-                polled = self.consumer.poll(), if !self.consumer.is_idle() => return Ok(Polled::Records(polled?)),
+                polled = self.consumer.poll(), if !self.consumer.is_idle() => return Ok(GroupConsumerEvent::Records(polled?)),
                 () = tokio::time::sleep_until(self.membership.heartbeat_at()) => {}
             }
         }

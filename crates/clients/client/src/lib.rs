@@ -25,7 +25,7 @@ pub use admin::{
     ControllerEndpoint, CreatedTopic, DelegationToken, Fault, FeatureLevel, GroupDescription, GroupExtras, GroupLag,
     GroupMember, HangingTransaction, Health, ListedGroup, ListedTransaction, LogDirDescription, LogDirReplica,
     NewTopic, NextRecord, Place, ProducerDescription, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment,
-    Refused, Rights, ServedApi, ShareOffset, TransactionDescription,
+    Refused, Rights, ShareOffset, SupportedApi, TransactionDescription,
 };
 pub use client::{Client, ClientOptions, Lane};
 pub use consumer::{
@@ -34,10 +34,10 @@ pub use consumer::{
 };
 pub use error::{Advertised, Error};
 pub use fetch_types::Isolation;
-pub use group_consumer::{GroupConsumer, GroupOptions, Polled};
+pub use group_consumer::{GroupConsumer, GroupConsumerEvent, GroupOptions};
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use producer::{
-    Acks, Delivery, Producer, ProducerOptions, RecordMetadata, ToSend, Transactional, partition_for_key,
+    Acks, Delivery, Producer, ProducerOptions, ProducerRecord, RecordMetadata, TransactionOptions, partition_for_key,
 };
 pub use share::{Fate, ShareConsumer, ShareOptions, ShareRecords};
 pub use state_topic::{Fold, StateTopic, read_state, read_to_end};

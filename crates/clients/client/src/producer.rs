@@ -16,7 +16,7 @@ use crate::admin::{CommittedOffset, Place};
 use crate::client::Client;
 use crate::consumer::GroupMetadata;
 use crate::error::Error;
-use accumulator::{Accumulator, Outcome};
+use accumulator::{Accumulator, BatchOutcome};
 use parking_lot::Mutex;
 pub use partitioner::partition_for_key;
 use protocol::ApiKey;
@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
-pub use transaction::Transactional;
+pub use transaction::TransactionOptions;
 use transaction::Transactions;
 use types::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
@@ -75,7 +75,7 @@ pub struct ProducerOptions {
     /// `delivery.timeout.ms`.
     pub delivery_timeout: Duration,
     /// Transaction settings. If set, every record must be sent in a transaction.
-    pub transactional: Option<Transactional>,
+    pub transactional: Option<TransactionOptions>,
 }
 
 impl Default for ProducerOptions {
@@ -97,7 +97,7 @@ impl Default for ProducerOptions {
 
 /// A record to be sent.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ToSend<'a> {
+pub struct ProducerRecord<'a> {
     /// The partition. With `None`, the key determines it, and records without a key are spread across partitions.
     pub partition: Option<i32>,
     /// The record key.
@@ -110,7 +110,7 @@ pub struct ToSend<'a> {
     pub timestamp_ms: i64,
 }
 
-impl<'a> ToSend<'a> {
+impl<'a> ProducerRecord<'a> {
     fn record(&self) -> NewRecord<'a> {
         NewRecord { timestamp: Timestamp(self.timestamp_ms), key: self.key, value: self.value, headers: self.headers }
     }
@@ -128,7 +128,7 @@ pub struct RecordMetadata {
 /// A handle to the outcome of a buffered record. It is safe to drop: [`Producer::flush`] also reports the first error.
 #[derive(Clone)]
 pub struct Delivery {
-    outcome: Arc<Outcome>,
+    outcome: Arc<BatchOutcome>,
     partition: i32,
     index: i64,
 }
@@ -227,7 +227,7 @@ impl Producer {
     /// # Errors
     ///
     /// Fails if the topic cannot be found, the record is too large, or the producer has had a fatal error.
-    pub async fn send(&self, topic: &str, record: &ToSend<'_>) -> Result<Delivery, Error> {
+    pub async fn send(&self, topic: &str, record: &ProducerRecord<'_>) -> Result<Delivery, Error> {
         if let Some(transactions) = &self.shared.transactions {
             transactions.join()?;
         }
@@ -237,15 +237,15 @@ impl Producer {
             {
                 let mut accumulator = self.shared.accumulator.lock();
                 match accumulator.append(topic, record.partition, &record.record())? {
-                    accumulator::Appended::Taken { delivery, wake } => {
+                    accumulator::RecordAppendResult::Taken { delivery, wake } => {
                         drop(accumulator);
                         if wake {
                             self.shared.work.notify_one();
                         }
                         return Ok(delivery);
                     }
-                    accumulator::Appended::Full => {}
-                    accumulator::Appended::Unknown => unknown = true,
+                    accumulator::RecordAppendResult::Full => {}
+                    accumulator::RecordAppendResult::Unknown => unknown = true,
                 }
             }
             if unknown {

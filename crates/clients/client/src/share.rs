@@ -5,8 +5,8 @@
 
 mod records;
 
-use crate::client::{BACKOFF, Client, Lane, OwnLane};
-use crate::coordinator::Coordinated;
+use crate::client::{BACKOFF, Client, Lane, OwnedConnectionPool};
+use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use network::ResponseFrame;
 use protocol::messages::share_acknowledge_request::{self, ShareAcknowledgeRequest};
@@ -82,7 +82,7 @@ impl Default for ShareOptions {
 /// A topic ID and a partition number.
 type Place = (Uuid, i32);
 /// Acknowledgments: maps the first offset of a range to its last offset and acknowledge type.
-type Said = BTreeMap<i64, (i64, Fate)>;
+type AcknowledgedRanges = BTreeMap<i64, (i64, Fate)>;
 
 /// The share session with one broker.
 #[derive(Debug, Default)]
@@ -91,7 +91,7 @@ struct Session {
     epoch: i32,
     partitions: BTreeSet<Place>,
     /// Acknowledgments not yet sent to the broker.
-    said: BTreeMap<Place, Said>,
+    said: BTreeMap<Place, AcknowledgedRanges>,
     is_busy: bool,
     /// Whether the last response contained no records.
     is_silent: bool,
@@ -108,7 +108,7 @@ struct Fetched {
 /// A consumer that reads as a member of a share group.
 pub struct ShareConsumer {
     client: Client,
-    lane: OwnLane,
+    lane: OwnedConnectionPool,
     options: ShareOptions,
     member: String,
     epoch: i32,
@@ -247,7 +247,7 @@ impl ShareConsumer {
         Ok(())
     }
 
-    async fn tell(&self, node: i32, epoch: i32, said: BTreeMap<Place, Said>) -> Result<(), Error> {
+    async fn tell(&self, node: i32, epoch: i32, said: BTreeMap<Place, AcknowledgedRanges>) -> Result<(), Error> {
         let mut topics: Vec<share_acknowledge_request::AcknowledgeTopic> = Vec::new();
         for ((topic_id, partition_index), said) in said {
             let batches =
@@ -301,7 +301,7 @@ impl ShareConsumer {
     }
 
     async fn beat(&mut self, request: &ShareGroupHeartbeatRequest<'static>) -> Result<(), Error> {
-        let node = self.client.coordinator(Coordinated::Group, &self.options.group).await?;
+        let node = self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?;
         let channel = self.client.channel(Lane::COMMON, node).await?;
         self.is_told = false;
         let frame = self.client.send(&channel, request).await?;

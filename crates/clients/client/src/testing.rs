@@ -3,7 +3,9 @@
 mod transactions;
 
 use crate::{Client, ClientOptions};
-use network::{ConnContext, ConnectionQuotas, Listener, ListenerOptions, Outgoing, Peer, QuotaLimits, Reply, Service};
+use network::{
+    ConnContext, ConnectionQuotas, Listener, ListenerOptions, OutgoingResponse, Peer, QuotaLimits, Reply, Service,
+};
 use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
 use protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
@@ -296,9 +298,9 @@ impl Partition {
 }
 
 /// The broker as a network service. A newtype is needed because `Rc` is a foreign type.
-struct Serving(Rc<Broker>);
+struct BrokerService(Rc<Broker>);
 
-impl Service for Serving {
+impl Service for BrokerService {
     type Session = ();
 
     fn connected(&self, _: &Peer) {}
@@ -361,10 +363,10 @@ fn answer_fetch(broker: &Rc<Broker>, request: FetchRequest<'static>, version: i1
     }))
 }
 
-fn encode(key: ApiKey, version: i16, id: i32, response: &impl Encode) -> Outgoing {
+fn encode(key: ApiKey, version: i16, id: i32, response: &impl Encode) -> OutgoingResponse {
     let mut writer = Writer::default();
     frame::encode_response(id, key, version, response, &mut writer).expect("encodes");
-    Outgoing::from_bytes(writer.buf)
+    OutgoingResponse::from_bytes(writer.buf)
 }
 
 /// Runs `test` with a broker that has `partitions` partitions and a client connected to it.
@@ -389,7 +391,7 @@ pub(crate) async fn with_broker(
         let told = shutdown.clone();
         tokio::task::spawn_local(async move { acceptor.run(told).await.expect("accepts") });
         for connection_loop in loops {
-            tokio::task::spawn_local(connection_loop.run(Rc::new(Serving(Rc::clone(&broker))), shutdown.clone()));
+            tokio::task::spawn_local(connection_loop.run(Rc::new(BrokerService(Rc::clone(&broker))), shutdown.clone()));
         }
         let client = Client::connect(&address.to_string(), ClientOptions::default()).await.expect("connects");
         test(client, Rc::clone(&broker)).await;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// A deserialization error: the bytes are not a valid encoding of the type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Undecodable(pub String);
+pub struct DeserializationError(pub String);
 
 /// A type with a binary encoding. The encoding is part of an application's state: changing it makes existing rows
 /// unreadable.
@@ -22,7 +22,7 @@ pub trait Datum: Sized + Clone + Send + Sync + 'static {
     /// # Errors
     ///
     /// Fails if `bytes` is not a valid encoding.
-    fn decode(bytes: &[u8]) -> Result<Self, Undecodable>;
+    fn decode(bytes: &[u8]) -> Result<Self, DeserializationError>;
 }
 
 impl Datum for String {
@@ -30,10 +30,10 @@ impl Datum for String {
         bytes.extend_from_slice(self.as_bytes());
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, Undecodable> {
+    fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
         match std::str::from_utf8(bytes) {
             Ok(text) => Ok(text.to_owned()),
-            Err(error) => Err(Undecodable(format!("text is not valid UTF-8: {error}"))),
+            Err(error) => Err(DeserializationError(format!("text is not valid UTF-8: {error}"))),
         }
     }
 }
@@ -43,7 +43,7 @@ impl Datum for Vec<u8> {
         bytes.extend_from_slice(self);
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, Undecodable> {
+    fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
         Ok(bytes.to_vec())
     }
 }
@@ -56,9 +56,9 @@ macro_rules! number {
                 bytes.extend_from_slice(&self.to_be_bytes());
             }
 
-            fn decode(bytes: &[u8]) -> Result<Self, Undecodable> {
+            fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
                 let want = size_of::<$number>();
-                let wrong = |_| Undecodable(format!("{} has {want} bytes, not {}", stringify!($number), bytes.len()));
+                let wrong = |_| DeserializationError(format!("{} has {want} bytes, not {}", stringify!($number), bytes.len()));
                 Ok(<$number>::from_be_bytes(bytes.try_into().map_err(wrong)?))
             }
         }
@@ -122,27 +122,27 @@ pub trait Key: Clone + Send + Sync + 'static {}
 impl<K: Clone + Send + Sync + 'static> Key for K {}
 
 /// A key encoding that the type alone does not determine. For example, a windowed key needs the window size.
-pub(crate) trait Coding<K>: Send + Sync {
+pub(crate) trait KeyCodec<K>: Send + Sync {
     fn encode(&self, key: &K, bytes: &mut Vec<u8>);
-    fn decode(&self, bytes: &[u8]) -> Result<K, Undecodable>;
+    fn decode(&self, bytes: &[u8]) -> Result<K, DeserializationError>;
 }
 
 /// The key encoding that a stream or table passes downstream.
-pub(crate) type Codec<K> = Arc<dyn Coding<K>>;
+pub(crate) type Codec<K> = Arc<dyn KeyCodec<K>>;
 
-struct ByType;
+struct DefaultKeyCodec;
 
-impl<K: Datum> Coding<K> for ByType {
+impl<K: Datum> KeyCodec<K> for DefaultKeyCodec {
     fn encode(&self, key: &K, bytes: &mut Vec<u8>) {
         key.encode(bytes);
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<K, Undecodable> {
+    fn decode(&self, bytes: &[u8]) -> Result<K, DeserializationError> {
         K::decode(bytes)
     }
 }
 
 /// Returns the codec of a type that has a single encoding.
 pub(crate) fn by_type<K: Datum>() -> Codec<K> {
-    Arc::new(ByType)
+    Arc::new(DefaultKeyCodec)
 }

@@ -3,7 +3,7 @@
 //! The driver wraps the same tasks that an application runs. It feeds them one record at a time until none is left to
 //! process, and commits after each.
 
-use crate::datum::{Datum, Undecodable, Value};
+use crate::datum::{Datum, DeserializationError, Value};
 use crate::fault::Fault;
 use crate::murmur3::hash128;
 use crate::partition_group::PartitionGroup;
@@ -304,6 +304,7 @@ fn encode(value: &impl Value) -> Option<Vec<u8>> {
 
 fn decode<V: Value>(topic: &str, bytes: Option<&[u8]>) -> V {
     let value = bytes.map(V::Some::decode).transpose();
-    let value = value.and_then(|value| V::from_topic(value).ok_or_else(|| Undecodable("unexpected null".to_owned())));
+    let value =
+        value.and_then(|value| V::from_topic(value).ok_or_else(|| DeserializationError("unexpected null".to_owned())));
     value.unwrap_or_else(|why| panic!("{topic}: {why}"))
 }

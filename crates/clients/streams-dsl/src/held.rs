@@ -2,13 +2,13 @@
 //!
 //! Each row stores its record's origin and headers, so that it can later be forwarded with its original context.
 
-use crate::datum::Undecodable;
+use crate::datum::DeserializationError;
 use crate::record::Headers;
 use types::{Offset, PartitionId, Timestamp};
 
 /// A buffered change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct BufferedChange {
     pub(crate) timestamp: Timestamp,
     /// The topic and offset of the source record.
     pub(crate) topic: String,
@@ -25,7 +25,7 @@ const NULL: i32 = -1;
 /// The length that means "same as the previous value".
 const SAME: i32 = -2;
 
-impl Held {
+impl BufferedChange {
     /// Encodes the changelog value. It ends with `order`, the timestamp by which the buffer is sorted.
     pub(crate) fn encode(&self, partition: PartitionId, order: Timestamp) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(96);
@@ -48,7 +48,7 @@ impl Held {
         bytes
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Held, Undecodable> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<BufferedChange, DeserializationError> {
         let mut reader = Reader(bytes);
         let timestamp = Timestamp(i64::from_be_bytes(reader.array()?));
         let offset = Offset(i64::from_be_bytes(reader.array()?));
@@ -60,12 +60,12 @@ impl Held {
         }
         let prior = reader.value(None)?;
         let old = reader.value(prior.as_ref())?;
-        Ok(Held { timestamp, topic, offset, headers, prior, old, new: reader.value(None)? })
+        Ok(BufferedChange { timestamp, topic, offset, headers, prior, old, new: reader.value(None)? })
     }
 }
 
-fn damaged() -> Undecodable {
-    Undecodable("a record that was held back is shorter than it says".to_owned())
+fn damaged() -> DeserializationError {
+    DeserializationError("a record that was held back is shorter than it says".to_owned())
 }
 
 fn length(length: usize) -> [u8; 4] {
@@ -85,18 +85,18 @@ fn put(bytes: &mut Vec<u8>, value: Option<&[u8]>) {
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Undecodable> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DeserializationError> {
         let (array, rest) = self.0.split_first_chunk().ok_or_else(damaged)?;
         self.0 = rest;
         Ok(*array)
     }
 
-    fn text(&mut self) -> Result<String, Undecodable> {
+    fn text(&mut self) -> Result<String, DeserializationError> {
         String::from_utf8(self.value(None)?.ok_or_else(damaged)?).map_err(|_| damaged())
     }
 
     /// Reads a length-prefixed value. `before` is the value that [`SAME`] refers to.
-    fn value(&mut self, before: Option<&Vec<u8>>) -> Result<Option<Vec<u8>>, Undecodable> {
+    fn value(&mut self, before: Option<&Vec<u8>>) -> Result<Option<Vec<u8>>, DeserializationError> {
         match i32::from_be_bytes(self.array()?) {
             NULL => Ok(None),
             SAME => Ok(before.cloned()),

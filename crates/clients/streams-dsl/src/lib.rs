@@ -44,7 +44,7 @@ mod task;
 mod topology;
 mod window;
 
-pub use datum::{Datum, Key, Undecodable, Value};
+pub use datum::{Datum, DeserializationError, Key, Value};
 pub use driver::{TestDriver, TestRecord};
 pub use fault::Fault;
 pub use operators::builder::{Materialized, StreamsBuilder};
@@ -54,7 +54,7 @@ pub use operators::kstream::{BranchedKStream, KStream};
 pub use operators::ktable::{GlobalKTable, KTable};
 pub use operators::lookup::Joined;
 pub use operators::processor::{KeyValueStore, Processor, ProcessorContext};
-pub use operators::raw::Raw;
+pub use operators::raw::RawEvent;
 pub use operators::suppress::Suppressed;
 pub use operators::windowed::{SessionWindowedKStream, TimeWindowedKStream, Windows};
 pub use output::{Output, Produced};

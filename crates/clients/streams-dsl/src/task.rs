@@ -5,14 +5,14 @@
 //! resume from the last commit after an abort.
 
 use crate::Topology;
-use crate::datum::Undecodable;
+use crate::datum::DeserializationError;
 use crate::fault::Fault;
 use crate::operators::suppress;
 use crate::output::Output;
 use crate::restore::restore;
 use crate::runtime::cache::{Cache, tell_all};
-use crate::runtime::context::{Context, Origin, Punctuation, PunctuationType, STREAM_TIME, Slot};
-use crate::runtime::graph::{Role, Scheduled};
+use crate::runtime::context::{AnyOperator, Context, Origin, Punctuation, PunctuationType, STREAM_TIME};
+use crate::runtime::graph::{Role, ScheduledNode};
 use crate::runtime::source::{Incoming, Source};
 use crate::store::{Rows, StateStore};
 use crate::window::TIMESTAMP_MAX;
@@ -70,7 +70,7 @@ pub struct Task {
     topology: Arc<Topology>,
     subtopology: usize,
     partition: PartitionId,
-    slots: Vec<Option<Slot>>,
+    slots: Vec<Option<AnyOperator>>,
     /// Source operators by topic index.
     sources: Vec<Option<Box<dyn Source>>>,
     stores: Vec<Option<Rows>>,
@@ -149,7 +149,7 @@ impl Task {
     ) -> Result<(), Fault> {
         if !(Timestamp(0)..=TIMESTAMP_MAX).contains(&incoming.timestamp) {
             let why = format!("its timestamp is {}, and has to be a time since 1970", incoming.timestamp.0);
-            return Err(Fault::Record(Undecodable(why)));
+            return Err(Fault::Record(DeserializationError(why)));
         }
         let place = self.topology.source_of(topic);
         let mut source = self.sources[place].take().expect("a task only receives records from its source topics");
@@ -195,7 +195,7 @@ impl Task {
         let mine = topology.schedules.iter().filter(|scheduled| {
             scheduled.schedule.by == by && topology.subtopology_of(scheduled.node) == self.subtopology
         });
-        let mut first: Option<(i64, &Scheduled)> = None;
+        let mut first: Option<(i64, &ScheduledNode)> = None;
         for scheduled in mine {
             let next = &mut self.clocks[scheduled.next];
             if *next < 0 {
@@ -206,7 +206,7 @@ impl Task {
                 first = Some((*next, scheduled));
             }
         }
-        let (at, Scheduled { node, schedule, next }) = first?;
+        let (at, ScheduledNode { node, schedule, next }) = first?;
         self.clocks[*next] = at + ((now.0 - at) / schedule.every_ms + 1) * schedule.every_ms;
         Some(*node)
     }

@@ -1,9 +1,9 @@
 //! A built topology: the sources, sinks and stores of its subtopologies, named as in Kafka Streams.
 
-use crate::datum::Undecodable;
+use crate::datum::DeserializationError;
 use crate::operators::builder::name_of_pattern;
-use crate::runtime::graph::{Graph, Invalid, Node, Role, Scheduled, StoreKind, StoreSpec, Topic};
-use crate::runtime::source::Extractor;
+use crate::runtime::graph::{Graph, Invalid, Node, Role, ScheduledNode, StoreKind, StoreSpec, Topic};
+use crate::runtime::source::TimestampExtractor;
 use crate::{PunctuationType, StreamsBuilder};
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use types::Timestamp;
 #[derive(Clone)]
 pub struct Topology {
     pub(crate) nodes: Arc<[Node]>,
-    pub(crate) schedules: Arc<[Scheduled]>,
+    pub(crate) schedules: Arc<[ScheduledNode]>,
     /// The sub-topology of each node.
     groups: Vec<usize>,
     pub(crate) stores: Vec<StoreSpec>,
@@ -26,7 +26,7 @@ pub struct Topology {
     /// Maps the index of each matched topic to the index of its pattern.
     matched: BTreeMap<usize, usize>,
     /// Timestamp extractors by topic or pattern index.
-    extractors: BTreeMap<usize, Extractor>,
+    extractors: BTreeMap<usize, TimestampExtractor>,
     pub(crate) clocks: usize,
     copartitioned: Vec<BTreeSet<String>>,
 }
@@ -138,7 +138,12 @@ impl Topology {
     /// # Errors
     ///
     /// Fails if the extractor cannot decode the value.
-    pub fn time_of(&self, topic: usize, value: Option<&[u8]>, timestamp: Timestamp) -> Result<Timestamp, Undecodable> {
+    pub fn time_of(
+        &self,
+        topic: usize,
+        value: Option<&[u8]>,
+        timestamp: Timestamp,
+    ) -> Result<Timestamp, DeserializationError> {
         match (self.extractors.get(&self.source_of(topic)), value) {
             (Some(extract), Some(value)) => extract(value, timestamp),
             _ => Ok(timestamp),
@@ -226,10 +231,10 @@ impl Topology {
     }
 }
 
-fn place_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, Extractor>, Invalid> {
+fn place_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, TimestampExtractor>, Invalid> {
     let sources =
         nodes.iter().filter_map(|node| if let Role::Source { topic, .. } = node.role { Some(topic) } else { None });
-    let place = |(name, extractor): (&String, &Extractor)| {
+    let place = |(name, extractor): (&String, &TimestampExtractor)| {
         let names = [name.clone(), name_of_pattern(name)];
         let found =
             sources.clone().find(|&topic| !graph.topics[topic].internal && names.contains(&graph.topics[topic].name));

@@ -1,6 +1,6 @@
 //! Window definitions and their grace periods.
 
-use crate::datum::{Codec, Coding, Undecodable};
+use crate::datum::{Codec, DeserializationError, KeyCodec};
 use std::time::Duration;
 use types::Timestamp;
 
@@ -183,13 +183,13 @@ struct TimeWindowKeys<K> {
     size_ms: i64,
 }
 
-impl<K> Coding<Windowed<K>> for TimeWindowKeys<K> {
+impl<K> KeyCodec<Windowed<K>> for TimeWindowKeys<K> {
     fn encode(&self, windowed: &Windowed<K>, bytes: &mut Vec<u8>) {
         self.keys.encode(&windowed.key, bytes);
         bytes.extend_from_slice(&windowed.start.0.to_be_bytes());
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Windowed<K>, Undecodable> {
+    fn decode(&self, bytes: &[u8]) -> Result<Windowed<K>, DeserializationError> {
         let (key, [start]) = split(bytes)?;
         let end = Timestamp(start.saturating_add(self.size_ms));
         Ok(Windowed { key: self.keys.decode(key)?, start: Timestamp(start), end })
@@ -199,23 +199,28 @@ impl<K> Coding<Windowed<K>> for TimeWindowKeys<K> {
 /// The Kafka Streams format of a session key: key, end, start.
 struct SessionKeys<K>(Codec<K>);
 
-impl<K> Coding<Windowed<K>> for SessionKeys<K> {
+impl<K> KeyCodec<Windowed<K>> for SessionKeys<K> {
     fn encode(&self, windowed: &Windowed<K>, bytes: &mut Vec<u8>) {
         self.0.encode(&windowed.key, bytes);
         bytes.extend_from_slice(&windowed.end.0.to_be_bytes());
         bytes.extend_from_slice(&windowed.start.0.to_be_bytes());
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Windowed<K>, Undecodable> {
+    fn decode(&self, bytes: &[u8]) -> Result<Windowed<K>, DeserializationError> {
         let (key, [end, start]) = split(bytes)?;
         Ok(Windowed { key: self.0.decode(key)?, start: Timestamp(start), end: Timestamp(end) })
     }
 }
 
 /// Splits a windowed key into the key and the `N` timestamps that follow it.
-pub(crate) fn split<const N: usize>(bytes: &[u8]) -> Result<(&[u8], [i64; N]), Undecodable> {
-    let short =
-        || Undecodable(format!("windowed key is too short: expected at least {} bytes, got {}", N * 8, bytes.len()));
+pub(crate) fn split<const N: usize>(bytes: &[u8]) -> Result<(&[u8], [i64; N]), DeserializationError> {
+    let short = || {
+        DeserializationError(format!(
+            "windowed key is too short: expected at least {} bytes, got {}",
+            N * 8,
+            bytes.len()
+        ))
+    };
     let (key, times) = bytes.split_at_checked(bytes.len().checked_sub(N * 8).ok_or_else(short)?).ok_or_else(short)?;
     let mut numbers = [0; N];
     for (number, time) in numbers.iter_mut().zip(times.chunks_exact(8)) {

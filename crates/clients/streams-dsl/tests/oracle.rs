@@ -6,7 +6,7 @@ mod case;
 #[path = "../examples/oracle/functions.rs"]
 mod functions;
 
-use case::Trouble;
+use case::InjectedFault;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ fn names(answer: &Json) -> Vec<(String, BTreeSet<String>)> {
 }
 
 /// Checks every case against its expected result, and reports all differences together.
-fn judge(cases: &str, answers: &str, trouble: Trouble) -> usize {
+fn judge(cases: &str, answers: &str, trouble: InjectedFault) -> usize {
     let mut differ = Vec::new();
     for (case, answer) in cases.lines().zip(answers.lines()) {
         let [case, want]: [Json; 2] = [case, answer].map(|line| serde_json::from_str(line).expect("a line is JSON"));
@@ -54,7 +54,7 @@ fn judge(cases: &str, answers: &str, trouble: Trouble) -> usize {
             differ.push(format!("{}: names\n{}\n{}", case["id"], want["topology"], got["topology"]));
         }
         // A restart resets the count of dropped records.
-        if trouble != Trouble::Restarts && want["dropped"] != got["dropped"] {
+        if trouble != InjectedFault::Restarts && want["dropped"] != got["dropped"] {
             differ.push(format!("{}: dropped {}, not {}", case["id"], got["dropped"], want["dropped"]));
         }
     }
@@ -70,22 +70,22 @@ const RANDOM_ANSWERS: &str = include_str!("../testdata/random-answers.jsonl");
 
 #[test]
 fn handwritten_cases_match_kafka_streams() {
-    assert!(judge(CASES, ANSWERS, Trouble::None) >= 70);
+    assert!(judge(CASES, ANSWERS, InjectedFault::None) >= 70);
 }
 
 #[test]
 fn random_cases_match_kafka_streams() {
-    assert_eq!(judge(RANDOM_CASES, RANDOM_ANSWERS, Trouble::None), 300);
+    assert_eq!(judge(RANDOM_CASES, RANDOM_ANSWERS, InjectedFault::None), 300);
 }
 
 #[test]
 fn aborted_transactions_do_not_change_results() {
-    judge(CASES, ANSWERS, Trouble::Aborts);
-    judge(RANDOM_CASES, RANDOM_ANSWERS, Trouble::Aborts);
+    judge(CASES, ANSWERS, InjectedFault::Aborts);
+    judge(RANDOM_CASES, RANDOM_ANSWERS, InjectedFault::Aborts);
 }
 
 #[test]
 fn restoring_stores_from_changelogs_does_not_change_results() {
-    judge(CASES, ANSWERS, Trouble::Restarts);
-    judge(RANDOM_CASES, RANDOM_ANSWERS, Trouble::Restarts);
+    judge(CASES, ANSWERS, InjectedFault::Restarts);
+    judge(RANDOM_CASES, RANDOM_ANSWERS, InjectedFault::Restarts);
 }

@@ -1,7 +1,7 @@
 //! Invalid records are rejected without affecting later records.
 
 use std::time::Duration;
-use thalweg_streams_dsl::{Fault, StreamsBuilder, TestDriver, TestRecord, TimeWindows, Topology, Undecodable};
+use thalweg_streams_dsl::{DeserializationError, Fault, StreamsBuilder, TestDriver, TestRecord, TimeWindows, Topology};
 use types::Timestamp;
 
 fn sums(builder: &StreamsBuilder) {
@@ -15,7 +15,7 @@ fn pipe(driver: &mut TestDriver, value: Option<&[u8]>, timestamp: i64) -> Result
     let (key, value) = (Some(b"key".to_vec()), value.map(<[u8]>::to_vec));
     let record = TestRecord { key, value, timestamp: Timestamp(timestamp), ..TestRecord::default() };
     driver.pipe_record("amounts", record).map_err(|fault| match fault {
-        Fault::Record(Undecodable(why)) => why,
+        Fault::Record(DeserializationError(why)) => why,
         other => panic!("no record is at fault: {other}"),
     })
 }

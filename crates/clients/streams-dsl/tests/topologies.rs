@@ -32,8 +32,8 @@ fn duplicate_store_name_is_rejected() {
 
 #[test]
 fn processor_with_unknown_store_is_rejected() {
-    struct Silent;
-    impl thalweg_streams_dsl::Processor<String, String> for Silent {
+    struct NoopProcessor;
+    impl thalweg_streams_dsl::Processor<String, String> for NoopProcessor {
         type Key = String;
         type Value = String;
         fn process(
@@ -44,7 +44,7 @@ fn processor_with_unknown_store_is_rejected() {
             Ok(())
         }
     }
-    let why = fault(|builder| builder.stream::<String, String>("rides").process(&["seen"], || Silent).to("out"));
+    let why = fault(|builder| builder.stream::<String, String>("rides").process(&["seen"], || NoopProcessor).to("out"));
     assert_eq!(why, "KSTREAM-PROCESSOR-0000000001 wants the store seen, which was not made; make it first");
 }
 

@@ -8,16 +8,16 @@ use record::RecordView;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use streams_dsl::{Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology, Undecodable};
+use streams_dsl::{DeserializationError, Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology};
 use types::{Offset, Timestamp};
 
 /// Identifies an input record by its topic's index in [`Topology::topics`], its partition and its offset.
-pub(crate) type Position = (usize, i32, i64);
+pub(crate) type RecordPosition = (usize, i32, i64);
 /// Records whose processing has failed, each with the reason.
-pub(crate) type GivenUp = BTreeMap<Position, String>;
+pub(crate) type FailedRecords = BTreeMap<RecordPosition, String>;
 
 /// A fetched record waiting to be processed. Its key and value share one allocation.
-struct Waiting {
+struct QueuedRecord {
     offset: i64,
     /// The record's own timestamp. An extractor may assign a different event time.
     timestamp: Timestamp,
@@ -27,16 +27,16 @@ struct Waiting {
     has_value: bool,
     headers: Headers,
     /// The timestamp extractor's error, if it failed.
-    timeless: Option<Box<Undecodable>>,
+    timeless: Option<Box<DeserializationError>>,
 }
 
-impl Waiting {
-    fn new(record: &RecordView<'_>) -> Waiting {
+impl QueuedRecord {
+    fn new(record: &RecordView<'_>) -> QueuedRecord {
         let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
         let mut bytes = Vec::with_capacity(key.len() + value.len());
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
-        Waiting {
+        QueuedRecord {
             offset: record.offset.0,
             timestamp: record.timestamp,
             bytes: bytes.into(),
@@ -69,7 +69,7 @@ pub(crate) fn headers_of(record: &RecordView<'_>) -> Headers {
 }
 
 /// A partition that the task reads.
-pub(crate) struct Input {
+pub(crate) struct InputPartition {
     /// The topic's index in [`Topology::topics`].
     pub(crate) topic: usize,
     pub(crate) name: Arc<str>,
@@ -87,11 +87,11 @@ pub(crate) struct Input {
     pub(crate) is_paused: bool,
 }
 
-impl Input {
-    pub(crate) fn new(topic: usize, name: Arc<str>, position: i64, committed: i64) -> Input {
+impl InputPartition {
+    pub(crate) fn new(topic: usize, name: Arc<str>, position: i64, committed: i64) -> InputPartition {
         let (next, read_to) = (position, position);
         let (is_at_end, is_paused) = (false, false);
-        Input { topic, name, waiting: 0, waiting_bytes: 0, next, read_to, committed, is_at_end, is_paused }
+        InputPartition { topic, name, waiting: 0, waiting_bytes: 0, next, read_to, committed, is_at_end, is_paused }
     }
 
     pub(crate) fn waiting(&self) -> usize {
@@ -112,8 +112,8 @@ impl Input {
 pub(crate) struct ActiveTask {
     pub(crate) id: TaskId,
     pub(crate) task: Task,
-    pub(crate) inputs: Vec<Input>,
-    queue: PartitionGroup<usize, Waiting>,
+    pub(crate) inputs: Vec<InputPartition>,
+    queue: PartitionGroup<usize, QueuedRecord>,
     /// The end offset of each changelog at the last commit.
     pub(crate) changelogs: BTreeMap<usize, Offset>,
     /// The last record sent to each changelog since the last commit.
@@ -123,11 +123,11 @@ pub(crate) struct ActiveTask {
     /// Records that could not be decoded or processed and have not been handled yet.
     pub(crate) dead: Vec<DeadLetter>,
     /// The record most recently taken for processing.
-    pub(crate) last: Option<Position>,
+    pub(crate) last: Option<RecordPosition>,
 }
 
 impl ActiveTask {
-    pub(crate) fn new(id: TaskId, task: Task, inputs: Vec<Input>) -> ActiveTask {
+    pub(crate) fn new(id: TaskId, task: Task, inputs: Vec<InputPartition>) -> ActiveTask {
         let changelogs = task.changelogs().collect();
         let (queue, sent) = (PartitionGroup::default(), BTreeMap::new());
         ActiveTask { id, task, inputs, queue, changelogs, sent, is_dirty: false, dead: Vec::new(), last: None }
@@ -138,7 +138,7 @@ impl ActiveTask {
         let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else { return Ok(()) };
         records.for_each(&mut |record| {
             let time = topology.time_of(topic, record.value, record.timestamp);
-            let waiting = Waiting { timeless: time.clone().err().map(Box::new), ..Waiting::new(record) };
+            let waiting = QueuedRecord { timeless: time.clone().err().map(Box::new), ..QueuedRecord::new(record) };
             input.waiting += 1;
             input.waiting_bytes += waiting.bytes.len();
             self.queue.add(topic, time.unwrap_or(record.timestamp), waiting);
@@ -171,7 +171,7 @@ impl ActiveTask {
         globals: &GlobalStores,
         now: Timestamp,
         limit: usize,
-        given_up: &GivenUp,
+        given_up: &FailedRecords,
     ) -> Result<usize, Error> {
         let mut count = 0;
         while count < limit && self.is_ready() {
@@ -205,8 +205,8 @@ impl ActiveTask {
     }
 
     /// Returns whether this task has yet to process the given record.
-    pub(crate) fn has_ahead(&self, (topic, partition, offset): Position) -> bool {
-        let is_before = |input: &Input| input.topic == topic && input.committable() <= offset;
+    pub(crate) fn has_ahead(&self, (topic, partition, offset): RecordPosition) -> bool {
+        let is_before = |input: &InputPartition| input.topic == topic && input.committable() <= offset;
         self.id.partition == partition && self.inputs.iter().any(is_before)
     }
 

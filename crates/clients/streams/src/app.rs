@@ -1,17 +1,17 @@
 //! A streams application: its topology, its ID, and the setup needed before it runs.
 
 use crate::error::Error;
-use crate::layout::Layout;
+use crate::layout::ResolvedTopology;
 use crate::options::{GroupProtocol, Options, StateOn};
-use crate::patterns::Patterns;
+use crate::patterns::PatternResolver;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::threads::{on_own_threads, on_this_thread};
 use crate::topics;
 use crate::worker::Shared;
-use crate::worker::globals::Globals;
+use crate::worker::globals::GlobalTables;
 use crate::worker::handle::Handle;
-use crate::worker::questions::Questions;
+use crate::worker::questions::RemoteQueryChannel;
 use client::{Admin, Client};
 use parking_lot::Mutex;
 use std::future::Future;
@@ -102,7 +102,7 @@ impl App {
     ) -> Result<(), Error> {
         let App { application, topology, options, handle } = self;
         let (patterns, state, mut stop) =
-            (Patterns { application, topology, options, client }, self.open_state()?, pin!(stop));
+            (PatternResolver { application, topology, options, client }, self.open_state()?, pin!(stop));
         loop {
             // Boxed so that this short-lived setup does not enlarge a future that may stay idle for a long time.
             let shared = tokio::select! {
@@ -130,13 +130,13 @@ impl App {
     }
 
     /// Creates the missing internal topics and builds the shared state.
-    async fn prepare(&self, patterns: &Patterns<'_>, state: &State) -> Result<Shared, Error> {
+    async fn prepare(&self, patterns: &PatternResolver<'_>, state: &State) -> Result<Shared, Error> {
         let (topology, client) = (patterns.resolve().await?, patterns.client);
         let is_topic = |place: &usize| topology.patterns().all(|pattern| pattern != *place);
         let topics: Vec<&str> =
             (0..topology.topics().len()).filter(is_topic).map(|at| &*topology.topics()[at]).collect();
         let known = client.refresh_topics(&topics).await?;
-        let layout = Layout::new(&topology, |topic| {
+        let layout = ResolvedTopology::new(&topology, |topic| {
             known.topics.get(topic).and_then(|topic| i32::try_from(topic.partitions.len()).ok())
         })?;
         let sources = layout.readers.keys().filter(|topic| !topology.is_internal(**topic));
@@ -146,12 +146,12 @@ impl App {
         Ok(Shared {
             application: self.application.clone(),
             internal: topics::ensure(&Admin::new(client.clone()), &known, &layout.internal, &options).await?,
-            globals: Globals::open(client, &topology, &layout, &state.stores, options.isolation()).await?,
+            globals: GlobalTables::open(client, &topology, &layout, &state.stores, options.isolation()).await?,
             topology,
             layout,
             stores: state.stores.clone(),
             running: Mutex::default(),
-            questions: options.answers_questions.then(Questions::new),
+            questions: options.answers_questions.then(RemoteQueryChannel::new),
             options,
             counters: self.handle.counters.clone(),
             is_paused: self.handle.is_paused(),

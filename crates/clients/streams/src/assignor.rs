@@ -6,7 +6,7 @@
 //! Each member sends the leader its process ID and the offsets of its local task state. The encoding differs from that
 //! of Kafka Streams. The assignor names differ too, so the coordinator rejects a group that mixes both.
 
-use crate::layout::Layout;
+use crate::layout::ResolvedTopology;
 use crate::task_id::TaskId;
 use client::{Assignment, Assignor, Subscription};
 use std::cmp::Reverse;
@@ -19,7 +19,7 @@ const VERSION: u8 = 1;
 const ENTRY_BYTES: usize = 4 + 4 + 8;
 
 /// The progress of each task's local state, as the sum of its changelog offsets.
-pub(crate) type Stored = BTreeMap<TaskId, i64>;
+pub(crate) type TaskOffsetSums = BTreeMap<TaskId, i64>;
 
 pub(crate) struct TaskAssignor {
     /// The source topics of each subtopology that has tasks.
@@ -28,18 +28,23 @@ pub(crate) struct TaskAssignor {
     stateful: BTreeSet<usize>,
     /// The number of standby replicas per stateful task.
     standbys: usize,
-    told: Told,
+    told: SubscriptionInfo,
 }
 
 /// The subscription data that a member sends to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct SubscriptionInfo {
     pub(crate) process: Uuid,
-    pub(crate) stored: Stored,
+    pub(crate) stored: TaskOffsetSums,
 }
 
 impl TaskAssignor {
-    pub(crate) fn new(layout: &Layout, names: &[Arc<str>], standbys: usize, told: Told) -> TaskAssignor {
+    pub(crate) fn new(
+        layout: &ResolvedTopology,
+        names: &[Arc<str>],
+        standbys: usize,
+        told: SubscriptionInfo,
+    ) -> TaskAssignor {
         let with_tasks = layout.subtopologies.iter().enumerate().filter(|(_, subtopology)| !subtopology.is_global);
         let stateful = with_tasks.clone().filter(|(_, subtopology)| !subtopology.stores.is_empty()).map(|(id, _)| id);
         let stateful = stateful.collect();
@@ -65,7 +70,7 @@ impl TaskAssignor {
 /// A member's state during assignment.
 struct Member<'m> {
     id: &'m str,
-    told: Told,
+    told: SubscriptionInfo,
     tasks: Vec<TaskId>,
     standbys: Vec<TaskId>,
 }
@@ -85,7 +90,7 @@ impl Assignor for TaskAssignor {
         counts: &BTreeMap<String, i32>,
     ) -> BTreeMap<String, Assignment> {
         let member = |(id, told): (&'_ String, &Subscription)| (id.clone(), read(&told.user_data));
-        let told: Vec<(String, Told)> = members.iter().map(member).collect();
+        let told: Vec<(String, SubscriptionInfo)> = members.iter().map(member).collect();
         let members = told.iter().map(|(id, told)| Member::new(id, told.clone()));
         let tasks = self.tasks(counts);
         let mut shared = share(members.collect(), &tasks);
@@ -100,7 +105,7 @@ impl Assignor for TaskAssignor {
                 read.for_each(|topic| partitions.entry(topic.to_string()).or_default().push(partition));
             }
             let standbys = member.standbys.into_iter().map(|task| (task, 0)).collect();
-            let user_data = write(&Told { process: Uuid::ZERO, stored: standbys });
+            let user_data = write(&SubscriptionInfo { process: Uuid::ZERO, stored: standbys });
             (member.id.to_owned(), Assignment { partitions, user_data })
         };
         shared.into_iter().map(assignment).collect()
@@ -108,7 +113,7 @@ impl Assignor for TaskAssignor {
 }
 
 impl<'m> Member<'m> {
-    fn new(id: &'m str, told: Told) -> Member<'m> {
+    fn new(id: &'m str, told: SubscriptionInfo) -> Member<'m> {
         Member { id, told, tasks: Vec::new(), standbys: Vec::new() }
     }
 }
@@ -164,7 +169,7 @@ fn copy(members: &mut [Member<'_>], task: TaskId, standbys: usize) {
     }
 }
 
-fn write(told: &Told) -> Vec<u8> {
+fn write(told: &SubscriptionInfo) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     bytes.extend_from_slice(&told.process.to_bytes());
     for (task, offset) in &told.stored {
@@ -177,9 +182,9 @@ fn write(told: &Told) -> Vec<u8> {
 }
 
 /// Decodes user data. An unknown format is treated as a member without state.
-fn read(bytes: &[u8]) -> Told {
-    let Some((&VERSION, rest)) = bytes.split_first() else { return Told::default() };
-    let Some((process, entries)) = rest.split_first_chunk::<16>() else { return Told::default() };
+fn read(bytes: &[u8]) -> SubscriptionInfo {
+    let Some((&VERSION, rest)) = bytes.split_first() else { return SubscriptionInfo::default() };
+    let Some((process, entries)) = rest.split_first_chunk::<16>() else { return SubscriptionInfo::default() };
     let (entries, _) = entries.as_chunks::<ENTRY_BYTES>();
     let entry = |entry: &[u8; ENTRY_BYTES]| {
         let number = |at: usize| i32::from_be_bytes([entry[at], entry[at + 1], entry[at + 2], entry[at + 3]]);
@@ -187,12 +192,12 @@ fn read(bytes: &[u8]) -> Told {
         let subtopology = usize::try_from(number(0)).ok()?;
         Some((TaskId { subtopology, partition: number(4) }, i64::from_be_bytes(*offset)))
     };
-    Told { process: Uuid::from_bytes(*process), stored: entries.iter().filter_map(entry).collect() }
+    SubscriptionInfo { process: Uuid::from_bytes(*process), stored: entries.iter().filter_map(entry).collect() }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Member, TaskId, Told, copy, read, share, write};
+    use super::{Member, SubscriptionInfo, TaskId, copy, read, share, write};
     use types::Uuid;
 
     fn tasks(count: i32) -> Vec<TaskId> {
@@ -202,7 +207,7 @@ mod tests {
     fn member<'m>(id: &'m str, stored: &[(i32, i64)]) -> Member<'m> {
         let stored = stored.iter().map(|&(partition, offset)| (TaskId { subtopology: 0, partition }, offset));
         let process = Uuid(id.bytes().map(u128::from).sum());
-        Member::new(id, Told { process, stored: stored.collect() })
+        Member::new(id, SubscriptionInfo { process, stored: stored.collect() })
     }
 
     fn shared(members: Vec<Member<'_>>, count: i32) -> Vec<Vec<i32>> {
@@ -248,11 +253,12 @@ mod tests {
 
     #[test]
     fn user_data_round_trips_and_unknown_formats_are_ignored() {
-        let told = Told { process: Uuid(7), stored: [(TaskId { subtopology: 2, partition: 7 }, 99)].into() };
+        let told =
+            SubscriptionInfo { process: Uuid(7), stored: [(TaskId { subtopology: 2, partition: 7 }, 99)].into() };
         assert_eq!(read(&write(&told)), told);
-        assert_eq!(read(&write(&told)[..20]), Told { process: Uuid(7), ..Told::default() });
+        assert_eq!(read(&write(&told)[..20]), SubscriptionInfo { process: Uuid(7), ..SubscriptionInfo::default() });
         for foreign in [&[][..], &[9, 1, 2, 3], &write(&told)[..9]] {
-            assert_eq!(read(foreign), Told::default());
+            assert_eq!(read(foreign), SubscriptionInfo::default());
         }
     }
 }

@@ -4,7 +4,7 @@
 //! The headers match Kafka Streams (KIP-1034).
 
 use crate::error::Error;
-use client::{Producer, ToSend};
+use client::{Producer, ProducerRecord};
 use record::Header;
 use streams_dsl::Headers;
 
@@ -55,7 +55,8 @@ impl DeadLetter {
         let reasons = reasons.into_iter().map(|(key, value)| Header { key, value: Some(value.as_bytes()) });
         let headers: Vec<Header<'_>> = own.chain(reasons).collect();
         let (key, value) = (self.key.as_deref(), self.value.as_deref());
-        let letter = ToSend { partition: None, key, value, headers: &headers, timestamp_ms: self.timestamp_ms.max(0) };
+        let letter =
+            ProducerRecord { partition: None, key, value, headers: &headers, timestamp_ms: self.timestamp_ms.max(0) };
         producer.send(topic, &letter).await?;
         Ok(())
     }

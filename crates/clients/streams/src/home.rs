@@ -4,7 +4,7 @@
 use crate::error::Error;
 use crate::memory::Memory;
 use crate::state_dir::StateDir;
-use crate::stores::{Files, Stores};
+use crate::stores::{StateDatabase, Stores};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Home {
     folder: Arc<StateDir>,
-    files: Files,
+    files: StateDatabase,
 }
 
 impl fmt::Debug for Home {
@@ -30,7 +30,7 @@ impl Home {
     /// Fails if the directory or its database cannot be opened.
     pub fn open(root: &Path) -> Result<Home, Error> {
         let folder = Arc::new(StateDir::take(root, "shared")?);
-        let files = Files::open(&folder.path().join("stores"), Memory::default())?;
+        let files = StateDatabase::open(&folder.path().join("stores"), Memory::default())?;
         Ok(Home { folder, files })
     }
 

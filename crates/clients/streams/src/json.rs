@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::ops::Deref;
-use streams_dsl::{Datum, Undecodable};
+use streams_dsl::{Datum, DeserializationError};
 
 /// A value that is stored as JSON in topics and stores. Dereferences to the inner value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,10 +25,10 @@ impl<T: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Datum for 
         serde_json::to_writer(bytes, &self.0).expect("the type is serializable as JSON");
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, Undecodable> {
+    fn decode(bytes: &[u8]) -> Result<Self, DeserializationError> {
         serde_json::from_slice(bytes)
             .map(Json)
-            .map_err(|error| Undecodable(format!("the JSON does not fit the expected type: {error}")))
+            .map_err(|error| DeserializationError(format!("the JSON does not fit the expected type: {error}")))
     }
 }
 

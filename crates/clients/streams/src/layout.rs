@@ -29,7 +29,7 @@ impl InternalTopic {
 
 /// A topology resolved against its topics. Topics are identified by their index in [`Topology::topics`].
 #[derive(Debug)]
-pub(crate) struct Layout {
+pub(crate) struct ResolvedTopology {
     pub(crate) subtopologies: Vec<Subtopology>,
     /// The sub-topology that reads a topic.
     pub(crate) readers: BTreeMap<usize, usize>,
@@ -41,11 +41,11 @@ pub(crate) struct Layout {
     tasks: Vec<i32>,
 }
 
-impl Layout {
+impl ResolvedTopology {
     /// Computes the layout. `count` returns the partition count of a user topic, or `None` if it does not exist.
-    pub(crate) fn new(topology: &Topology, count: impl Fn(&str) -> Option<i32>) -> Result<Layout, Error> {
+    pub(crate) fn new(topology: &Topology, count: impl Fn(&str) -> Option<i32>) -> Result<ResolvedTopology, Error> {
         let subtopologies = topology.subtopologies();
-        let counts = Counts::find(topology, &subtopologies, count)?;
+        let counts = PartitionCounts::find(topology, &subtopologies, count)?;
         let mut internal = Vec::new();
         for (&topic, &partitions) in counts.0.iter().filter(|(topic, _)| topology.is_internal(**topic)) {
             internal.push(InternalTopic {
@@ -67,7 +67,7 @@ impl Layout {
         let reads = |(id, subtopology): (usize, &Subtopology)| {
             subtopology.sources.iter().map(|&topic| (topic, id)).collect::<Vec<_>>()
         };
-        Ok(Layout {
+        Ok(ResolvedTopology {
             readers: subtopologies.iter().enumerate().flat_map(reads).collect(),
             places: topology.topics().iter().cloned().zip(0..).collect(),
             subtopologies,
@@ -117,15 +117,15 @@ impl Layout {
 }
 
 /// The partition count of each source topic.
-struct Counts(BTreeMap<usize, i32>);
+struct PartitionCounts(BTreeMap<usize, i32>);
 
-impl Counts {
+impl PartitionCounts {
     fn find(
         topology: &Topology,
         subtopologies: &[Subtopology],
         count: impl Fn(&str) -> Option<i32>,
-    ) -> Result<Counts, Error> {
-        let mut counts = Counts(BTreeMap::new());
+    ) -> Result<PartitionCounts, Error> {
+        let mut counts = PartitionCounts(BTreeMap::new());
         let (mut missing, mut unknown) = (Vec::new(), BTreeSet::new());
         for &topic in subtopologies.iter().flat_map(|subtopology| &subtopology.sources) {
             let name = &topology.topics()[topic];

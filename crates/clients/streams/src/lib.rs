@@ -40,6 +40,6 @@ pub use json::Json;
 pub use metrics::Metrics;
 pub use options::{GroupProtocol, Guarantee, Options, StateOn};
 pub use streams_dsl as dsl;
-pub use table_copy::{Copied, TableCopy};
+pub use table_copy::{Copied, TableReplica};
 pub use task_id::TaskId;
 pub use worker::handle::Handle;

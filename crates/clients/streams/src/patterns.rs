@@ -10,14 +10,14 @@ use std::sync::Arc;
 use streams_dsl::Topology;
 
 /// Resolves a topology's source patterns to topics.
-pub(crate) struct Patterns<'a> {
+pub(crate) struct PatternResolver<'a> {
     pub(crate) application: &'a str,
     pub(crate) topology: &'a Arc<Topology>,
     pub(crate) options: &'a Options,
     pub(crate) client: &'a Client,
 }
 
-impl Patterns<'_> {
+impl PatternResolver<'_> {
     /// Returns the topology with the currently matching topics. Waits until every pattern has a match.
     pub(crate) async fn resolve(&self) -> Result<Arc<Topology>, Error> {
         if self.topology.patterns().next().is_none() {

@@ -9,11 +9,11 @@
 mod disk;
 mod shared;
 
-use crate::assignor::Stored;
+use crate::assignor::TaskOffsetSums;
 use crate::error::Error;
 use crate::memory::Memory;
 use crate::task_id::TaskId;
-pub(crate) use disk::Files;
+pub(crate) use disk::StateDatabase;
 use disk::{Disk, OpenStore};
 use parking_lot::Mutex;
 use shared::Shared;
@@ -28,32 +28,32 @@ use types::{Offset, Uuid};
 type Fault = Arc<OnceLock<String>>;
 
 /// A task ID and a store name.
-type Name = (TaskId, String);
+type TaskStoreName = (TaskId, String);
 
 pub(crate) struct Stores {
-    on: On,
+    on: StoreBackend,
     fault: Fault,
 }
 
-enum On {
+enum StoreBackend {
     Disk(Disk),
-    Memory(Mutex<BTreeMap<Name, (Uuid, Shared<MemoryStore>)>>),
+    Memory(Mutex<BTreeMap<TaskStoreName, (Uuid, Shared<MemoryStore>)>>),
 }
 
 impl Stores {
     pub(crate) fn in_memory() -> Stores {
-        Stores { on: On::Memory(Mutex::default()), fault: Fault::default() }
+        Stores { on: StoreBackend::Memory(Mutex::default()), fault: Fault::default() }
     }
 
     /// Opens or creates the stores in a directory.
     pub(crate) fn on_disk(folder: &Path, memory: Memory) -> Result<Stores, Error> {
-        Ok(Stores::within(Files::open(folder, memory)?, String::new()))
+        Ok(Stores::within(StateDatabase::open(folder, memory)?, String::new()))
     }
 
     /// Returns the stores with the given name prefix in a shared database.
-    pub(crate) fn within(files: Files, prefix: String) -> Stores {
+    pub(crate) fn within(files: StateDatabase, prefix: String) -> Stores {
         let fault = Fault::default();
-        Stores { on: On::Disk(Disk::new(files, prefix, &fault)), fault }
+        Stores { on: StoreBackend::Disk(Disk::new(files, prefix, &fault)), fault }
     }
 
     /// Opens a store. It is empty unless it was filled from the changelog with this topic ID and is not ahead of the
@@ -66,8 +66,8 @@ impl Stores {
         end: Offset,
     ) -> Result<Box<dyn StateStore>, Error> {
         match &self.on {
-            On::Disk(disk) => Ok(Box::new(disk.store(&format!("{task}/{store}"), changelog, &[end])?)),
-            On::Memory(stores) => {
+            StoreBackend::Disk(disk) => Ok(Box::new(disk.store(&format!("{task}/{store}"), changelog, &[end])?)),
+            StoreBackend::Memory(stores) => {
                 let mut stores = stores.lock();
                 let (id, kept) = stores.entry((task, store.to_owned())).or_default();
                 if *id != changelog || kept.changelog() > end {
@@ -82,24 +82,26 @@ impl Stores {
     /// the partitions' end offsets, `ends`.
     pub(crate) fn open_global(&self, store: &str, topic: Uuid, ends: &[Offset]) -> Result<GlobalStore, Error> {
         Ok(GlobalStore(match &self.on {
-            On::Disk(disk) => Global::Disk(disk.store(&format!("global/{store}"), topic, ends)?),
-            On::Memory(_) => Global::Memory(Shared::default()),
+            StoreBackend::Disk(disk) => {
+                GlobalStoreBackend::Disk(disk.store(&format!("global/{store}"), topic, ends)?)
+            }
+            StoreBackend::Memory(_) => GlobalStoreBackend::Memory(Shared::default()),
         }))
     }
 
     /// Flushes the stores' buffered changes to disk.
     pub(crate) fn write_out(&self) {
-        if let On::Disk(disk) = &self.on {
+        if let StoreBackend::Disk(disk) = &self.on {
             disk.write_out();
         }
     }
 
     /// Returns the tasks that have local state, with the progress of each.
-    pub(crate) fn stored(&self) -> Result<Stored, Error> {
+    pub(crate) fn stored(&self) -> Result<TaskOffsetSums, Error> {
         match &self.on {
-            On::Disk(disk) => disk.stored(),
-            On::Memory(stores) => {
-                let mut stored = Stored::new();
+            StoreBackend::Disk(disk) => disk.stored(),
+            StoreBackend::Memory(stores) => {
+                let mut stored = TaskOffsetSums::new();
                 for ((task, _), (_, store)) in stores.lock().iter() {
                     *stored.entry(*task).or_default() += store.changelog().0;
                 }
@@ -111,8 +113,8 @@ impl Stores {
     /// Returns a committed row of a running task.
     pub(crate) fn read(&self, task: TaskId, store: &str, key: &[u8]) -> Option<Vec<u8>> {
         match &self.on {
-            On::Disk(disk) => disk.read(&format!("{task}/{store}"), key),
-            On::Memory(stores) => {
+            StoreBackend::Disk(disk) => disk.read(&format!("{task}/{store}"), key),
+            StoreBackend::Memory(stores) => {
                 let kept = stores.lock().get(&(task, store.to_owned())).map(|(_, store)| store.clone());
                 kept.and_then(|store| store.get(key).map(Cow::into_owned))
             }
@@ -126,9 +128,9 @@ impl Stores {
 }
 
 /// The rows of a global table, from all partitions of its topic.
-pub(crate) struct GlobalStore(Global);
+pub(crate) struct GlobalStore(GlobalStoreBackend);
 
-enum Global {
+enum GlobalStoreBackend {
     Disk(OpenStore),
     Memory(Shared<MemoryStore>),
 }
@@ -137,23 +139,23 @@ impl GlobalStore {
     /// Returns the store for one partition's reader. It contains all rows and tracks that partition's offset.
     pub(crate) fn of_partition(&self, partition: usize) -> Box<dyn StateStore> {
         match &self.0 {
-            Global::Disk(store) => Box::new(store.of_partition(partition)),
-            Global::Memory(store) => Box::new(store.clone()),
+            GlobalStoreBackend::Disk(store) => Box::new(store.of_partition(partition)),
+            GlobalStoreBackend::Memory(store) => Box::new(store.clone()),
         }
     }
 
     /// Returns the offset at which to resume reading a partition after the store is opened.
     pub(crate) fn offset(&self, partition: usize) -> Offset {
         match &self.0 {
-            Global::Disk(store) => store.of_partition(partition).changelog(),
-            Global::Memory(_) => Offset(0),
+            GlobalStoreBackend::Disk(store) => store.of_partition(partition).changelog(),
+            GlobalStoreBackend::Memory(_) => Offset(0),
         }
     }
 
     pub(crate) fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
         match &self.0 {
-            Global::Disk(store) => store.get(key).map(Cow::into_owned),
-            Global::Memory(store) => store.get(key).map(Cow::into_owned),
+            GlobalStoreBackend::Disk(store) => store.get(key).map(Cow::into_owned),
+            GlobalStoreBackend::Memory(store) => store.get(key).map(Cow::into_owned),
         }
     }
 }

@@ -21,7 +21,7 @@ const TOGETHER_MAX: usize = 256;
 const HEAD_BYTES: usize = 20;
 
 /// Converts a record key to its lookup key. Returning `None` skips the record.
-type Form = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
+type LookupKeyFn = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
 
 /// A row of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,15 +39,15 @@ pub struct Copied {
 }
 
 /// A local replica of a table topic.
-pub struct TableCopy {
+pub struct TableReplica {
     topic: String,
-    form: Form,
+    form: LookupKeyFn,
     partitions: Vec<Mutex<Box<dyn StateStore>>>,
     is_read: watch::Sender<bool>,
 }
 
-impl TableCopy {
-    /// Creates an empty replica, which [`TableCopy::follow`] fills. `name` must be unique within the process.
+impl TableReplica {
+    /// Creates an empty replica, which [`TableReplica::follow`] fills. `name` must be unique within the process.
     ///
     /// # Errors
     ///
@@ -58,7 +58,7 @@ impl TableCopy {
         client: &Client,
         topic: &str,
         form: impl Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync + 'static,
-    ) -> Result<TableCopy, Error> {
+    ) -> Result<TableReplica, Error> {
         let described = client.refresh_topic(topic, false).await?;
         let stores = home.stores(name);
         // No existing store has this random ID, so each one opens empty.
@@ -68,7 +68,7 @@ impl TableCopy {
             stores.open(task, "copy", run, Offset(i64::MAX)).map(Mutex::new)
         };
         let partitions = (0..i32::try_from(described.partitions.len()).unwrap_or(i32::MAX)).map(open);
-        Ok(TableCopy {
+        Ok(TableReplica {
             topic: topic.to_owned(),
             form: Box::new(form),
             partitions: partitions.collect::<Result<_, _>>()?,

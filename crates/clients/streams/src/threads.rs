@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use tokio::sync::{mpsc, watch};
 
 #[derive(Clone, Copy)]
-enum Part {
+enum ThreadRole {
     Worker(usize),
     /// Global tables and remote queries, which are mostly idle.
     Background,
@@ -18,8 +18,8 @@ enum Part {
 
 /// Runs each part on its own thread and runtime, so that a long computation blocks nothing else.
 pub(crate) async fn on_own_threads(shared: Arc<Shared>, stopping: watch::Sender<bool>) -> Result<(), Error> {
-    let workers = (0..shared.options.threads.max(1)).map(Part::Worker);
-    let parts: Vec<Part> = workers.chain(has_background(&shared).then_some(Part::Background)).collect();
+    let workers = (0..shared.options.threads.max(1)).map(ThreadRole::Worker);
+    let parts: Vec<ThreadRole> = workers.chain(has_background(&shared).then_some(ThreadRole::Background)).collect();
     let (ended, mut ends) = mpsc::channel(parts.len());
     let start = |part| start_thread(part, shared.clone(), stopping.subscribe(), ended.clone());
     let threads: Vec<JoinHandle<()>> = parts.into_iter().map(start).collect::<Result<_, _>>()?;
@@ -57,7 +57,7 @@ pub(crate) async fn on_this_thread(
 }
 
 fn start_thread(
-    part: Part,
+    part: ThreadRole,
     shared: Arc<Shared>,
     stop: watch::Receiver<bool>,
     ended: mpsc::Sender<Result<(), Error>>,
@@ -65,17 +65,17 @@ fn start_thread(
     let failed = |error: std::io::Error| Error::State(format!("cannot start a thread: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
     let name = match part {
-        Part::Worker(number) => format!("streams-{number}"),
-        Part::Background => "streams-global".to_owned(),
+        ThreadRole::Worker(number) => format!("streams-{number}"),
+        ThreadRole::Background => "streams-global".to_owned(),
     };
     let run = move || {
-        let mut report = Report { ended, end: Err(Error::State("a thread panicked".to_owned())) };
+        let mut report = ThreadExitGuard { ended, end: Err(Error::State("a thread panicked".to_owned())) };
         report.end = tokio::task::LocalSet::new().block_on(&runtime, async move {
             // Connections belong to the runtime of their thread.
             let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
             match part {
-                Part::Worker(number) => work(&shared, number, client, stop).await,
-                Part::Background => background(&shared, client, stop).await,
+                ThreadRole::Worker(number) => work(&shared, number, client, stop).await,
+                ThreadRole::Background => background(&shared, client, stop).await,
             }
         });
     };
@@ -83,12 +83,12 @@ fn start_thread(
 }
 
 /// Reports a thread's exit, even after a panic, so that the other threads stop too.
-struct Report {
+struct ThreadExitGuard {
     ended: mpsc::Sender<Result<(), Error>>,
     end: Result<(), Error>,
 }
 
-impl Drop for Report {
+impl Drop for ThreadExitGuard {
     fn drop(&mut self) {
         // The channel has capacity for one message per thread.
         if self.ended.try_send(self.end.clone()).is_err() {

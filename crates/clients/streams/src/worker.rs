@@ -16,19 +16,19 @@ mod standbys;
 mod streams_group;
 
 use crate::active_task::ActiveTask;
-use crate::assignor::{TaskAssignor, Told};
+use crate::assignor::{SubscriptionInfo, TaskAssignor};
 use crate::error::Error;
-use crate::layout::Layout;
+use crate::layout::ResolvedTopology;
 use crate::metrics::Counters;
 use crate::options::Options;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::task_id::TaskId;
 use crate::time;
-use crate::worker::globals::Globals;
-use crate::worker::questions::Questions;
+use crate::worker::globals::GlobalTables;
+use crate::worker::questions::RemoteQueryChannel;
 use client::{Client, Consumer, ConsumerOptions, OutOfRange, PartitionRecords, Producer, Start};
-use failures::Failures;
+use failures::FailureTracker;
 use parking_lot::Mutex;
 use place::Place;
 use standbys::Standbys;
@@ -62,16 +62,16 @@ const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Shared {
     pub(crate) application: String,
     pub(crate) topology: Arc<Topology>,
-    pub(crate) layout: Layout,
+    pub(crate) layout: ResolvedTopology,
     pub(crate) options: Options,
     pub(crate) stores: Arc<Stores>,
-    pub(crate) globals: Globals,
+    pub(crate) globals: GlobalTables,
     /// The IDs of the application's internal topics, by name.
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
     /// The tasks whose state is up to date in this process.
     pub(crate) running: Mutex<BTreeSet<TaskId>>,
     /// `None` unless [`Options::answers_questions`] is set.
-    pub(crate) questions: Option<Questions>,
+    pub(crate) questions: Option<RemoteQueryChannel>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) is_paused: watch::Receiver<bool>,
     /// The state directory, which identifies this process across restarts.
@@ -86,7 +86,7 @@ impl Shared {
     }
 
     fn assignor(&self) -> Result<Box<TaskAssignor>, Error> {
-        let told = Told { process: self.folder.process(), stored: self.stores.stored()? };
+        let told = SubscriptionInfo { process: self.folder.process(), stored: self.stores.stored()? };
         Ok(Box::new(TaskAssignor::new(&self.layout, self.topology.topics(), self.options.standbys, told)))
     }
 
@@ -100,7 +100,7 @@ impl Shared {
 pub(crate) type Tasks = BTreeMap<TaskId, Box<ActiveTask>>;
 
 /// The reason why a thread stopped processing.
-enum Left {
+enum ExitReason {
     /// The group is rebalancing.
     Rebalance,
     /// The application is shutting down.
@@ -123,7 +123,7 @@ pub(crate) struct Worker {
     is_interrupted: bool,
     /// The dead-letter topics known to exist.
     dead_letter_topics: BTreeSet<String>,
-    failures: Failures,
+    failures: FailureTracker,
     is_paused: watch::Receiver<bool>,
     committed_at: Option<Instant>,
     purged_at: Instant,
@@ -152,7 +152,7 @@ impl Worker {
             is_open: false,
             is_interrupted: false,
             dead_letter_topics: BTreeSet::new(),
-            failures: Failures::new(&shared.options.failed),
+            failures: FailureTracker::new(&shared.options.failed),
             is_paused: shared.is_paused.clone(),
             committed_at: None,
             purged_at: Instant::now(),
@@ -167,8 +167,8 @@ impl Worker {
     pub(crate) async fn run(mut self: Box<Self>, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
         loop {
             match self.take_part(&mut stop).await {
-                Ok(Left::Rebalance) => {}
-                Ok(Left::Stopped) => return Box::pin(self.place.leave()).await,
+                Ok(ExitReason::Rebalance) => {}
+                Ok(ExitReason::Stopped) => return Box::pin(self.place.leave()).await,
                 Err(error) if self.failures.recovers_from(&error) => {
                     tracing::warn!(%error, "thread {} is resuming from its last commit", self.number);
                     self.forget_tasks();
@@ -212,15 +212,15 @@ impl Worker {
     /// Joins the group and processes the assigned tasks until the next rebalance.
     ///
     /// Large, short-lived futures are boxed, because a process may host many idle applications.
-    async fn take_part(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Left, Error> {
+    async fn take_part(&mut self, stop: &mut watch::Receiver<bool>) -> Result<ExitReason, Error> {
         if self.is_interrupted {
             Box::pin(self.renew_producer()).await?;
         }
-        let Some(share) = Box::pin(self.find_share(stop)).await? else { return Ok(Left::Stopped) };
+        let Some(share) = Box::pin(self.find_share(stop)).await? else { return Ok(ExitReason::Stopped) };
         Box::pin(self.open(&share)).await?;
         if !Box::pin(self.restore(stop)).await? {
             self.forget_tasks();
-            return Ok(if *stop.borrow() { Left::Stopped } else { Left::Rebalance });
+            return Ok(if *stop.borrow() { ExitReason::Stopped } else { ExitReason::Rebalance });
         }
         self.shared.running.lock().extend(self.tasks.keys());
         let left = self.work_on(stop).await?;
@@ -229,17 +229,17 @@ impl Worker {
         Ok(left)
     }
 
-    async fn work_on(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Left, Error> {
+    async fn work_on(&mut self, stop: &mut watch::Receiver<bool>) -> Result<ExitReason, Error> {
         loop {
             if Instant::now() >= self.place.heartbeat_at() && !Box::pin(self.place.is_kept()).await? {
-                return Ok(Left::Rebalance);
+                return Ok(ExitReason::Rebalance);
             }
             self.write_out_old_changes();
             if *self.is_paused.borrow_and_update() {
                 Box::pin(self.commit()).await?;
                 tokio::select! {
                     biased;
-                    () = stopped(stop) => return Ok(Left::Stopped),
+                    () = stopped(stop) => return Ok(ExitReason::Stopped),
                     _ = self.is_paused.changed() => {}
                     () = self.place.rest_until(self.place.heartbeat_at()) => {}
                 }
@@ -250,7 +250,7 @@ impl Worker {
             let wake = if has_work { Instant::now() } else { self.rest_end() };
             tokio::select! {
                 biased;
-                () = stopped(stop) => return Ok(Left::Stopped),
+                () = stopped(stop) => return Ok(ExitReason::Stopped),
                 polled = self.consumer.poll(), if !has_work && !self.consumer.is_idle() => self.queue(polled?)?,
                 polled = self.standbys.poll(), if !self.standbys.is_idle() => {
                     self.standbys.take(&self.shared, polled?)?;

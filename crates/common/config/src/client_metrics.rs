@@ -1,13 +1,13 @@
 //! Configs of a client metrics subscription (KIP-714), one row per config, as defined in Kafka 4.4.
 
-use crate::row::{Honoured, Kind, Row, Update};
+use crate::row::{ConfigSupport, Kind, Row, Update};
 
 /// All client metrics configs, sorted by name.
 #[rustfmt::skip] // one line a config
 pub const ROWS: &[Row] = &[
-    Row { name: "interval.ms", kind: Kind::Int, default: Some("300000"), valid: "[100,...,3600000]", update: Update::ClusterWide, honoured: Honoured::Yes },
-    Row { name: "match", kind: Kind::List, default: Some(""), valid: "", update: Update::ClusterWide, honoured: Honoured::Yes },
-    Row { name: "metrics", kind: Kind::List, default: Some(""), valid: "", update: Update::ClusterWide, honoured: Honoured::Yes },
+    Row { name: "interval.ms", kind: Kind::Int, default: Some("300000"), valid: "[100,...,3600000]", update: Update::ClusterWide, honoured: ConfigSupport::Yes },
+    Row { name: "match", kind: Kind::List, default: Some(""), valid: "", update: Update::ClusterWide, honoured: ConfigSupport::Yes },
+    Row { name: "metrics", kind: Kind::List, default: Some(""), valid: "", update: Update::ClusterWide, honoured: ConfigSupport::Yes },
 ];
 
 #[cfg(test)]

@@ -33,15 +33,15 @@ pub use docs::documentation;
 pub use list::{changed_list, words};
 pub use listener_configs::{check_listener_config, has_prefix as is_of_listener};
 pub use listeners::{Endpoint, Listener, SecurityProtocol};
-pub use node_config::{NodeConfig, QuorumVoter, Startup, Warning, broker_rows};
+pub use node_config::{NodeConfig, ParsedConfig, QuorumVoter, Warning, broker_rows};
 pub use properties::Properties;
 pub use providers::{ProviderError, ProviderSources, check_resolved, resolve_placeholders};
-pub use row::{Honoured, Kind, Row, Update};
+pub use row::{ConfigSupport, Kind, Row, Update};
 pub use rules::client_patterns;
 pub use rules::{consumer_assignor_names, duration_ms};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
-pub use tiering::{Origin, Tiering, validate_tiering};
-pub use topic_config::{CompressionType, Durability, TopicConfig, TopicTiers, validate_topic};
+pub use tiering::{Origin, TieredStorageConfig, validate_tiering};
+pub use topic_config::{CompressionType, Durability, RemoteLogConfig, TopicConfig, validate_topic};
 pub use values::Roles;
 
 /// Returns the definition of a node config.

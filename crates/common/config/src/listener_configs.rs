@@ -8,7 +8,7 @@ use crate::list::words;
 use crate::listeners::Listener;
 use crate::node_row;
 use crate::properties::Properties;
-use crate::row::{Honoured, Kind, Row};
+use crate::row::{ConfigSupport, Kind, Row};
 use crate::values::Values;
 use std::collections::BTreeMap;
 use types::ConfigError;
@@ -87,7 +87,7 @@ fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigE
         .into());
     };
     row.check(value)?;
-    if row.honoured == Honoured::Protects {
+    if row.honoured == ConfigSupport::Protects {
         check_protection(key, row, value)?;
     }
     Ok(lookup_key(&key[PREFIX.len()..key.len() - name.len() - 1], name))

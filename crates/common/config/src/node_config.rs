@@ -4,8 +4,8 @@ use crate::list::{has_gap, words};
 use crate::listener_configs::{self, ListenerConfigs, check_protection, lookup_key};
 use crate::listeners::{Endpoint, Listener, SecurityProtocol, listeners, protocol_of};
 use crate::properties::Properties;
-use crate::row::{Honoured, Row};
-use crate::tiering::{self, Tiering};
+use crate::row::{ConfigSupport, Row};
+use crate::tiering::{self, TieredStorageConfig};
 use crate::values::{Roles, Values};
 use crate::{exposure, group_bounds, node_row, node_rows, providers};
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ pub struct NodeConfig {
     /// `thalweg.threads`. 0 means one per core.
     pub threads: usize,
     /// Tiered storage settings, if enabled.
-    pub tiering: Option<Tiering>,
+    pub tiering: Option<TieredStorageConfig>,
     /// All explicitly set values, as text.
     pub set: BTreeMap<String, String>,
     /// Per-listener configs.
@@ -83,7 +83,7 @@ pub struct NodeConfig {
 
 /// A parsed configuration and its warnings.
 #[derive(Clone, Debug)]
-pub struct Startup {
+pub struct ParsedConfig {
     /// The configuration.
     pub config: NodeConfig,
     /// Warnings for the operator.
@@ -97,7 +97,7 @@ impl NodeConfig {
     ///
     /// Returns a message for every problem that prevents startup: invalid values, conflicts, and security settings that
     /// this version does not implement.
-    pub fn from_properties(properties: &Properties) -> Result<Startup, Vec<String>> {
+    pub fn from_properties(properties: &Properties) -> Result<ParsedConfig, Vec<String>> {
         let mut errors = Vec::new();
         let mut warnings = Vec::new();
         let mut set = BTreeMap::new();
@@ -122,7 +122,7 @@ impl NodeConfig {
                 // The legacy `broker.id` mirrors `node.id`, so that both are reported.
                 set.entry("broker.id".to_owned()).or_insert_with(|| config.node_id.to_string());
                 (config.set, config.tiering) = (set, tiering);
-                Ok(Startup { config, warnings })
+                Ok(ParsedConfig { config, warnings })
             }
             Ok(_) => Err(errors),
             Err(more) => {
@@ -264,10 +264,10 @@ fn check_one(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Ve
         errors.push(why.into());
     }
     match row.honoured {
-        Honoured::Yes => {}
-        Honoured::Protects => errors.extend(check_protection(key, row, value).err().map(String::from)),
-        Honoured::NotYet if Some(value.trim()) == row.default => {}
-        Honoured::NotYet => warnings.push(Warning(format!("{key} is not honoured yet: it has no effect"))),
+        ConfigSupport::Yes => {}
+        ConfigSupport::Protects => errors.extend(check_protection(key, row, value).err().map(String::from)),
+        ConfigSupport::NotYet if Some(value.trim()) == row.default => {}
+        ConfigSupport::NotYet => warnings.push(Warning(format!("{key} is not honoured yet: it has no effect"))),
     }
 }
 

@@ -207,9 +207,9 @@ mod tests {
         config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
         config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider\n";
 
-    struct Fixed;
+    struct FakeSources;
 
-    impl ProviderSources for Fixed {
+    impl ProviderSources for FakeSources {
         fn variable(&self, name: &str) -> Option<String> {
             (name == "PASSWORD").then(|| "from-env".to_owned())
         }
@@ -225,7 +225,7 @@ mod tests {
 
     fn resolve(providers: &str, key: &str, value: &str) -> Result<String, String> {
         let properties = Properties::parse(&format!("{providers}\n{key}={value}"));
-        let resolved = resolve_placeholders(&properties, &Fixed).map_err(|error| error.to_string())?;
+        let resolved = resolve_placeholders(&properties, &FakeSources).map_err(|error| error.to_string())?;
         Ok(resolved.get(key).expect("the key is kept").to_owned())
     }
 

@@ -41,7 +41,7 @@ pub enum Update {
 
 /// Whether this version implements a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Honoured {
+pub enum ConfigSupport {
     /// Implemented.
     Yes,
     /// Not implemented yet. Setting it causes a warning.
@@ -64,7 +64,7 @@ pub struct Row {
     /// The dynamic update mode.
     pub update: Update,
     /// Whether the config is implemented.
-    pub honoured: Honoured,
+    pub honoured: ConfigSupport,
 }
 
 impl Row {

@@ -14,7 +14,7 @@ const PLUG_IN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
 
 /// A node's tiered storage settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tiering {
+pub struct TieredStorageConfig {
     /// The remote store's configs, without their prefix.
     pub store: BTreeMap<String, String>,
     /// Partitions of `__remote_log_metadata`.
@@ -76,7 +76,7 @@ pub(crate) fn prefixes(properties: &Properties) -> [String; 2] {
 }
 
 /// Reads the tiered storage settings. Returns `None` if tiered storage is disabled.
-pub(crate) fn read(properties: &Properties, errors: &mut Vec<String>) -> Option<Tiering> {
+pub(crate) fn read(properties: &Properties, errors: &mut Vec<String>) -> Option<TieredStorageConfig> {
     let value = |name: &str| properties.get(name).map(str::trim).filter(|value| !value.is_empty());
     if !value("remote.log.storage.system.enable").is_some_and(|on| on.eq_ignore_ascii_case("true")) {
         return None;
@@ -104,7 +104,11 @@ pub(crate) fn read(properties: &Properties, errors: &mut Vec<String>) -> Option<
         }
     };
     let (metadata_partitions, metadata_replicas) = (number("num.partitions", 50), number("replication.factor", 3));
-    Some(Tiering { store: under(&store), metadata_partitions: metadata_partitions.into(), metadata_replicas })
+    Some(TieredStorageConfig {
+        store: under(&store),
+        metadata_partitions: metadata_partitions.into(),
+        metadata_replicas,
+    })
 }
 
 /// Validates a topic's tiered storage configs, using the node's values as defaults. `before` holds the topic's current
@@ -183,7 +187,7 @@ const KEEPS_NOTHING: &str = "It is invalid to disable remote storage without del
 
 #[cfg(test)]
 mod tests {
-    use super::{Origin, Tiering, read, validate_tiering};
+    use super::{Origin, TieredStorageConfig, read, validate_tiering};
     use crate::Properties;
     use std::collections::BTreeMap;
 
@@ -251,7 +255,7 @@ mod tests {
         let mut errors = Vec::new();
         let found = read(&Properties::parse(text), &mut errors);
         let store = map("chunk.size=7");
-        assert_eq!(found, Some(Tiering { store, metadata_partitions: 50, metadata_replicas: 1 }));
+        assert_eq!(found, Some(TieredStorageConfig { store, metadata_partitions: 50, metadata_replicas: 1 }));
         assert!(errors.is_empty());
         read(&Properties::parse(&text.replace("aiven", "other")), &mut errors);
         assert!(errors[0].contains("cannot be run here"));

@@ -81,14 +81,14 @@ pub struct TopicConfig {
     /// confluent.value.schema.validation.
     pub values_have_schemas: bool,
     /// The settings of tiered storage; `None` when the topic is not tiered.
-    pub tiers: Option<TopicTiers>,
+    pub tiers: Option<RemoteLogConfig>,
     /// `remote.log.delete.on.disable` for a topic that is not tiered: its remaining remote segments are deleted.
     pub deletes_tiers: bool,
 }
 
 /// A tiered topic's own settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TopicTiers {
+pub struct RemoteLogConfig {
     /// `local.retention.ms`. -1 means unlimited.
     pub local_retention_ms: i64,
     /// `local.retention.bytes`. -1 means unlimited.
@@ -182,14 +182,14 @@ impl Source<'_> {
     }
 
     /// Returns a tiered topic's settings, replacing sentinel values with the configs they refer to.
-    fn tiers(&self) -> Result<TopicTiers, ConfigError> {
+    fn tiers(&self) -> Result<RemoteLogConfig, ConfigError> {
         let or = |name: &str, stands: i64, other: i64| {
             self.number(name).map(|number| if number == stands { other } else { number })
         };
         let local_retention_ms = or("local.retention.ms", -2, self.number("retention.ms")?)?;
         let local_retention_bytes = or("local.retention.bytes", -2, self.number("retention.bytes")?)?;
         let origin = self.text(Origin::CONFIG);
-        Ok(TopicTiers {
+        Ok(RemoteLogConfig {
             local_retention_ms,
             local_retention_bytes,
             copies: !self.is_true("remote.log.copy.disable"),

@@ -79,7 +79,7 @@ impl<F: Future<Output: Into<Answer>>, H: Fn(Request) -> F> Server<H> {
         let service = service_fn(move |request| async move {
             let response = self.respond(request, connection).await.unwrap_or_else(|rejected| {
                 let response = Answer::from(Response::from(rejected)).into_hyper(None);
-                response.map(|body| Sent { body, stream_memory: None, _busy: None })
+                response.map(|body| InFlightBody { body, stream_memory: None, _busy: None })
             });
             Ok::<_, Infallible>(response)
         });
@@ -93,7 +93,7 @@ impl<F: Future<Output: Into<Answer>>, H: Fn(Request) -> F> Server<H> {
         &self,
         request: hyper::Request<Incoming>,
         connection: &Connection,
-    ) -> Result<hyper::Response<Sent>, Rejected> {
+    ) -> Result<hyper::Response<InFlightBody>, Rejected> {
         let busy = connection.start_work()?;
         let request = Request::new(request, connection.clone(), Arc::clone(&self.memory), self.is_secure);
         let (origin, memory) = (request.headers.get(ORIGIN).cloned(), Rc::clone(&request.memory));
@@ -106,24 +106,24 @@ impl<F: Future<Output: Into<Answer>>, H: Fn(Request) -> F> Server<H> {
         let (body, stream_memory) = match body {
             Body::Whole(bytes) if bytes.len() >= CHARGED_RESPONSE_BYTES_MIN => {
                 memory.set(bytes.len());
-                (Body::Whole(Bytes::from_owner(Charged { bytes, _memory: memory })), None)
+                (Body::Whole(Bytes::from_owner(BudgetedBytes { bytes, _memory: memory })), None)
             }
             Body::Whole(_) => (body, None),
             Body::Pieces(_) => (body, Some(memory.grow(STREAM_BYTES).map(|()| memory)?)),
         };
-        Ok(hyper::Response::from_parts(head, Sent { body, stream_memory, _busy: Some(busy) }))
+        Ok(hyper::Response::from_parts(head, InFlightBody { body, stream_memory, _busy: Some(busy) }))
     }
 }
 
 /// A body that is being sent. It keeps its connection busy.
-struct Sent {
+struct InFlightBody {
     body: Body,
     /// The memory of a streamed body. The stream is aborted if it outgrows the client's share.
     stream_memory: Option<Reservation>,
     _busy: Option<Busy>,
 }
 
-impl hyper::body::Body for Sent {
+impl hyper::body::Body for InFlightBody {
     type Data = Bytes;
     type Error = Rejected;
 
@@ -144,12 +144,12 @@ impl hyper::body::Body for Sent {
 }
 
 /// A response body that counts against the memory budget until it has been written.
-struct Charged {
+struct BudgetedBytes {
     bytes: Bytes,
     _memory: Reservation,
 }
 
-impl AsRef<[u8]> for Charged {
+impl AsRef<[u8]> for BudgetedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }

@@ -4,9 +4,9 @@ use config::{Properties, ProviderError, ProviderSources};
 use std::io;
 use std::path::Path;
 
-struct System;
+struct SystemSources;
 
-impl ProviderSources for System {
+impl ProviderSources for SystemSources {
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
     }
@@ -21,5 +21,5 @@ impl ProviderSources for System {
 /// # Errors
 /// See [`config::resolve_placeholders`].
 pub fn resolve_placeholders(properties: &Properties) -> Result<Properties, ProviderError> {
-    config::resolve_placeholders(properties, &System)
+    config::resolve_placeholders(properties, &SystemSources)
 }

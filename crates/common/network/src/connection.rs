@@ -8,16 +8,16 @@
 pub(crate) mod input;
 mod output;
 
-use crate::log_limit::{LogLimit, safe};
+use crate::log_limit::{LogRateLimiter, safe};
 use crate::options::ListenerOptions;
 use crate::pool::BufferPool;
-use crate::reply_memory::Unsent;
-use crate::request_memory::Share;
-use crate::service::{ClientSoftware, ConnContext, Mute, Outgoing, Peer, Pending, Reply, Service, Undecided};
+use crate::reply_memory::ResponseReservation;
+use crate::request_memory::RequestReservation;
+use crate::service::{ClientSoftware, ConnContext, Mute, OutgoingResponse, Peer, Pending, Reply, Service, Undecided};
 use crate::shutdown::Shutdown;
 use crate::transport::Transport;
-use input::{HELD_GRACE, Input, Received};
-use output::{Output, Sent};
+use input::{HELD_GRACE, ReceiveBuffer, ReceiveOutcome};
+use output::{Output, SendOutcome};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -39,15 +39,15 @@ const LINGER_MAX: Duration = Duration::from_millis(500);
 const DISCARD: usize = 16 * 1024;
 
 /// State that a connection shares with others.
-pub(crate) struct Wiring<S> {
+pub(crate) struct ConnectionResources<S> {
     pub(crate) service: Rc<S>,
     pub(crate) pool: Rc<BufferPool>,
     pub(crate) options: Arc<ListenerOptions>,
-    pub(crate) log: Arc<LogLimit>,
+    pub(crate) log: Arc<LogRateLimiter>,
     pub(crate) shutdown: Shutdown,
 }
 
-impl<S: Service> Wiring<S> {
+impl<S: Service> ConnectionResources<S> {
     /// Returns the largest frame size that the peer may currently send.
     fn request_bytes_max(&self, session: &S::Session) -> usize {
         let max = self.options.request_bytes_max;
@@ -65,7 +65,7 @@ enum End {
 
 /// A response's slot in request order.
 enum Slot {
-    Ready(Outgoing),
+    Ready(OutgoingResponse),
     Waiting(Pending),
     Close(String),
 }
@@ -73,13 +73,13 @@ enum Slot {
 /// Tracks the frame processing time of one turn. The clock is read only from the second frame on, so a client with one
 /// request in flight pays nothing.
 #[derive(Default)]
-struct Pace {
+struct FrameTimeBudget {
     frames: usize,
     since: Option<Instant>,
     is_over: bool,
 }
 
-impl Pace {
+impl FrameTimeBudget {
     /// Returns whether another frame may be handled in this turn.
     fn admits_frame(&mut self) -> bool {
         if self.frames > 0 && !self.is_over {
@@ -93,8 +93,8 @@ impl Pace {
 struct Connection<S: Service> {
     transport: Transport,
     cx: ConnContext<S::Session>,
-    wiring: Wiring<S>,
-    input: Input<Rc<BufferPool>>,
+    wiring: ConnectionResources<S>,
+    input: ReceiveBuffer<Rc<BufferPool>>,
     replies: VecDeque<Slot>,
     /// The frame that blocks the handling of later frames.
     undecided: Option<Undecided>,
@@ -103,8 +103,8 @@ struct Connection<S: Service> {
     /// Memory used by the ready responses in `replies`, in bytes.
     ready_held: usize,
     output: Output,
-    unsent: Unsent,
-    pace: Pace,
+    unsent: ResponseReservation,
+    pace: FrameTimeBudget,
     last_active: Instant,
     /// Set when the peer, the service or the node is closing the connection. No more frames are accepted.
     closing: bool,
@@ -113,12 +113,16 @@ struct Connection<S: Service> {
 }
 
 /// Runs a connection until it closes.
-pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, wiring: Wiring<S>) {
+pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, wiring: ConnectionResources<S>) {
     let session = wiring.service.connected(&peer);
     let request_bytes_max = wiring.request_bytes_max(&session);
-    let input = Input::new(Rc::clone(&wiring.pool), Share::of(&wiring.options.request_memory), request_bytes_max);
+    let input = ReceiveBuffer::new(
+        Rc::clone(&wiring.pool),
+        RequestReservation::of(&wiring.options.request_memory),
+        request_bytes_max,
+    );
     let mut shutdown = wiring.shutdown.clone();
-    let unsent = Unsent::of(&wiring.options.reply_memory);
+    let unsent = ResponseReservation::of(&wiring.options.reply_memory);
     let mut connection = Connection {
         transport,
         cx: ConnContext { peer, client: ClientSoftware::default(), session, mute: Mute::default(), is_followed: false },
@@ -130,7 +134,7 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, wiring: Wi
         ready_held: 0,
         output: Output::default(),
         unsent,
-        pace: Pace::default(),
+        pace: FrameTimeBudget::default(),
         last_active: Instant::now(),
         closing: false,
         muted: None,
@@ -201,7 +205,7 @@ async fn linger(stream: &TcpStream) {
 impl<S: Service> Connection<S> {
     /// Runs until all work is blocked or the connection should yield.
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<End> {
-        self.pace = Pace::default();
+        self.pace = FrameTimeBudget::default();
         let mut give_way = false;
         for _ in 0..ROUNDS_PER_TURN {
             let mut progress = false;
@@ -216,8 +220,8 @@ impl<S: Service> Connection<S> {
                 break;
             }
             match self.output.send(&mut self.transport, &*self.wiring.service, cx) {
-                Ok(Sent::Nothing) => {}
-                Ok(Sent::Some { bytes, slice }) => {
+                Ok(SendOutcome::Nothing) => {}
+                Ok(SendOutcome::Some { bytes, slice }) => {
                     self.wiring.options.observer.bytes_out(bytes);
                     self.last_active = Instant::now();
                     (progress, give_way) = (true, give_way || slice);
@@ -287,16 +291,16 @@ impl<S: Service> Connection<S> {
         }
         let starved_before = self.input.is_starved();
         match self.input.receive(&mut self.transport, cx) {
-            Ok(Received::Nothing) => {}
-            Ok(Received::Starved) if starved_before => {}
-            Ok(Received::Starved) => self.wiring.options.observer.request_waits(),
-            Ok(Received::Bytes(bytes)) => {
+            Ok(ReceiveOutcome::Nothing) => {}
+            Ok(ReceiveOutcome::Starved) if starved_before => {}
+            Ok(ReceiveOutcome::Starved) => self.wiring.options.observer.request_waits(),
+            Ok(ReceiveOutcome::Bytes(bytes)) => {
                 self.wiring.options.observer.bytes_in(bytes);
                 self.last_active = Instant::now();
                 self.handle_frames(cx)?;
                 moved = true;
             }
-            Ok(Received::End) => {
+            Ok(ReceiveOutcome::End) => {
                 // The peer has disconnected: send the ready responses and drop the rest.
                 self.closing = true;
                 self.settle(cx);

@@ -26,20 +26,22 @@ mod transport;
 pub use config_providers::resolve_placeholders;
 pub use error::ProtocolError;
 pub use http_client::{Form, HttpClient, HttpError, fetch, fetch_from_provider};
-pub use listener::{Acceptor, ConnectionLoop, Listener, Opener};
+pub use listener::{Acceptor, ConnectionLoop, Listener, ReservedSocket};
 pub use options::ListenerOptions;
 pub use outbound::channel::{
-    Channel, ChannelError, ChannelOptions, Exchange, InFlight, OnBehalfOf, ResponseBody, ResponseFrame, VersionRange,
+    Channel, ChannelError, ChannelOptions, InFlight, OnBehalfOf, RawInFlight, ResponseBody, ResponseFrame, VersionRange,
 };
 pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLogin, random_bytes, random_text};
-pub use outbound::peers::{Address, Answered, Asked, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
+pub use outbound::peers::{
+    Address, Answered, Asked, Gone, Outbound, PeerError, PeerTransport, SocketPeerTransport, Watch,
+};
 pub use quotas::{ConnectionQuotas, QuotaLimits};
-pub use reply_memory::ReplyMemory;
+pub use reply_memory::ResponseMemory;
 pub use request_memory::RequestMemory;
 pub use service::{
-    ClientSoftware, ConnContext, FilePiece, FileRange, HeldSend, Mute, NoObserver, Observer, Outgoing, Peer, Reply,
-    SendFile, Service, Undecided, Warming,
+    ClientSoftware, ConnContext, FileRange, FileSplice, Mute, NoObserver, Observer, OffloadedSend, OutgoingResponse,
+    Peer, PrefetchFuture, Reply, SendFile, Service, Undecided,
 };
 pub use shutdown::{Shutdown, ShutdownTrigger};
-pub use timers::Timers;
+pub use timers::TimerPool;
 pub use transport::tls::{ClientAuth, TlsClient, TlsServer, TlsSettings, TlsSocket};

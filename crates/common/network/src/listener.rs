@@ -3,8 +3,8 @@
 //! A single acceptor is used rather than SO_REUSEPORT, so that counts and limits stay exact and even a few connections
 //! are spread evenly.
 
-use crate::connection::{self, Wiring};
-use crate::log_limit::{LogLimit, safe};
+use crate::connection::{self, ConnectionResources};
+use crate::log_limit::{LogRateLimiter, safe};
 use crate::options::ListenerOptions;
 use crate::pool::BufferPool;
 use crate::quotas::Slot;
@@ -53,7 +53,7 @@ impl Listener {
         Ok(listener)
     }
 
-    /// Binds without listening. Connections are refused until [`Opener::listen`].
+    /// Binds without listening. Connections are refused until [`ReservedSocket::listen`].
     ///
     /// # Errors
     /// Returns the error of bind(2).
@@ -90,8 +90,8 @@ impl Listener {
     ///
     /// # Errors
     /// Returns the error of dup(2).
-    pub fn opener(&self) -> io::Result<Opener> {
-        Ok(Opener { socket: self.socket.try_clone()?.into(), backlog: self.options.backlog.max(1) })
+    pub fn opener(&self) -> io::Result<ReservedSocket> {
+        Ok(ReservedSocket { socket: self.socket.try_clone()?.into(), backlog: self.options.backlog.max(1) })
     }
 
     /// Returns the bound address, with its real port.
@@ -111,7 +111,7 @@ impl Listener {
     #[must_use]
     pub fn spread(self, loops: usize) -> (Acceptor, Vec<ConnectionLoop>) {
         assert!(loops > 0, "at least one connection loop is required");
-        let log = Arc::new(LogLimit::new());
+        let log = Arc::new(LogRateLimiter::new());
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..loops).map(|_| mpsc::channel(HANDOVER_MAX)).unzip();
         let connection_loop =
             |incoming| ConnectionLoop { incoming, options: Arc::clone(&self.options), log: Arc::clone(&log) };
@@ -122,12 +122,12 @@ impl Listener {
 }
 
 /// Starts listening on a reserved socket.
-pub struct Opener {
+pub struct ReservedSocket {
     socket: socket2::Socket,
     backlog: i32,
 }
 
-impl Opener {
+impl ReservedSocket {
     /// Starts listening. Connections wait in the backlog until [`Acceptor::run`], which must not be called earlier.
     ///
     /// # Errors
@@ -138,7 +138,7 @@ impl Opener {
 }
 
 /// An accepted connection being handed to a loop.
-struct Accepted {
+struct AcceptedConnection {
     stream: std::net::TcpStream,
     peer: Peer,
     slot: Slot,
@@ -148,8 +148,8 @@ struct Accepted {
 pub struct Acceptor {
     socket: std::net::TcpListener,
     options: Arc<ListenerOptions>,
-    loops: Vec<mpsc::Sender<Accepted>>,
-    log: Arc<LogLimit>,
+    loops: Vec<mpsc::Sender<AcceptedConnection>>,
+    log: Arc<LogRateLimiter>,
     congestion_control: Option<Arc<[u8]>>,
 }
 
@@ -244,7 +244,7 @@ impl Acceptor {
         let peer = Peer { id: next_connection_id(), remote, local, listener, certificate: None };
         let target = &self.loops[turn % self.loops.len()];
         target
-            .send(Accepted { stream, peer, slot })
+            .send(AcceptedConnection { stream, peer, slot })
             .await
             .map_err(|_| io::Error::other("the connection loop has stopped"))
     }
@@ -263,9 +263,9 @@ fn next_connection_id() -> u64 {
 
 /// Runs its share of a listener's connections on one current-thread runtime.
 pub struct ConnectionLoop {
-    incoming: mpsc::Receiver<Accepted>,
+    incoming: mpsc::Receiver<AcceptedConnection>,
     options: Arc<ListenerOptions>,
-    log: Arc<LogLimit>,
+    log: Arc<LogRateLimiter>,
 }
 
 impl ConnectionLoop {
@@ -298,7 +298,7 @@ impl ConnectionLoop {
 
     fn start<S: Service>(
         &self,
-        accepted: Accepted,
+        accepted: AcceptedConnection,
         service: &Rc<S>,
         pool: &Rc<BufferPool>,
         shutdown: &Shutdown,
@@ -311,14 +311,14 @@ impl ConnectionLoop {
                 return;
             }
         };
-        let wiring = Wiring {
+        let wiring = ConnectionResources {
             service: Rc::clone(service),
             pool: Rc::clone(pool),
             options: Arc::clone(&self.options),
             log: Arc::clone(&self.log),
             shutdown: shutdown.clone(),
         };
-        let open = Open::new(&self.options, accepted.slot);
+        let open = ConnectionGuard::new(&self.options, accepted.slot);
         tasks.spawn_local(async move {
             let _open = open;
             let Some(tls) = wiring.options.tls.clone() else {
@@ -334,7 +334,12 @@ impl ConnectionLoop {
 }
 
 /// Runs the TLS handshake. Returns `None` if it fails or the node shuts down meanwhile.
-async fn shake_hands<S>(tls: &TlsServer, stream: TcpStream, peer: &Peer, wiring: &Wiring<S>) -> Option<Transport> {
+async fn shake_hands<S>(
+    tls: &TlsServer,
+    stream: TcpStream,
+    peer: &Peer,
+    wiring: &ConnectionResources<S>,
+) -> Option<Transport> {
     let mut shutdown = wiring.shutdown.clone();
     let shaken = tokio::select! {
         shaken = tls.accept_transport(stream) => shaken,
@@ -365,19 +370,19 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
 }
 
 /// Keeps a connection in the connection counts until its task ends for any reason.
-struct Open {
+struct ConnectionGuard {
     options: Arc<ListenerOptions>,
     _slot: Slot,
 }
 
-impl Open {
+impl ConnectionGuard {
     fn new(options: &Arc<ListenerOptions>, slot: Slot) -> Self {
         options.observer.connection_opened(&options.name);
         Self { options: Arc::clone(options), _slot: slot }
     }
 }
 
-impl Drop for Open {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.options.observer.connection_closed(&self.options.name);
     }

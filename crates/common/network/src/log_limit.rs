@@ -17,9 +17,9 @@ struct Window {
 
 /// The log rate limiter of one listener.
 #[derive(Debug)]
-pub(crate) struct LogLimit(Mutex<Window>);
+pub(crate) struct LogRateLimiter(Mutex<Window>);
 
-impl LogLimit {
+impl LogRateLimiter {
     pub(crate) fn new() -> Self {
         Self(Mutex::new(Window { start: None, lines: 0, suppressed: 0 }))
     }
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn s14_log_flood_is_rate_limited_and_counted() {
-        let limit = LogLimit::new();
+        let limit = LogRateLimiter::new();
         let start = Instant::now();
         let written = (0..1000).filter(|_| limit.admit(start).is_some()).count();
         assert_eq!(written, 10);

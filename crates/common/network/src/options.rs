@@ -1,7 +1,7 @@
 //! Options of a listener and its connections: the name, limits, and state shared with other listeners.
 
 use crate::quotas::ConnectionQuotas;
-use crate::reply_memory::ReplyMemory;
+use crate::reply_memory::ResponseMemory;
 use crate::request_memory::RequestMemory;
 use crate::service::{NoObserver, Observer};
 use crate::transport::tls::TlsServer;
@@ -31,7 +31,7 @@ pub struct ListenerOptions {
     /// Maximum size of one connection's ready responses, in bytes. Reading pauses at this limit.
     pub reply_bytes_max: usize,
     /// The memory for the ready responses of all connections, shared by the listeners of a node.
-    pub reply_memory: Arc<ReplyMemory>,
+    pub reply_memory: Arc<ResponseMemory>,
     /// `socket.receive.buffer.bytes`; `None` (-1) lets the kernel tune it, which is twice as fast.
     pub receive_buffer_bytes: Option<usize>,
     /// `socket.send.buffer.bytes`; `None` (-1) lets the kernel tune it.
@@ -55,7 +55,7 @@ impl ListenerOptions {
             idle_max: Some(Duration::from_secs(600)),
             pipeline_max: 256,
             reply_bytes_max: 1024 * 1024,
-            reply_memory: ReplyMemory::new(2 * REQUEST_BYTES_MAX),
+            reply_memory: ResponseMemory::new(2 * REQUEST_BYTES_MAX),
             receive_buffer_bytes: None,
             send_buffer_bytes: None,
             quotas,

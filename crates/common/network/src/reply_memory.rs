@@ -13,16 +13,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The response memory budget of one node.
 #[derive(Debug)]
-pub struct ReplyMemory {
+pub struct ResponseMemory {
     limit: usize,
     used: AtomicUsize,
 }
 
-impl ReplyMemory {
+impl ResponseMemory {
     /// Creates a budget of `limit` bytes.
     #[must_use]
-    pub fn new(limit: usize) -> Arc<ReplyMemory> {
-        Arc::new(ReplyMemory { limit, used: AtomicUsize::new(0) })
+    pub fn new(limit: usize) -> Arc<ResponseMemory> {
+        Arc::new(ResponseMemory { limit, used: AtomicUsize::new(0) })
     }
 
     /// Returns the total size of unsent responses, in bytes.
@@ -38,14 +38,14 @@ impl ReplyMemory {
 
 /// One connection's share of the response memory. Dropping it releases the memory.
 #[derive(Debug)]
-pub(crate) struct Unsent {
-    memory: Arc<ReplyMemory>,
+pub(crate) struct ResponseReservation {
+    memory: Arc<ResponseMemory>,
     bytes: usize,
 }
 
-impl Unsent {
-    pub(crate) fn of(memory: &Arc<ReplyMemory>) -> Unsent {
-        Unsent { memory: Arc::clone(memory), bytes: 0 }
+impl ResponseReservation {
+    pub(crate) fn of(memory: &Arc<ResponseMemory>) -> ResponseReservation {
+        ResponseReservation { memory: Arc::clone(memory), bytes: 0 }
     }
 
     /// Returns whether the budget shared by all connections is exhausted.
@@ -64,7 +64,7 @@ impl Unsent {
     }
 }
 
-impl Drop for Unsent {
+impl Drop for ResponseReservation {
     fn drop(&mut self) {
         self.set(0);
     }

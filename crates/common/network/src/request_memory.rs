@@ -6,7 +6,7 @@
 //! [`SMALL_FRAME_BYTES`], and otherwise in arrival order.
 //!
 //! This cannot deadlock. While any connection waits, those that hold memory must keep receiving at a minimum rate or be
-//! closed (see `Input::held_until`). If all holders are themselves waiting, the first may exceed the limit until its
+//! closed (see `ReceiveBuffer::held_until`). If all holders are themselves waiting, the first may exceed the limit until its
 //! frame is complete, one connection at a time. Total usage is therefore at most the limit, plus one frame, plus each
 //! connection's allowance.
 
@@ -20,7 +20,7 @@ use std::task::{Context, Waker};
 const SMALL_FRAME_BYTES: usize = (1 << 20) + (64 << 10);
 
 /// A position in the wait queue: whether the frame is large, and its arrival number.
-type Place = (bool, u64);
+type WaitQueuePosition = (bool, u64);
 
 /// The request memory budget of one node.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ struct State {
     used: usize,
     /// Number of connections that hold memory and are not waiting for more.
     active: usize,
-    waiting: BTreeMap<Place, Waker>,
+    waiting: BTreeMap<WaitQueuePosition, Waker>,
     arrivals: u64,
 }
 
@@ -78,19 +78,19 @@ pub(crate) enum Grant {
 
 /// One connection's share of the request memory. Dropping it releases the memory.
 #[derive(Debug, Default)]
-pub(crate) struct Share {
+pub(crate) struct RequestReservation {
     /// The budget, or `None` for client connections, which are not charged.
     memory: Option<Arc<RequestMemory>>,
     bytes: usize,
     /// The position in the wait queue, while waiting.
-    place: Option<Place>,
+    place: Option<WaitQueuePosition>,
     /// Whether this connection may exceed the limit until its frame is complete.
     finishing: bool,
 }
 
-impl Share {
-    pub(crate) fn of(memory: &Arc<RequestMemory>) -> Share {
-        Share { memory: Some(Arc::clone(memory)), ..Share::default() }
+impl RequestReservation {
+    pub(crate) fn of(memory: &Arc<RequestMemory>) -> RequestReservation {
+        RequestReservation { memory: Some(Arc::clone(memory)), ..RequestReservation::default() }
     }
 
     /// Returns the number of bytes held.
@@ -172,7 +172,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for RequestReservation {
     fn drop(&mut self) {
         if let (Some(memory), Some(place)) = (&self.memory, self.place) {
             let state = &mut *memory.state.lock();

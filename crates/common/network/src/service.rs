@@ -16,16 +16,16 @@ use tokio::time::Instant;
 const MUTED_MAX: Duration = Duration::from_secs(3_600);
 
 /// A reply that is not ready yet. `None` closes the connection.
-pub type Pending = Pin<Box<dyn Future<Output = Option<Outgoing>>>>;
+pub type Pending = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
 
 /// A future that resolves to the reply for a frame that blocks later frames.
 pub type Undecided = Pin<Box<dyn Future<Output = Reply>>>;
 
 /// A future that completes when a file range is in memory. It is kept until the range has been sent.
-pub type Warming = Pin<Box<dyn Future<Output = ()>>>;
+pub type PrefetchFuture = Pin<Box<dyn Future<Output = ()>>>;
 
 /// A send that can be offloaded to another thread. See [`Service::aside`].
-pub type HeldSend = Box<dyn FnOnce() -> usize + Send>;
+pub type OffloadedSend = Box<dyn FnOnce() -> usize + Send>;
 
 /// Handles request frames. One instance serves all connections of one loop.
 pub trait Service: 'static {
@@ -49,7 +49,7 @@ pub trait Service: 'static {
 
     /// Called before `len` bytes of a file at `position` are sent. When they may not be in memory, the returned future
     /// is awaited first, so that a cold read never blocks the loop (KAFKA-7504).
-    fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
+    fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
         let _ = (file, position, len);
         None
     }
@@ -57,7 +57,7 @@ pub trait Service: 'static {
     /// Runs a large send of [`SendFile::held`] bytes on a thread with lower priority than the loops. The send never
     /// blocks and returns the number of bytes sent. If this returns `None`, the send is not run and the loop sends in
     /// slices.
-    fn aside(&self, send: HeldSend) -> Option<JoinHandle<usize>> {
+    fn aside(&self, send: OffloadedSend) -> Option<JoinHandle<usize>> {
         drop(send);
         None
     }
@@ -129,7 +129,7 @@ pub struct ConnContext<S> {
 /// The service's reply to one frame.
 pub enum Reply {
     /// The response is ready.
-    Now(Outgoing),
+    Now(OutgoingResponse),
     /// The response will be ready later. The future is polled immediately, and again only after all earlier responses
     /// have been sent, so it must not block anything but its own connection. It is dropped when the connection closes.
     Later(Pending),
@@ -139,7 +139,7 @@ pub enum Reply {
     /// The request has no reply (Produce with acks=0).
     Nothing,
     /// The response is ready, and the connection closes after it. The reason is logged.
-    Last(Outgoing, String),
+    Last(OutgoingResponse, String),
     /// Close the connection once every earlier reply is sent, and log this reason.
     Close(String),
 }
@@ -159,11 +159,11 @@ impl fmt::Debug for Reply {
 
 /// A complete response frame: bytes, with file ranges inserted between them.
 #[derive(Debug, Default)]
-pub struct Outgoing {
+pub struct OutgoingResponse {
     /// The bytes that are not in files, starting with the size prefix.
     pub bytes: Vec<u8>,
-    /// File ranges, in ascending order of [`FilePiece::at`].
-    pub files: Vec<FilePiece>,
+    /// File ranges, in ascending order of [`FileSplice::at`].
+    pub files: Vec<FileSplice>,
     /// Whether the response contains an error. This crate ignores it; services use it for metrics.
     pub has_error: bool,
     /// Whether the response goes to another node of the cluster, which is exempt from quota throttling.
@@ -172,7 +172,7 @@ pub struct Outgoing {
     pub throttle_time_at: Option<usize>,
 }
 
-impl Outgoing {
+impl OutgoingResponse {
     /// Creates a frame without file ranges.
     #[must_use]
     pub fn from_bytes(bytes: Vec<u8>) -> Self {
@@ -213,8 +213,8 @@ pub struct FileRange {
 
 /// A file range that is part of a frame.
 #[derive(Debug)]
-pub struct FilePiece {
-    /// The offset in [`Outgoing::bytes`] at which the range is inserted.
+pub struct FileSplice {
+    /// The offset in [`OutgoingResponse::bytes`] at which the range is inserted.
     pub at: usize,
     /// The file.
     pub file: Arc<dyn SendFile>,

@@ -15,11 +15,11 @@ const KEPT_MAX: usize = 64;
 
 /// The timers of one loop. All waits must be polled on the same runtime.
 #[derive(Debug, Default)]
-pub struct Timers {
+pub struct TimerPool {
     kept: RefCell<Vec<Pin<Box<Sleep>>>>,
 }
 
-impl Timers {
+impl TimerPool {
     /// Waits up to `time` for `event`. Returns `None` on timeout.
     pub async fn within<T>(&self, time: Duration, event: impl Future<Output = T>) -> Option<T> {
         let deadline = Instant::now() + time;
@@ -32,25 +32,25 @@ impl Timers {
         .await
     }
 
-    fn lend(&self, deadline: Instant) -> Lent<'_> {
+    fn lend(&self, deadline: Instant) -> TimerGuard<'_> {
         let kept = self.kept.borrow_mut().pop();
         let mut sleep = kept.unwrap_or_else(|| Box::pin(tokio::time::sleep_until(deadline)));
         if sleep.deadline() > deadline || sleep.is_elapsed() {
             sleep.as_mut().reset(deadline);
         }
-        Lent { timers: self, sleep: Some(sleep), deadline }
+        TimerGuard { timers: self, sleep: Some(sleep), deadline }
     }
 }
 
 /// A timer borrowed by a wait.
-struct Lent<'t> {
-    timers: &'t Timers,
+struct TimerGuard<'t> {
+    timers: &'t TimerPool,
     /// The timer. It is `None` only after being returned to the pool.
     sleep: Option<Pin<Box<Sleep>>>,
     deadline: Instant,
 }
 
-impl Lent<'_> {
+impl TimerGuard<'_> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(sleep) = &mut self.sleep else { return Poll::Ready(()) };
         while sleep.as_mut().poll(cx).is_ready() {
@@ -63,7 +63,7 @@ impl Lent<'_> {
     }
 }
 
-impl Drop for Lent<'_> {
+impl Drop for TimerGuard<'_> {
     fn drop(&mut self) {
         let mut kept = self.timers.kept.borrow_mut();
         if kept.len() < KEPT_MAX {

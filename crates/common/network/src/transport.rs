@@ -5,7 +5,7 @@
 
 pub(crate) mod tls;
 
-use crate::transport::tls::{Below, KernelTls, certificate_of};
+use crate::transport::tls::{KernelTls, ReadAheadSocket, certificate_of};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(crate) enum Transport {
     /// No encryption.
     Plain(TcpStream),
     /// TLS in user space. Boxed so that it does not enlarge every plaintext connection.
-    Tls(Box<TlsStream<Below>>),
+    Tls(Box<TlsStream<ReadAheadSocket>>),
     /// Kernel TLS: this process reads and writes plaintext, and the kernel encrypts it.
     Kernel(Box<KernelTls>),
 }

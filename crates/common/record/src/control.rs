@@ -212,7 +212,7 @@ impl LeaderChange {
     /// Encodes the value.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Flat::default();
+        let mut out = FlexibleEncoder::default();
         out.i16(self.version);
         out.i32(self.leader.0);
         for list in [&self.voters, &self.granting] {
@@ -267,7 +267,7 @@ impl SnapshotHeader {
     /// Encodes the value as version 0.
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
-        let mut out = Flat::default();
+        let mut out = FlexibleEncoder::default();
         out.i16(0);
         out.i64(self.last_contained_log_timestamp.0);
         out.no_tags();
@@ -310,7 +310,7 @@ impl KRaftVersion {
     /// Encodes the value as version 0.
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
-        let mut out = Flat::default();
+        let mut out = FlexibleEncoder::default();
         out.i16(0);
         out.i16(self.level);
         out.no_tags();
@@ -366,7 +366,7 @@ impl Voters {
     /// Encodes the value as version 0.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Flat::default();
+        let mut out = FlexibleEncoder::default();
         out.i16(0);
         out.count(self.voters.len());
         for voter in &self.voters {
@@ -419,9 +419,9 @@ impl Voters {
 
 /// Flexible-version encoder for the few types that control records use.
 #[derive(Default)]
-struct Flat(Vec<u8>);
+struct FlexibleEncoder(Vec<u8>);
 
-impl Flat {
+impl FlexibleEncoder {
     fn i16(&mut self, value: i16) {
         self.0.extend_from_slice(&value.to_be_bytes());
     }

@@ -14,7 +14,7 @@ mod header;
 mod validate;
 mod varint;
 
-pub use batch::records::{HeaderIter, Horizon, Judge, Left, RecordIter, RecordView};
+pub use batch::records::{DeleteHorizon, HeaderIter, Judge, Left, RecordIter, RecordView};
 pub use batch::{BatchView, Batches};
 pub use builder::{BatchBuilder, BatchOptions, Header, NewRecord};
 pub use compress::{Codec, CompressError, Compression, DECOMPRESSED_BATCH_BYTES_MAX, Scratch, compress, decompress};

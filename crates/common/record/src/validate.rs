@@ -24,7 +24,7 @@ use crate::crc::crc32c_of_two;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM, TimestampType, attribute};
 use std::borrow::Cow;
 use types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
-use walk::{Fault, Limits, Walk};
+use walk::{Limits, RecordScanError, ScannedRecord};
 
 /// The topic and broker settings that validation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -244,7 +244,7 @@ fn check_header(header: &BatchHeader) -> Result<Codec, Rejection> {
 }
 
 /// The result of scanning the records.
-struct Walked {
+struct RecordScanSummary {
     max_timestamp: Timestamp,
     /// Uncompressed size of the records in bytes.
     records_bytes: usize,
@@ -255,14 +255,14 @@ fn walk_records(
     codec: Codec,
     policy: &ProducePolicy,
     scratch: &mut Scratch,
-) -> Result<Walked, Rejection> {
-    let mut checks = Checks::new(policy);
+) -> Result<RecordScanSummary, Rejection> {
+    let mut checks = RecordValidator::new(policy);
     let base = batch.header.base_timestamp.0;
     // As in Kafka, timestamps below -1 (no timestamp) are ignored. This is a local rather than a field so that it stays
     // in a register.
     let mut largest = Timestamp::NONE.0;
     let (needs_key, timestamps) = (policy.compacted, checks.timestamp_min..=checks.timestamp_max);
-    let mut check = |record: Walk| {
+    let mut check = |record: ScannedRecord| {
         let timestamp = base.wrapping_add(record.timestamp_delta);
         largest = largest.max(timestamp);
         if (needs_key && !record.has_key) || (!timestamps.contains(&timestamp) && timestamp != Timestamp::NONE.0) {
@@ -285,22 +285,22 @@ fn walk_records(
         }
     };
     checks.finish()?;
-    Ok(Walked { max_timestamp: Timestamp(largest), records_bytes })
+    Ok(RecordScanSummary { max_timestamp: Timestamp(largest), records_bytes })
 }
 
 #[cold]
-fn malformed((index, fault): (i32, Fault)) -> Rejection {
+fn malformed((index, fault): (i32, RecordScanError)) -> Rejection {
     match fault {
-        Fault::Malformed(what) => BatchError::Record { index, what }.into(),
-        Fault::Compression(error) => error.into(),
-        Fault::RecordTooLarge(len) => {
+        RecordScanError::Malformed(what) => BatchError::Record { index, what }.into(),
+        RecordScanError::Compression(error) => error.into(),
+        RecordScanError::RecordTooLarge(len) => {
             Rejection::invalid(format!("record {index} of {len} bytes is over max.decompressed.message.bytes"))
         }
     }
 }
 
 /// Checks each record against the policy. The timestamp bounds are computed once.
-struct Checks<'p> {
+struct RecordValidator<'p> {
     policy: &'p ProducePolicy,
     timestamp_min: i64,
     timestamp_max: i64,
@@ -311,10 +311,10 @@ struct Checks<'p> {
 /// Maximum number of per-record errors reported. More would use memory without adding information.
 const RECORD_ERRORS_MAX: usize = 1_000;
 
-impl<'p> Checks<'p> {
+impl<'p> RecordValidator<'p> {
     fn new(policy: &'p ProducePolicy) -> Self {
         let bounded = policy.timestamp_type == TimestampType::CreateTime;
-        Checks {
+        RecordValidator {
             policy,
             timestamp_min: if bounded { policy.now.0.saturating_sub(policy.timestamp_before_ms_max) } else { i64::MIN },
             timestamp_max: if bounded { policy.now.0.saturating_add(policy.timestamp_after_ms_max) } else { i64::MAX },
@@ -359,7 +359,7 @@ impl<'p> Checks<'p> {
 fn finish<'a>(
     batch: &BatchView<'a>,
     codec: Codec,
-    walked: Walked,
+    walked: RecordScanSummary,
     policy: &ProducePolicy,
     scratch: &mut Scratch,
 ) -> Result<ValidBatch<'a>, Rejection> {

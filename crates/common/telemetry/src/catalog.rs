@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 /// The definition of one metric.
 #[derive(Clone, Copy, Debug)]
-pub struct MetricRow {
+pub struct MetricDefinition {
     /// Metric name, ending in the unit.
     pub name: &'static str,
     /// Metric type.
@@ -20,8 +20,8 @@ pub struct MetricRow {
 macro_rules! catalog {
     ($($name:literal $kind:ident $label:expr, $help:literal;)*) => {
         /// All metrics, in output order.
-        pub const CATALOG: &[MetricRow] =
-            &[$(MetricRow { name: $name, kind: MetricKind::$kind, label: $label, help: $help },)*];
+        pub const CATALOG: &[MetricDefinition] =
+            &[$(MetricDefinition { name: $name, kind: MetricKind::$kind, label: $label, help: $help },)*];
     };
 }
 

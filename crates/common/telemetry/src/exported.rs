@@ -11,7 +11,7 @@ use std::fmt::{Display, Write};
 
 /// A metric that uses another exporter's name.
 #[derive(Clone, Copy, Debug)]
-pub struct ExportedRow {
+pub struct ExportedMetric {
     /// Metric name.
     pub name: &'static str,
     /// Metric type.
@@ -59,8 +59,8 @@ const OF_GROUP: &[&str] = &["group", "topic"];
 macro_rules! exported {
     ($($name:literal $kind:ident $labels:expr, $help:literal;)*) => {
         /// All exporter-compatible metrics. If there are too many series, earlier entries take priority.
-        pub const EXPORTED: &[ExportedRow] =
-            &[$(ExportedRow { name: $name, kind: MetricKind::$kind, labels: $labels, help: $help },)*];
+        pub const EXPORTED: &[ExportedMetric] =
+            &[$(ExportedMetric { name: $name, kind: MetricKind::$kind, labels: $labels, help: $help },)*];
     };
 }
 

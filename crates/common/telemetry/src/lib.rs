@@ -12,13 +12,13 @@ mod metrics;
 mod otlp;
 mod stderr;
 
-pub use catalog::{CATALOG, MetricRow, markdown};
-pub use exported::{EXPORTED, ExportedRow, Exposition, PushedLabels, PushedMetric, ServiceStatus};
+pub use catalog::{CATALOG, MetricDefinition, markdown};
+pub use exported::{EXPORTED, ExportedMetric, Exposition, PushedLabels, PushedMetric, ServiceStatus};
 pub use format::MetricKind;
 pub use logs::{ASKED_FOR, LogFormat, LogLevels, ROOT_LOGGER, change_log_levels, init_logs, shown};
 pub use metrics::{
-    CleanerMetrics, CoordinatorMetrics, Counter, Gauge, Gauges, GroupMetrics, Histogram, Metrics, ReplicaMetrics,
-    ShareMetrics, TierMetrics, TopicTraffic, TransactionMetrics,
+    CleanerMetrics, CoordinatorMetrics, Counter, Gauge, GroupMetrics, Histogram, LabeledGauge, Metrics, ReplicaMetrics,
+    ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,
 };
 pub use otlp::{Malformed, Point, read_points};
 pub use stderr::{defer_logs_of_this_thread, flush_logs};

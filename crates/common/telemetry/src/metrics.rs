@@ -11,10 +11,10 @@ pub use coordinator::CoordinatorMetrics;
 pub use groups::GroupMetrics;
 pub use replicas::ReplicaMetrics;
 pub use shares::ShareMetrics;
-pub use tiers::TierMetrics;
+pub use tiers::TieredStorageMetrics;
 pub use transactions::TransactionMetrics;
 
-use crate::catalog::{CATALOG, MetricRow};
+use crate::catalog::{CATALOG, MetricDefinition};
 use crate::format::write_head;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -72,9 +72,9 @@ impl Gauge {
 
 /// A gauge with one value per label, set when metrics are scraped.
 #[derive(Debug, Default)]
-pub struct Gauges(Mutex<BTreeMap<&'static str, i64>>);
+pub struct LabeledGauge(Mutex<BTreeMap<&'static str, i64>>);
 
-impl Gauges {
+impl LabeledGauge {
     /// Sets the value for the label `name`.
     pub fn set(&self, name: &'static str, value: u64) {
         let mut values = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -226,7 +226,7 @@ pub struct Metrics {
     /// Replication, leadership and controller metrics.
     pub replicas: ReplicaMetrics,
     /// Tiered storage metrics.
-    pub tiers: TierMetrics,
+    pub tiers: TieredStorageMetrics,
 }
 
 impl Default for Metrics {
@@ -264,7 +264,7 @@ impl Default for Metrics {
             transactions: TransactionMetrics::default(),
             shares: ShareMetrics::default(),
             replicas: ReplicaMetrics::default(),
-            tiers: TierMetrics::default(),
+            tiers: TieredStorageMetrics::default(),
         }
     }
 }
@@ -298,7 +298,7 @@ impl Metrics {
         out
     }
 
-    fn render_row(&self, out: &mut String, row: &MetricRow, api: &dyn Fn(i16) -> Option<&'static str>) {
+    fn render_row(&self, out: &mut String, row: &MetricDefinition, api: &dyn Fn(i16) -> Option<&'static str>) {
         let mut by_api = |render: &dyn Fn(&mut String, usize, &str)| {
             for at in (0..APIS).filter(|at| self.requests[*at].get() > 0) {
                 let name = i16::try_from(at).ok().and_then(api).filter(|_| at != UNKNOWN).unwrap_or("unknown");

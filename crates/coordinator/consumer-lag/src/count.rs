@@ -1,6 +1,6 @@
 //! Computes a group's lag in one partition.
 
-use crate::walk::Readable;
+use crate::walk::ReadableRecords;
 use types::Timestamp;
 
 /// The offsets of a partition's log, according to its leader.
@@ -94,7 +94,7 @@ pub fn begin(committed: Option<i64>, log: &Log) -> i64 {
 /// difference is used as an upper bound. For a share group, `done` is the number of completed records after its start
 /// offset.
 #[must_use]
-pub fn count(committed: Option<i64>, log: &Log, readable: Option<&Readable>, done: u64) -> Count {
+pub fn count(committed: Option<i64>, log: &Log, readable: Option<&ReadableRecords>, done: u64) -> Count {
     let state = match committed {
         None => State::NothingCommitted,
         Some(offset) if offset < 0 => State::ReaderDecides,
@@ -122,13 +122,13 @@ pub fn count(committed: Option<i64>, log: &Log, readable: Option<&Readable>, don
 #[cfg(test)]
 mod tests {
     use super::{Count, Log, State, begin, count};
-    use crate::walk::Readable;
+    use crate::walk::ReadableRecords;
     use types::Timestamp;
 
     const LOG: Log = Log { start: 0, stable_end: 100, end: 100 };
 
-    fn all(records: u64) -> Readable {
-        Readable { records, at_most: false, oldest: Some(Timestamp(5)) }
+    fn all(records: u64) -> ReadableRecords {
+        ReadableRecords { records, at_most: false, oldest: Some(Timestamp(5)) }
     }
 
     /// Returns the unread, lost and in-transaction counts.

@@ -23,4 +23,4 @@ pub use history::{Chunk, GroupHistory, Record, Series};
 pub use question::{Answer, Question};
 pub use trend::Measure;
 pub use trend::Trend;
-pub use walk::{Readable, Walk};
+pub use walk::{ReadableRecords, Walk};

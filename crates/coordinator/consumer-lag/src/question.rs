@@ -7,7 +7,7 @@
 //! number is an upper bound) and the timestamp of the first unread record.
 
 use crate::count::Log;
-use crate::walk::Readable;
+use crate::walk::ReadableRecords;
 use types::Timestamp;
 
 /// Maximum number of offsets in one request.
@@ -28,7 +28,7 @@ pub struct Answer {
     /// The offsets of the partition's log.
     pub log: Log,
     /// The unread records for each requested offset, in request order.
-    pub readable: Vec<Readable>,
+    pub readable: Vec<ReadableRecords>,
 }
 
 impl Question {
@@ -59,7 +59,7 @@ impl Answer {
     pub fn encode(&self) -> Vec<u8> {
         let Log { start, stable_end, end } = self.log;
         let mut bytes: Vec<u8> = [start, stable_end, end].into_iter().flat_map(i64::to_be_bytes).collect();
-        for Readable { records, at_most, oldest } in &self.readable {
+        for ReadableRecords { records, at_most, oldest } in &self.readable {
             bytes.extend(records.to_be_bytes());
             bytes.push(u8::from(*at_most));
             bytes.extend(oldest.unwrap_or(Timestamp::NONE).0.to_be_bytes());
@@ -77,16 +77,16 @@ impl Answer {
         let readable = each.iter().map(|one| {
             let number = |at: usize| one[at..].first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
             let oldest = number(9).map(Timestamp).filter(|time| *time != Timestamp::NONE);
-            Some(Readable { records: u64::try_from(number(0)?).ok()?, at_most: one[8] == 1, oldest })
+            Some(ReadableRecords { records: u64::try_from(number(0)?).ok()?, at_most: one[8] == 1, oldest })
         });
-        let readable = readable.collect::<Option<Vec<Readable>>>()?;
+        let readable = readable.collect::<Option<Vec<ReadableRecords>>>()?;
         rest.is_empty().then_some(Answer { log: Log { start, stable_end, end }, readable })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, Log, OFFSETS_MAX, Question, Readable, Timestamp};
+    use super::{Answer, Log, OFFSETS_MAX, Question, ReadableRecords, Timestamp};
 
     #[test]
     fn request_and_response_round_trip() {
@@ -97,8 +97,8 @@ mod tests {
         let many = Question { offsets: vec![0; OFFSETS_MAX + 1], ..question };
         assert_eq!(Question::decode(&many.encode()), None);
         let readable = vec![
-            Readable { records: 3, at_most: true, oldest: Some(Timestamp(5)) },
-            Readable { records: 0, at_most: false, oldest: None },
+            ReadableRecords { records: 3, at_most: true, oldest: Some(Timestamp(5)) },
+            ReadableRecords { records: 0, at_most: false, oldest: None },
         ];
         let answer = Answer { log: Log { start: 1, stable_end: 2, end: 3 }, readable };
         assert_eq!(Answer::decode(&answer.encode()), Some(answer.clone()));

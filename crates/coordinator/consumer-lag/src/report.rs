@@ -2,7 +2,7 @@
 
 use crate::count::{Count, Log};
 use crate::history::{GroupHistory, MINUTE_MS, Sample, Series, Sum};
-use crate::trend::{Course, Measure, Trend};
+use crate::trend::{Measure, Trend, TrendDirection};
 use serde_json::{Map, Value, json};
 use types::Timestamp;
 
@@ -37,7 +37,8 @@ fn sum(sum: &Sum) -> Map<String, Value> {
 }
 
 fn trend(trend: &Trend) -> Value {
-    let caught_up_in = if let Course::CatchingUp { seconds } = trend.course { Some(seconds.round()) } else { None };
+    let caught_up_in =
+        if let TrendDirection::CatchingUp { seconds } = trend.course { Some(seconds.round()) } else { None };
     // Round to two decimals; further digits are noise.
     let rounded = |number: f64| (number * 100.0).round() / 100.0;
     json!({
@@ -127,7 +128,7 @@ mod tests {
     use crate::count::{Count, Log, count};
     use crate::history::GroupHistory;
     use crate::trend::Trend;
-    use crate::walk::Readable;
+    use crate::walk::ReadableRecords;
     use std::collections::BTreeMap;
     use types::Timestamp;
 
@@ -135,7 +136,7 @@ mod tests {
 
     fn left(committed: i64) -> Count {
         let records = u64::try_from(100 - committed).expect("before the end");
-        count(Some(committed), &LOG, Some(&Readable { records, at_most: false, oldest: Some(Timestamp(0)) }), 0)
+        count(Some(committed), &LOG, Some(&ReadableRecords { records, at_most: false, oldest: Some(Timestamp(0)) }), 0)
     }
 
     #[test]

@@ -18,7 +18,7 @@ const CAUGHT_UP_MAX_S: f64 = 31.0 * 24.0 * 3600.0;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Trend {
     /// The direction.
-    pub course: Course,
+    pub course: TrendDirection,
     /// Growth of the record lag per minute. Negative if it is shrinking.
     pub records_per_minute: f64,
     /// Growth of the time lag, in seconds per minute.
@@ -27,7 +27,7 @@ pub struct Trend {
 
 /// The direction of a lag trend.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Course {
+pub enum TrendDirection {
     /// Too few samples.
     Unknown,
     /// Nothing is left to read.
@@ -47,18 +47,18 @@ pub enum Course {
     NotReading,
 }
 
-impl Course {
+impl TrendDirection {
     /// Returns the name used in lag reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Course::Unknown => "unknown",
-            Course::CaughtUp => "caught_up",
-            Course::KeepsUp => "keeps_up",
-            Course::CatchingUp { .. } => "catching_up",
-            Course::Steady => "steady",
-            Course::FallingBehind => "falling_behind",
-            Course::NotReading => "not_reading",
+            TrendDirection::Unknown => "unknown",
+            TrendDirection::CaughtUp => "caught_up",
+            TrendDirection::KeepsUp => "keeps_up",
+            TrendDirection::CatchingUp { .. } => "catching_up",
+            TrendDirection::Steady => "steady",
+            TrendDirection::FallingBehind => "falling_behind",
+            TrendDirection::NotReading => "not_reading",
         }
     }
 }
@@ -77,21 +77,21 @@ impl Trend {
             seconds_per_minute: seconds.unwrap_or(0.0),
         };
         let newest = last.last().map(|(_, measure)| *measure).unwrap_or_default();
-        let (Some(left), Some(by_records)) = (newest.records, records) else { return trend(Course::Unknown) };
+        let (Some(left), Some(by_records)) = (newest.records, records) else { return trend(TrendDirection::Unknown) };
         let by_clock = seconds.unwrap_or(0.0);
         trend(if left == 0 {
-            Course::CaughtUp
+            TrendDirection::CaughtUp
         } else if newest.waiting_ms.is_some_and(|waiting| waiting < KEEPS_UP_MS) {
-            Course::KeepsUp
+            TrendDirection::KeepsUp
         } else if by_clock >= 60.0 * NOT_READING {
-            Course::NotReading
+            TrendDirection::NotReading
         } else if -by_records > left as f64 * STEADY {
             let seconds = left as f64 / -by_records * 60.0;
-            if seconds > CAUGHT_UP_MAX_S { Course::Steady } else { Course::CatchingUp { seconds } }
+            if seconds > CAUGHT_UP_MAX_S { TrendDirection::Steady } else { TrendDirection::CatchingUp { seconds } }
         } else if by_clock >= 0.5 || (seconds.is_none() && by_records > left as f64 * STEADY) {
-            Course::FallingBehind
+            TrendDirection::FallingBehind
         } else {
-            Course::Steady
+            TrendDirection::Steady
         })
     }
 
@@ -99,16 +99,16 @@ impl Trend {
     #[must_use]
     pub fn text(&self) -> String {
         match self.course {
-            Course::Unknown => "is not known for long enough to say more".to_owned(),
-            Course::CaughtUp => "has read everything".to_owned(),
-            Course::KeepsUp => "keeps up".to_owned(),
-            Course::CatchingUp { seconds } => format!("caught up in about {}", duration(seconds)),
-            Course::Steady => "stays as far behind as it is".to_owned(),
-            Course::FallingBehind if self.seconds_per_minute >= 0.5 => {
+            TrendDirection::Unknown => "is not known for long enough to say more".to_owned(),
+            TrendDirection::CaughtUp => "has read everything".to_owned(),
+            TrendDirection::KeepsUp => "keeps up".to_owned(),
+            TrendDirection::CatchingUp { seconds } => format!("caught up in about {}", duration(seconds)),
+            TrendDirection::Steady => "stays as far behind as it is".to_owned(),
+            TrendDirection::FallingBehind if self.seconds_per_minute >= 0.5 => {
                 format!("falls behind by {:.0} s a minute", self.seconds_per_minute)
             }
-            Course::FallingBehind => format!("falls behind by {:.0} records a minute", self.records_per_minute),
-            Course::NotReading => "reads nothing".to_owned(),
+            TrendDirection::FallingBehind => format!("falls behind by {:.0} records a minute", self.records_per_minute),
+            TrendDirection::NotReading => "reads nothing".to_owned(),
         }
     }
 }

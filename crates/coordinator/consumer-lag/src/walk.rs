@@ -13,7 +13,7 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// The readable records in a range of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Readable {
+pub struct ReadableRecords {
     /// Number of records.
     pub records: u64,
     /// Whether `records` is an upper bound.
@@ -114,9 +114,9 @@ impl Walk {
     /// Returns the result. If the scan did not reach the end, each remaining offset is counted as a record.
     /// `may_have_gaps` indicates that the log can have offsets without a readable record.
     #[must_use]
-    pub fn finish(self, may_have_gaps: bool) -> Readable {
+    pub fn finish(self, may_have_gaps: bool) -> ReadableRecords {
         let unseen = u64::try_from(self.end.saturating_sub(self.next)).unwrap_or(0);
-        Readable {
+        ReadableRecords {
             records: self.records.saturating_add(unseen),
             at_most: unseen > 0 && (may_have_gaps || self.has_gaps),
             oldest: self.oldest,

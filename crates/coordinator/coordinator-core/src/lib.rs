@@ -37,7 +37,7 @@ use types::{Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 
 /// Identifies a request that is waiting for its response. Assigned by the runtime and unique within a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Ticket(pub u64);
+pub struct PendingRequestId(pub u64);
 
 /// The monotonic and wall-clock time, read once per step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,7 +195,7 @@ impl<M: Machine + ?Sized> Effects<M> {
     }
 
     /// Responds to a request once everything staged or appended so far is committed.
-    pub fn reply(&mut self, ticket: Ticket, reply: Result<M::Reply, Refusal>) {
+    pub fn reply(&mut self, ticket: PendingRequestId, reply: Result<M::Reply, Refusal>) {
         self.replies.push(Release { ticket, reply });
     }
 

@@ -1,7 +1,7 @@
 //! The only writer of one partition. Stages the machine's records and holds back responses until the records they
 //! depend on are committed.
 
-use crate::{Change, Deadlines, Effects, Machine, Now, Origin, Outcome, Ticket, Transaction, TransactionEnd};
+use crate::{Change, Deadlines, Effects, Machine, Now, Origin, Outcome, PendingRequestId, Transaction, TransactionEnd};
 use std::collections::VecDeque;
 use std::fmt;
 use types::{Monotonic, Offset, ProducerId, Refusal};
@@ -13,7 +13,7 @@ const BATCH_BYTES_MAX: usize = 512 * 1024;
 #[derive(Debug)]
 pub struct Release<R> {
     /// The request.
-    pub ticket: Ticket,
+    pub ticket: PendingRequestId,
     /// The response.
     pub reply: Result<R, Refusal>,
 }
@@ -40,7 +40,7 @@ pub struct StagedBatch<R> {
 
 /// The condition that a held response waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Hold {
+enum ReleaseCondition {
     /// This many records, counted since the shard opened, must have been appended, and then committed.
     Staged(u64),
     /// This offset must be committed.
@@ -57,7 +57,7 @@ struct Staged<R> {
 }
 
 /// A response or action that waits for a commit.
-enum Held<M: Machine> {
+enum DeferredEvent<M: Machine> {
     Reply(Release<M::Reply>),
     Errand(M::Errand),
 }
@@ -76,7 +76,7 @@ pub struct Shard<M: Machine> {
     /// Number of changes in the batch that was taken but not yet reported as appended.
     taken: u64,
     /// Held responses and actions, ordered by the position they wait for.
-    held: VecDeque<(Hold, Held<M>)>,
+    held: VecDeque<(ReleaseCondition, DeferredEvent<M>)>,
     ready: Vec<Release<M::Reply>>,
     errands: Vec<M::Errand>,
     log_end: Offset,
@@ -154,13 +154,13 @@ impl<M: Machine> Shard<M> {
             self.timers.wake(timer, at);
         }
         let hold = if self.staged_count > self.appended_count {
-            Hold::Staged(self.staged_count)
+            ReleaseCondition::Staged(self.staged_count)
         } else {
-            Hold::Until(self.log_end)
+            ReleaseCondition::Until(self.log_end)
         };
-        let all = replies.into_iter().map(Held::Reply).chain(errands.into_iter().map(Held::Errand));
+        let all = replies.into_iter().map(DeferredEvent::Reply).chain(errands.into_iter().map(DeferredEvent::Errand));
         for held in all {
-            if hold == Hold::Until(self.log_end) && self.log_end <= self.high_watermark {
+            if hold == ReleaseCondition::Until(self.log_end) && self.log_end <= self.high_watermark {
                 self.release(held);
             } else {
                 self.held.push_back((hold, held));
@@ -183,10 +183,10 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    fn release(&mut self, held: Held<M>) {
+    fn release(&mut self, held: DeferredEvent<M>) {
         match held {
-            Held::Reply(release) => self.ready.push(release),
-            Held::Errand(errand) => self.errands.push(errand),
+            DeferredEvent::Reply(release) => self.ready.push(release),
+            DeferredEvent::Errand(errand) => self.errands.push(errand),
         }
     }
 
@@ -247,9 +247,11 @@ impl<M: Machine> Shard<M> {
         self.log_end = log_end;
         for (hold, _) in &mut self.held {
             match *hold {
-                Hold::Staged(count) if count <= self.appended_count => *hold = Hold::Until(log_end),
-                Hold::Staged(_) => break,
-                Hold::Until(_) => {}
+                ReleaseCondition::Staged(count) if count <= self.appended_count => {
+                    *hold = ReleaseCondition::Until(log_end)
+                }
+                ReleaseCondition::Staged(_) => break,
+                ReleaseCondition::Until(_) => {}
             }
         }
     }
@@ -257,7 +259,7 @@ impl<M: Machine> Shard<M> {
     /// Reports that the log is committed below `high_watermark`.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.high_watermark = self.high_watermark.max(high_watermark);
-        while let Some((Hold::Until(offset), _)) = self.held.front() {
+        while let Some((ReleaseCondition::Until(offset), _)) = self.held.front() {
             if *offset > self.high_watermark {
                 break;
             }

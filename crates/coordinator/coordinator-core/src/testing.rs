@@ -7,7 +7,7 @@
 //! - No due timer is left unfired.
 //! - Replaying the log produces the live machine's state.
 
-use crate::{BatchKind, Effects, Machine, Now, Origin, Shard, StagedBatch, Ticket};
+use crate::{BatchKind, Effects, Machine, Now, Origin, PendingRequestId, Shard, StagedBatch};
 use std::collections::BTreeMap;
 use types::{Monotonic, Offset, SeededRng, Timestamp};
 
@@ -25,12 +25,12 @@ pub trait Script {
         rng: &mut SeededRng,
         machine: &mut Self::Machine,
         now: Now,
-        ticket: Ticket,
+        ticket: PendingRequestId,
         effects: &mut Effects<Self::Machine>,
     );
 
     /// Receives a response.
-    fn hear(&mut self, ticket: Ticket, reply: Result<<Self::Machine as Machine>::Reply, types::Refusal>);
+    fn hear(&mut self, ticket: PendingRequestId, reply: Result<<Self::Machine as Machine>::Reply, types::Refusal>);
 
     /// Receives a post-commit action. Everything decided before it is committed.
     fn carry_out(&mut self, errand: <Self::Machine as Machine>::Errand);
@@ -74,12 +74,12 @@ pub fn play<S: Script>(script: &mut S, seed: u64, steps: usize) {
     let mut shard = Shard::new(script.machine());
     shard.open(now, Offset::ZERO, Offset::ZERO);
     // For each pending request, the number of records decided before it arrived.
-    let mut open: BTreeMap<Ticket, usize> = BTreeMap::new();
+    let mut open: BTreeMap<PendingRequestId, usize> = BTreeMap::new();
     for step in 0..steps {
         let place = || format!("seed {seed}, step {step}");
         match rng.below(100) {
             0..70 => {
-                let ticket = Ticket(step as u64);
+                let ticket = PendingRequestId(step as u64);
                 open.insert(ticket, log.entries.len() + shard.staged());
                 shard.decide(|machine, effects| script.act(&mut rng, machine, now, ticket, effects));
             }

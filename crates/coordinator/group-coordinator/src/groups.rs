@@ -10,14 +10,14 @@ pub mod streams;
 
 use crate::group_id::GroupId;
 use crate::groups::classic::{ClassicGroup, Step};
-use crate::groups::consumer::{ConsumerGroup, OwnConfigs, Sessions, TopicHashes};
+use crate::groups::consumer::{ConsumerGroup, GroupConfigOverrides, Sessions, TopicHashes};
 use crate::groups::offsets::Offsets;
 use crate::groups::share::ShareGroup;
-use crate::groups::step::KeptGroup;
+use crate::groups::step::ReplayableGroup;
 use crate::groups::streams::{Live, StreamsGroup};
-use crate::journal::Journal;
+use crate::journal::RebalanceHistories;
 use crate::{Activity, Record, Settings};
-use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Ticket};
+use coordinator_core::{Effects, Machine, Now, Origin, Outcome, PendingRequestId};
 use metadata::MetadataImage;
 use protocol::messages as m;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ pub struct RequestContext<'a> {
     /// The current time.
     pub now: Now,
     /// The handle for responding to the request.
-    pub ticket: Ticket,
+    pub ticket: PendingRequestId,
     /// Version of the request.
     pub version: i16,
     /// The client ID from the request header, or empty if there is none.
@@ -101,13 +101,13 @@ pub enum Reply {
     /// This shard's part of the ShareGroupDescribe response.
     ShareDescribe(Vec<m::share_group_describe_response::DescribedGroup<'static>>),
     /// The partitions for which a share group has state.
-    SharePlaces(share::Places),
+    SharePlaces(share::PartitionsByTopicId),
     /// The result of AlterShareGroupOffsets, to be sent once the share coordinator has accepted it.
-    ShareAltered(share::Altered),
+    ShareAltered(share::AlterOffsetsResult),
     /// The intermediate result of DeleteShareGroupOffsets, which now goes to the share coordinator.
     ShareDeleted(share::Deleted),
     /// The share groups being deleted, each with the partitions whose state the share coordinator must delete.
-    ShareDoomed(Vec<(String, share::Places)>),
+    ShareDoomed(Vec<(String, share::PartitionsByTopicId)>),
     /// This shard's part of the DeleteGroups response.
     Delete(Vec<m::delete_groups_response::DeletableGroupResult<'static>>),
     /// An empty response, used for transaction markers and topology description updates.
@@ -131,10 +131,10 @@ pub struct Groups {
     pub(crate) rng: SeededRng,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     pub(crate) offsets: Offsets,
-    pub(crate) journal: Journal,
+    pub(crate) journal: RebalanceHistories,
     pub(crate) activity: Activity,
     pub(crate) hashes: TopicHashes,
-    own_configs: OwnConfigs,
+    own_configs: GroupConfigOverrides,
     streams_configs: streams::Configs,
     share_configs: share::Configs,
     /// The metadata offset at which a topic was last created.
@@ -149,14 +149,14 @@ impl Groups {
     #[must_use]
     pub fn new(settings: Arc<Settings>, image: MetadataImage, rng: SeededRng) -> Self {
         Self {
-            own_configs: OwnConfigs::of_image(&image, settings.node_id),
+            own_configs: GroupConfigOverrides::of_image(&image, settings.node_id),
             streams_configs: streams::Configs::of_image(&image, &settings),
             share_configs: share::Configs::of_image(&image, &settings),
             settings,
             rng,
             groups: BTreeMap::new(),
             offsets: Offsets::default(),
-            journal: Journal::default(),
+            journal: RebalanceHistories::default(),
             activity: Activity::default(),
             hashes: TopicHashes::default(),
             new_topics_at: image.provenance().offset.0,
@@ -184,7 +184,7 @@ impl Groups {
 
     /// Returns the groups' recent event history.
     #[must_use]
-    pub fn journal(&self) -> &Journal {
+    pub fn journal(&self) -> &RebalanceHistories {
         &self.journal
     }
 
@@ -203,7 +203,7 @@ impl Groups {
         if topics.iter().any(is_new) {
             self.new_topics_at = image.provenance().offset.0;
         }
-        self.own_configs = OwnConfigs::of_image(&image, self.settings.node_id);
+        self.own_configs = GroupConfigOverrides::of_image(&image, self.settings.node_id);
         let streams_configs = streams::Configs::of_image(&image, &self.settings);
         let has_other_configs = streams_configs != self.streams_configs;
         self.streams_configs = streams_configs;
@@ -344,7 +344,7 @@ impl Groups {
 
     /// Applies a record of a group of type `G`. A tombstone never creates a group, and records in an unexpected order
     /// are tolerated.
-    fn apply_kept<G: KeptGroup>(&mut self, record: &Record) {
+    fn apply_kept<G: ReplayableGroup>(&mut self, record: &Record) {
         let id = record.group();
         match self.groups.get_mut(id).and_then(G::of) {
             Some(_) if G::is_removed_by(record) => self.remove(id),

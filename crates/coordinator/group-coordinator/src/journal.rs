@@ -127,7 +127,7 @@ impl Rebalance {
 
 /// The rebalance histories of all groups of a shard.
 #[derive(Debug, Default)]
-pub struct Journal {
+pub struct RebalanceHistories {
     groups: BTreeMap<GroupId, History>,
     /// The group of each retained rebalance by sequence number, oldest first.
     order: BTreeMap<u64, GroupId>,
@@ -135,7 +135,7 @@ pub struct Journal {
     bytes: usize,
 }
 
-impl Journal {
+impl RebalanceHistories {
     /// Records an event, starting a new rebalance entry if none is in progress.
     pub(crate) fn event(&mut self, group: &GroupId, now: Now, mut what: String) {
         if what.len() > TEXT_MAX {
@@ -282,13 +282,13 @@ mod tests {
 
     const NOW: Now = Now { mono: Monotonic(1), wall: Timestamp(7) };
 
-    fn counted(journal: &Journal) -> usize {
+    fn counted(journal: &RebalanceHistories) -> usize {
         journal.groups.values().flat_map(|history| &history.rebalances).map(|one| one.bytes).sum()
     }
 
     #[test]
     fn full_shard_evicts_oldest_rebalances() {
-        let mut journal = Journal::default();
+        let mut journal = RebalanceHistories::default();
         let groups: Vec<GroupId> = (0..200).map(|number| GroupId::from(format!("group-{number}"))).collect();
         for round in 0..40 {
             for group in &groups {
@@ -308,7 +308,7 @@ mod tests {
     /// Clients supply a join reason, which can be a hundred megabytes long.
     #[test]
     fn long_event_text_is_truncated() {
-        let mut journal = Journal::default();
+        let mut journal = RebalanceHistories::default();
         let group = GroupId::from("g");
         (0..EVENTS_MAX).for_each(|_| journal.event(&group, NOW, "\u{e9}".repeat(1 << 20)));
         assert!(journal.bytes <= SHARD_BYTES_MAX, "{} bytes", journal.bytes);
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn group_retains_its_most_recent_rebalances() {
-        let mut journal = Journal::default();
+        let mut journal = RebalanceHistories::default();
         let group = GroupId::from("g");
         for generation in 0..100 {
             journal.event(&group, NOW, "joins".to_owned());

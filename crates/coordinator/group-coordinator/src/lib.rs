@@ -31,7 +31,7 @@ pub use groups::counts::{Activity, Census};
 pub use groups::{Group, Groups, Reply, RequestContext, Timer};
 pub use groups::{classic, consumer, offsets, share, streams};
 pub use list::Filter;
-pub use reading::{ReadTopic, Reading};
+pub use reading::{ConsumedTopic, Reading};
 pub use record::Record;
 pub use settings::Settings;
 

@@ -23,12 +23,12 @@ pub struct Reading {
     /// The number of members.
     pub members: usize,
     /// The existing topics that the group subscribes to or has offsets for, sorted by name.
-    pub topics: Vec<ReadTopic>,
+    pub topics: Vec<ConsumedTopic>,
 }
 
 /// A topic that a group consumes or has consumed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReadTopic {
+pub struct ConsumedTopic {
     /// The topic ID.
     pub id: Uuid,
     /// The topic name.
@@ -92,11 +92,11 @@ impl Groups {
     }
 }
 
-fn read_topic(topic: &TopicImage, committed: Option<&BTreeMap<i32, Committed>>) -> ReadTopic {
+fn read_topic(topic: &TopicImage, committed: Option<&BTreeMap<i32, Committed>>) -> ConsumedTopic {
     // An offset for a deleted topic does not apply to a new topic with the same name.
     let is_its = |committed: &Committed| committed.topic_id == Uuid::ZERO || committed.topic_id == topic.id();
     let committed = committed.into_iter().flatten().filter(|(_, committed)| is_its(committed));
-    ReadTopic {
+    ConsumedTopic {
         id: topic.id(),
         name: Arc::clone(topic.name()),
         partitions: topic.partitions_from(0).map(|(index, _)| index).collect(),

@@ -2,7 +2,7 @@
 //! responses.
 
 use crate::{Groups, Record, Reply, RequestContext, Settings};
-use coordinator_core::{Effects, Now, Origin, Shard, Ticket};
+use coordinator_core::{Effects, Now, Origin, PendingRequestId, Shard};
 use metadata::MetadataImage;
 use protocol::messages as m;
 use std::borrow::Cow;
@@ -23,7 +23,7 @@ pub(crate) struct World {
 
 /// A simplified ConsumerGroupHeartbeat request.
 #[derive(Clone, Debug)]
-pub(crate) struct Beat {
+pub(crate) struct TestHeartbeat {
     pub(crate) group: &'static str,
     pub(crate) member: String,
     pub(crate) epoch: i32,
@@ -38,8 +38,8 @@ pub(crate) struct Beat {
 }
 
 /// Builds the heartbeat with which a member joins group `g` and subscribes to topic `t`.
-pub(crate) fn first_beat(member: &str) -> Beat {
-    Beat {
+pub(crate) fn first_beat(member: &str) -> TestHeartbeat {
+    TestHeartbeat {
         group: "g",
         member: member.to_owned(),
         epoch: 0,
@@ -55,8 +55,8 @@ pub(crate) fn first_beat(member: &str) -> Beat {
 }
 
 /// Builds a heartbeat without any changes.
-pub(crate) fn beats(member: &str, epoch: i32) -> Beat {
-    Beat { epoch, rebalance_ms: -1, topics: None, owned: None, ..first_beat(member) }
+pub(crate) fn beats(member: &str, epoch: i32) -> TestHeartbeat {
+    TestHeartbeat { epoch, rebalance_ms: -1, topics: None, owned: None, ..first_beat(member) }
 }
 
 /// A simplified JoinGroup request.
@@ -113,7 +113,7 @@ impl World {
     /// Sends a ConsumerGroupHeartbeat and returns the response.
     pub(crate) fn beat(
         &mut self,
-        beat: &Beat,
+        beat: &TestHeartbeat,
     ) -> Result<m::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse<'static>, Refusal> {
         use m::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
         let owned = beat.owned.as_ref().map(|owned| {
@@ -155,7 +155,7 @@ impl World {
         self.next_ticket += 1;
         let cx = RequestContext {
             now: self.now,
-            ticket: Ticket(ticket),
+            ticket: PendingRequestId(ticket),
             version,
             client_id: "client",
             client_host: "/127.0.0.1",

@@ -10,7 +10,7 @@ mod record;
 pub use record::Record;
 
 use crate::{Key, StateBatch};
-use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Ticket};
+use coordinator_core::{Effects, Machine, Now, Origin, Outcome, PendingRequestId};
 use metadata::MetadataImage;
 use protocol::messages::share_snapshot_value::ShareSnapshotValue;
 use protocol::messages::share_update_value::ShareUpdateValue;
@@ -177,7 +177,14 @@ impl ShareStates {
     /// # Errors
     ///
     /// The response carries INVALID_REQUEST, FENCED_STATE_EPOCH or UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn initialize(&mut self, now: Now, ticket: Ticket, key: &Key, initial: Initial, effects: &mut Effects<Self>) {
+    pub fn initialize(
+        &mut self,
+        now: Now,
+        ticket: PendingRequestId,
+        key: &Key,
+        initial: Initial,
+        effects: &mut Effects<Self>,
+    ) {
         let checked = check(key, None, Some(initial.state_epoch)).and_then(|()| {
             check_offsets([initial.start])?;
             let known = self.states.get(key);
@@ -201,7 +208,14 @@ impl ShareStates {
     ///
     /// The response carries INVALID_REQUEST (also if there is no state), FENCED_LEADER_EPOCH or
     /// UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn read(&mut self, now: Now, ticket: Ticket, key: &Key, leader_epoch: i32, effects: &mut Effects<Self>) {
+    pub fn read(
+        &mut self,
+        now: Now,
+        ticket: PendingRequestId,
+        key: &Key,
+        leader_epoch: i32,
+        effects: &mut Effects<Self>,
+    ) {
         let unknown = "Read operation on uninitialized share partition not allowed.";
         let known = check(key, Some(leader_epoch), None).and_then(|()| self.led(key, leader_epoch, unknown));
         let read = known.and_then(|state| self.check_exists(key).map(|()| state)).map(|state| {
@@ -220,7 +234,14 @@ impl ShareStates {
     /// # Errors
     ///
     /// The response carries INVALID_REQUEST, FENCED_LEADER_EPOCH, FENCED_STATE_EPOCH or UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn write(&mut self, now: Now, ticket: Ticket, key: &Key, written: &Written, effects: &mut Effects<Self>) {
+    pub fn write(
+        &mut self,
+        now: Now,
+        ticket: PendingRequestId,
+        key: &Key,
+        written: &Written,
+        effects: &mut Effects<Self>,
+    ) {
         let checked = check(key, Some(written.leader_epoch), Some(written.state_epoch)).and_then(|()| {
             check_offsets(written.batches.iter().flat_map(|batch| [batch.first, batch.last]).chain([written.start]))?;
             let unknown = "Write operation on uninitialized share partition not allowed.";
@@ -250,7 +271,7 @@ impl ShareStates {
     /// # Errors
     ///
     /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn summary(&mut self, ticket: Ticket, key: &Key, effects: &mut Effects<Self>) {
+    pub fn summary(&mut self, ticket: PendingRequestId, key: &Key, effects: &mut Effects<Self>) {
         let checked = check(key, None, None).and_then(|()| self.check_exists(key));
         let summary = self.states.get(key).map_or(UNKNOWN, |state| state.summary);
         effects.reply(ticket, checked.map(|()| Reply::Summary(summary)));
@@ -261,7 +282,7 @@ impl ShareStates {
     /// # Errors
     ///
     /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
-    pub fn delete(&mut self, ticket: Ticket, key: &Key, effects: &mut Effects<Self>) {
+    pub fn delete(&mut self, ticket: PendingRequestId, key: &Key, effects: &mut Effects<Self>) {
         let checked = check(key, None, None).and_then(|()| self.check_exists(key));
         if checked.is_ok() && self.states.contains_key(key) {
             effects.append(Record::Snapshot(key.clone(), None));

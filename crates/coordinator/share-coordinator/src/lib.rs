@@ -22,7 +22,7 @@ pub mod sessions;
 
 pub use coordinator::{Initial, Record, ShareStates, Summary, Written, check_offsets};
 pub use partition::{
-    Acknowledgement, AcquireMode, Acquired, DeadLetters, Limits, LogBatch, SharePartition, Wish, Write,
+    Acknowledgement, AcquireMode, Acquired, DeadLetterRange, Limits, LogBatch, SharePartition, Wish, Write,
 };
 pub use sessions::{Session, Sessions};
 

@@ -19,7 +19,7 @@
 //! - Archiving to archived: the dead-letter write completes or is abandoned.
 //! - Available or acquired to archived: the offset has no record or belongs to an aborted transaction.
 //!
-//! An acknowledgement takes effect when it is persisted ([`SharePartition::settle`]). Lock expiry and a member leaving
+//! An acknowledgement takes effect when it is persisted ([`SharePartition::settle`]). AcquisitionLock expiry and a member leaving
 //! take effect immediately; if that write is lost, a record is delivered one extra time.
 
 mod acknowledge;
@@ -52,7 +52,7 @@ pub struct Limits {
 
 /// A member's acquisition lock on records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Lock {
+struct AcquisitionLock {
     member: Arc<str>,
     until: Monotonic,
 }
@@ -90,14 +90,14 @@ impl Outcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
     Is(Outcome),
-    Held(Lock),
+    Held(AcquisitionLock),
     /// The holder has acknowledged the records, and the write with this number is in flight.
-    Deciding(Outcome, Lock, u64),
+    Deciding(Outcome, AcquisitionLock, u64),
 }
 
 /// A range of consecutive records with the same state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Run {
+struct InFlightRange {
     last: i64,
     /// The delivery count.
     count: i16,
@@ -106,7 +106,7 @@ struct Run {
     taken_with: (i64, i64),
 }
 
-impl Run {
+impl InFlightRange {
     fn is_free(&self) -> bool {
         self.state == State::Is(Outcome::Available)
     }
@@ -119,7 +119,7 @@ impl Run {
 
 /// A range of records to write to the group's dead-letter topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DeadLetters {
+pub struct DeadLetterRange {
     /// The first offset.
     pub first: i64,
     /// The last offset.
@@ -141,7 +141,7 @@ pub struct Write {
     /// The record ranges whose state has changed.
     pub batches: Vec<StateBatch>,
     /// The changed records that go to the dead-letter topic once this write is persisted.
-    pub dead: Vec<DeadLetters>,
+    pub dead: Vec<DeadLetterRange>,
 }
 
 /// A partition leader's delivery state for one share group.
@@ -149,7 +149,7 @@ pub struct Write {
 pub struct SharePartition {
     start: i64,
     next: i64,
-    runs: BTreeMap<i64, Run>,
+    runs: BTreeMap<i64, InFlightRange>,
     writes: u64,
     /// A lower bound on the earliest lock expiry.
     locked_until: Option<Monotonic>,
@@ -170,7 +170,9 @@ impl SharePartition {
             let StateBatch { first, last, state, count } = *batch;
             let outcome = Outcome::from_code(state).filter(|_| first >= partition.next && last >= first);
             let outcome = outcome.ok_or_else(|| format!("{batch:?} cannot follow offset {}", partition.next))?;
-            partition.runs.insert(first, Run { last, count, state: State::Is(outcome), taken_with: (first, last) });
+            partition
+                .runs
+                .insert(first, InFlightRange { last, count, state: State::Is(outcome), taken_with: (first, last) });
             partition.next = last + 1;
         }
         partition.advance();
@@ -185,9 +187,9 @@ impl SharePartition {
 
     /// Returns the records that are not yet known to have reached the dead-letter topic.
     #[must_use]
-    pub fn dying(&self, limits: &Limits) -> Vec<DeadLetters> {
+    pub fn dying(&self, limits: &Limits) -> Vec<DeadLetterRange> {
         let dying = self.runs.iter().filter(|(_, run)| run.state == State::Is(Outcome::Archiving));
-        let letters = dying.map(|(first, run)| DeadLetters {
+        let letters = dying.map(|(first, run)| DeadLetterRange {
             first: *first,
             last: run.last,
             count: run.count,
@@ -232,7 +234,7 @@ impl SharePartition {
     }
 
     /// Returns the runs from `first` to `last`, splitting those that cross the boundaries.
-    fn within(&mut self, first: i64, last: i64) -> impl Iterator<Item = (i64, &mut Run)> {
+    fn within(&mut self, first: i64, last: i64) -> impl Iterator<Item = (i64, &mut InFlightRange)> {
         self.cut(first);
         self.cut(last + 1);
         self.runs.range_mut(first..=last).map(|(first, run)| (*first, run))
@@ -255,7 +257,7 @@ impl SharePartition {
         i32::try_from(done.sum::<i64>()).unwrap_or(i32::MAX)
     }
 
-    fn write(&mut self, batches: Vec<StateBatch>, dead: Vec<DeadLetters>) -> Write {
+    fn write(&mut self, batches: Vec<StateBatch>, dead: Vec<DeadLetterRange>) -> Write {
         self.writes += 1;
         Write { number: self.writes, start: self.start, complete_count: self.complete_count(), batches, dead }
     }

@@ -6,14 +6,14 @@
 use crate::entry::{Entry, Partitions, State};
 use crate::waiting::{End, Request};
 use crate::{Reply, TransactionalId, Transactions};
-use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
+use coordinator_core::{Effects, Now, Outcome, PendingRequestId, Transaction};
 use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
 /// Backoff in ms before a failed marker write is retried.
 const TELL_AGAIN_MS: i64 = 20;
 
 /// The result of validating an EndTxn request.
-enum Answer {
+enum EndTxnValidation {
     /// The request ends the transaction.
     Ends,
     /// The request is a retry: the transaction already ended with this outcome, and the response was lost.
@@ -27,7 +27,7 @@ impl Transactions {
     /// # Errors
     ///
     /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or INVALID_TXN_STATE.
-    pub fn end(&mut self, now: Now, ticket: Ticket, end: &End, effects: &mut Effects<Transactions>) {
+    pub fn end(&mut self, now: Now, ticket: PendingRequestId, end: &End, effects: &mut Effects<Transactions>) {
         // The request ends a new, still empty transaction, so it only has to wait for the previous one to complete.
         if end.client_version >= 2 && self.entries.get(&end.id).is_some_and(|entry| entry.is_early(end.producer)) {
             return self.wait(now, ticket, &end.id, Request::End(end.clone()), effects);
@@ -38,8 +38,8 @@ impl Transactions {
             None => Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, "unknown transactional ID")),
         };
         let reply = checked.map(|answer| match answer {
-            Answer::Ends => self.prepare(now, end, effects),
-            Answer::Again => self.answer_again(end, effects),
+            EndTxnValidation::Ends => self.prepare(now, end, effects),
+            EndTxnValidation::Again => self.answer_again(end, effects),
         });
         effects.reply(ticket, reply);
     }
@@ -186,7 +186,7 @@ fn fenced(entry: &Entry, (id, epoch): Transaction) -> Refusal {
 }
 
 /// Validates an EndTxn from a client whose epoch is bumped with each transaction.
-fn check(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answer, Refusal> {
+fn check(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<EndTxnValidation, Refusal> {
     let ((id, epoch), (known_id, known_epoch)) = (producer, entry.producer);
     let got_another = known_id != id && entry.previous_id == id && known_epoch == ProducerEpoch(0);
     if known_id != id && !got_another {
@@ -196,15 +196,15 @@ fn check(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answe
     let is_current = known_id == id && known_epoch == epoch;
     let is_repeated = epoch == entry.last_epoch && (known_id == id || got_another);
     match entry.state {
-        State::Ongoing if is_current => Ok(Answer::Ends),
+        State::Ongoing if is_current => Ok(EndTxnValidation::Ends),
         // Clients abort a transaction that never started in order to fence requests that may still be in flight.
         State::Empty | State::CompleteCommit | State::CompleteAbort if is_current => match outcome {
-            Outcome::Abort => Ok(Answer::Ends),
+            Outcome::Abort => Ok(EndTxnValidation::Ends),
             Outcome::Commit => Err(invalid_state(entry, outcome)),
         },
         _ if !is_repeated => Err(fenced(entry, producer)),
         state => match state.outcome() {
-            Some(ended) if ended == outcome => Ok(Answer::Again),
+            Some(ended) if ended == outcome => Ok(EndTxnValidation::Again),
             // The transaction timed out before the commit. Applications can recover from being fenced, but not from
             // other errors.
             Some(Outcome::Abort) | None => Err(fenced(entry, producer)),
@@ -214,7 +214,7 @@ fn check(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answe
 }
 
 /// Validates an EndTxn from a client that keeps its epoch across transactions.
-fn check_without_bump(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answer, Refusal> {
+fn check_without_bump(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<EndTxnValidation, Refusal> {
     if entry.producer.0 != producer.0 {
         let why = format!("producer {} is not assigned to this transactional ID", producer.0);
         return Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, why));
@@ -223,8 +223,8 @@ fn check_without_bump(entry: &Entry, producer: Transaction, outcome: Outcome) ->
         return Err(fenced(entry, producer));
     }
     match entry.state {
-        State::Ongoing => Ok(Answer::Ends),
-        state if state.outcome() == Some(outcome) => Ok(Answer::Again),
+        State::Ongoing => Ok(EndTxnValidation::Ends),
+        state if state.outcome() == Some(outcome) => Ok(EndTxnValidation::Again),
         _ => Err(invalid_state(entry, outcome)),
     }
 }

@@ -1,6 +1,6 @@
 //! The state of one transactional ID: its producer and its current transaction.
 
-use crate::waiting::Waiting;
+use crate::waiting::WaitingTxnRequest;
 use crate::{Markers, TransactionalId};
 use coordinator_core::{Outcome, Transaction};
 use protocol::messages::transaction_log_value::{PartitionsSchema, TransactionLogValue};
@@ -110,7 +110,7 @@ pub struct Entry {
     /// When to retry the failed marker writes.
     pub(crate) tells_at: Option<Monotonic>,
     /// Requests that wait for the transaction to complete.
-    pub(crate) waiting: Vec<Waiting>,
+    pub(crate) waiting: Vec<WaitingTxnRequest>,
 }
 
 impl Entry {

@@ -3,11 +3,11 @@
 use crate::entry::{Entry, State, is_used_up};
 use crate::waiting::{Init, Request};
 use crate::{Reply, TransactionalId, Transactions};
-use coordinator_core::{Effects, Now, Ticket, Transaction};
+use coordinator_core::{Effects, Now, PendingRequestId, Transaction};
 use types::{ErrorCode, ProducerEpoch, Refusal, Timestamp};
 
 /// The producer ID and epoch that InitProducerId returns.
-enum Next {
+enum ProducerIdAction {
     /// The current ones, because the client missed the previous response.
     Same,
     /// The same producer ID with a bumped epoch.
@@ -22,7 +22,7 @@ impl Transactions {
     /// # Errors
     ///
     /// The response carries INVALID_TRANSACTION_TIMEOUT, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
-    pub fn init(&mut self, now: Now, ticket: Ticket, init: Init, effects: &mut Effects<Transactions>) {
+    pub fn init(&mut self, now: Now, ticket: PendingRequestId, init: Init, effects: &mut Effects<Transactions>) {
         if init.timeout_ms <= 0 || init.timeout_ms > self.settings.timeout_ms_max {
             let why = format!(
                 "transaction.timeout.ms is {}, this broker allows 1 to {} (transaction.max.timeout.ms)",
@@ -67,16 +67,16 @@ impl Transactions {
         }
     }
 
-    fn renew(&mut self, now: Now, init: &Init, next: &Next, effects: &mut Effects<Transactions>) -> Reply {
+    fn renew(&mut self, now: Now, init: &Init, next: &ProducerIdAction, effects: &mut Effects<Transactions>) -> Reply {
         let entry = &self.entries[&init.id];
         let (id, epoch) = entry.producer;
         // A client that sends no producer ID and epoch cannot be identified on a retry, so no previous epoch is kept.
         let last_epoch = if init.known.is_some() { epoch } else { ProducerEpoch::NONE };
         let (producer, last_epoch) = match (next, init.spare) {
-            (Next::Same, _) => (entry.producer, entry.last_epoch),
-            (Next::Epoch, _) => ((id, ProducerEpoch(epoch.0 + 1)), last_epoch),
-            (Next::Id, Some(spare)) => ((spare, ProducerEpoch(0)), last_epoch),
-            (Next::Id, None) => return Reply::NeedsProducerId,
+            (ProducerIdAction::Same, _) => (entry.producer, entry.last_epoch),
+            (ProducerIdAction::Epoch, _) => ((id, ProducerEpoch(epoch.0 + 1)), last_epoch),
+            (ProducerIdAction::Id, Some(spare)) => ((spare, ProducerEpoch(0)), last_epoch),
+            (ProducerIdAction::Id, None) => return Reply::NeedsProducerId,
         };
         let entry = Entry {
             producer,
@@ -96,15 +96,15 @@ impl Transactions {
 /// # Errors
 ///
 /// Returns PRODUCER_FENCED if another producer has replaced it.
-fn next(entry: &Entry, known: Option<Transaction>) -> Result<Next, Refusal> {
+fn next(entry: &Entry, known: Option<Transaction>) -> Result<ProducerIdAction, Refusal> {
     let (id, epoch) = entry.producer;
-    let anew = if entry.is_used_up() { Next::Id } else { Next::Epoch };
+    let anew = if entry.is_used_up() { ProducerIdAction::Id } else { ProducerIdAction::Epoch };
     let Some((known_id, known_epoch)) = known else { return Ok(anew) };
     let was_given_another = known_id == entry.previous_id && is_used_up(known_epoch);
     if known_id == id && known_epoch == epoch {
         Ok(anew)
     } else if (known_id == id || was_given_another) && known_epoch == entry.last_epoch {
-        Ok(Next::Same)
+        Ok(ProducerIdAction::Same)
     } else {
         let why = format!(
             "producer {known_id} with epoch {known_epoch} was fenced by producer {id} with epoch {epoch}: another one \

@@ -2,7 +2,7 @@
 
 use crate::entry::{Entry, State};
 use crate::{Record, Reply, Timer, TransactionalId, Transactions};
-use coordinator_core::{Effects, Now, Ticket};
+use coordinator_core::{Effects, Now, PendingRequestId};
 use types::ProducerId;
 
 /// The ListTransactions filter. An empty list matches all transactional IDs.
@@ -30,13 +30,13 @@ impl Filter {
 
 impl Transactions {
     /// Responds with a transactional ID's metadata, or `None` if it is unknown.
-    pub fn describe(&self, ticket: Ticket, id: &str, effects: &mut Effects<Transactions>) {
+    pub fn describe(&self, ticket: PendingRequestId, id: &str, effects: &mut Effects<Transactions>) {
         let entry = self.entries.get(id).cloned();
         effects.reply(ticket, Ok(Reply::Described(entry.map(Box::new))));
     }
 
     /// Lists this shard's transactional ids.
-    pub fn list(&self, now: Now, ticket: Ticket, filter: &Filter, effects: &mut Effects<Transactions>) {
+    pub fn list(&self, now: Now, ticket: PendingRequestId, filter: &Filter, effects: &mut Effects<Transactions>) {
         let admitted = self.entries.iter().filter(|(_, entry)| filter.admits(now, entry));
         let listed = admitted.map(|(id, entry)| (TransactionalId::clone(id), entry.producer.0, entry.state));
         effects.reply(ticket, Ok(Reply::Listed(listed.collect())));

@@ -3,7 +3,7 @@
 use crate::entry::{Entry, State};
 use crate::waiting::{Add, Request};
 use crate::{Reply, TransactionalId, Transactions};
-use coordinator_core::{Effects, Now, Ticket, Transaction};
+use coordinator_core::{Effects, Now, PendingRequestId, Transaction};
 use types::{ErrorCode, Refusal};
 
 impl Add {
@@ -20,7 +20,7 @@ impl Transactions {
     /// # Errors
     ///
     /// The response carries INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED or CONCURRENT_TRANSACTIONS.
-    pub fn add(&mut self, now: Now, ticket: Ticket, add: Add, effects: &mut Effects<Transactions>) {
+    pub fn add(&mut self, now: Now, ticket: PendingRequestId, add: Add, effects: &mut Effects<Transactions>) {
         if self.entries.get(&add.id).is_some_and(|entry| entry.is_early(add.producer)) {
             let id = TransactionalId::clone(&add.id);
             return self.wait(now, ticket, &id, Request::Add(add), effects);

@@ -4,7 +4,7 @@ mod kafka;
 mod machine;
 
 use crate::{Add, End, Init, Markers, Partitions, Reply, Settings, State, TransactionalId, Transactions};
-use coordinator_core::{Effects, Now, Origin, Outcome, Shard, Ticket, Transaction};
+use coordinator_core::{Effects, Now, Origin, Outcome, PendingRequestId, Shard, Transaction};
 use std::collections::BTreeMap;
 use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 
@@ -15,7 +15,7 @@ pub(super) fn producer(id: i64, epoch: i16) -> Transaction {
 
 /// Test fixture: a shard with an in-memory log that commits immediately. Markers are written only when the test says
 /// so.
-pub(super) struct World {
+pub(super) struct TxnFixture {
     pub(super) shard: Shard<Transactions>,
     pub(super) now: Now,
     pub(super) log: Vec<crate::Record>,
@@ -26,10 +26,10 @@ pub(super) struct World {
     version: i16,
 }
 
-impl World {
-    pub(super) fn new(version: i16) -> World {
+impl TxnFixture {
+    pub(super) fn new(version: i16) -> TxnFixture {
         let now = Now { mono: Monotonic(1), wall: Timestamp(1_000_000) };
-        let mut world = World {
+        let mut world = TxnFixture {
             shard: Shard::new(Transactions::new(Settings::default(), version)),
             now,
             log: Vec::new(),
@@ -45,11 +45,11 @@ impl World {
 
     pub(super) fn ask(
         &mut self,
-        decide: impl FnOnce(&mut Transactions, Now, Ticket, &mut Effects<Transactions>),
+        decide: impl FnOnce(&mut Transactions, Now, PendingRequestId, &mut Effects<Transactions>),
     ) -> u64 {
         let (ticket, now) = (self.next_ticket, self.now);
         self.next_ticket += 1;
-        self.shard.decide(|machine, effects| decide(machine, now, Ticket(ticket), effects));
+        self.shard.decide(|machine, effects| decide(machine, now, PendingRequestId(ticket), effects));
         self.commit();
         ticket
     }
@@ -190,7 +190,7 @@ fn partitions(all: &[(&str, i32)]) -> Partitions {
 
 #[test]
 fn each_end_bumps_the_epoch_and_writes_markers() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     assert_eq!(world.init("tx", None), Ok(producer(1, 0)));
     for (epoch, outcome) in [(0, Outcome::Commit), (1, Outcome::Abort)] {
         world.add(producer(1, epoch), &[("t", 2), ("t", 0)]).unwrap();
@@ -208,7 +208,7 @@ fn each_end_bumps_the_epoch_and_writes_markers() {
 /// A delayed EndTxn for one transaction must not end the next one.
 #[test]
 fn delayed_end_txn_does_not_end_next_transaction() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     let first = world.init("tx", None).unwrap();
     world.add(first, &[("t", 0)]).unwrap();
     let second = world.end(first, Outcome::Commit, 2).unwrap();
@@ -225,7 +225,7 @@ fn delayed_end_txn_does_not_end_next_transaction() {
 
 #[test]
 fn old_client_keeps_its_epoch_across_transactions() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     let it = world.init("tx", None).unwrap();
     for outcome in [Outcome::Commit, Outcome::Abort] {
         world.add(it, &[("t", 0)]).unwrap();
@@ -241,7 +241,7 @@ fn old_client_keeps_its_epoch_across_transactions() {
 /// Kafka rejects such requests, and clients retry after up to 100 ms.
 #[test]
 fn requests_wait_for_pending_markers() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     let first = world.init("tx", None).unwrap();
     world.add(first, &[("t", 0)]).unwrap();
     let second = world.end(first, Outcome::Commit, 2).unwrap();
@@ -259,7 +259,7 @@ fn requests_wait_for_pending_markers() {
 #[test]
 fn abort_right_after_commit_waits_and_does_not_fence() {
     for used_up in [false, true] {
-        let mut world = World::new(2);
+        let mut world = TxnFixture::new(2);
         let mut it = world.init("tx", None).unwrap();
         while used_up && it.1.0 < i16::MAX - 1 {
             it = world.end(it, Outcome::Abort, 2).unwrap();
@@ -280,7 +280,7 @@ fn abort_right_after_commit_waits_and_does_not_fence() {
 
 #[test]
 fn new_producer_aborts_open_transaction() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     let old = world.init("tx", None).unwrap();
     world.add(old, &[("t", 0)]).unwrap();
     let coming = world.start_init("tx", None);
@@ -298,7 +298,7 @@ fn new_producer_aborts_open_transaction() {
 #[test]
 fn timed_out_transaction_is_aborted_and_producer_recovers() {
     for reloads in [false, true] {
-        let mut world = World::new(2);
+        let mut world = TxnFixture::new(2);
         let it = world.init("tx", None).unwrap();
         world.add(it, &[("t", 0)]).unwrap();
         world.pass(30_000);
@@ -324,7 +324,7 @@ fn timed_out_transaction_is_aborted_and_producer_recovers() {
 #[test]
 fn transaction_times_out_after_clock_is_set_back() {
     for reloads in [false, true] {
-        let mut world = World::new(2);
+        let mut world = TxnFixture::new(2);
         let it = world.init("tx", None).unwrap();
         world.add(it, &[("t", 0)]).unwrap();
         world.now.wall = world.now.wall.plus_millis(-3_600_000);
@@ -341,7 +341,7 @@ fn transaction_times_out_after_clock_is_set_back() {
 
 #[test]
 fn new_coordinator_resumes_writing_markers() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     let it = world.init("tx", None).unwrap();
     world.add(it, &[("t", 0), ("t", 1), ("u", 5)]).unwrap();
     world.end(it, Outcome::Commit, 2).unwrap();
@@ -360,7 +360,7 @@ fn new_coordinator_resumes_writing_markers() {
 
 #[test]
 fn epoch_exhaustion_assigns_new_producer_id() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     let mut it = world.init("tx", None).unwrap();
     while it.1.0 < i16::MAX - 1 {
         it = world.end(it, Outcome::Abort, 2).unwrap();
@@ -378,7 +378,7 @@ fn epoch_exhaustion_assigns_new_producer_id() {
 /// A coordinator that has been replaced without knowing it must not fence producers.
 #[test]
 fn epoch_from_newer_coordinator_returns_not_coordinator() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     assert_eq!(world.init("tx", None), Ok(producer(1, 0)));
     assert_eq!(world.add(producer(1, 1), &[("t", 0)]), Err(ErrorCode::NotCoordinator));
     assert_eq!(world.init("tx", None), Ok(producer(1, 1)));
@@ -388,7 +388,7 @@ fn epoch_from_newer_coordinator_returns_not_coordinator() {
 
 #[test]
 fn producer_fenced_at_last_epoch_gets_new_id() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     let mut it = world.init("tx", None).unwrap();
     while it.1.0 < i16::MAX - 1 {
         it = world.end(it, Outcome::Abort, 2).unwrap();
@@ -402,7 +402,7 @@ fn producer_fenced_at_last_epoch_gets_new_id() {
 
 #[test]
 fn verification_reports_partitions_not_in_transaction() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     let it = world.init("tx", None).unwrap();
     world.add(it, &[("t", 0)]).unwrap();
     let asked = world.start_add(it, &[("t", 0), ("t", 1)], true);
@@ -413,7 +413,7 @@ fn verification_reports_partitions_not_in_transaction() {
 
 #[test]
 fn idle_transactional_id_expires_but_active_one_does_not() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     let it = world.init("tx", None).unwrap();
     world.init("idle", None).unwrap();
     let week = 7 * 86_400_000;
@@ -427,7 +427,7 @@ fn idle_transactional_id_expires_but_active_one_does_not() {
 
 #[test]
 fn invalid_transaction_timeout_is_rejected() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     for timeout_ms in [0, -1, 900_001] {
         let init = Init { id: "tx".into(), timeout_ms, known: None, spare: None };
         let ticket = world.ask(|machine, now, ticket, effects| machine.init(now, ticket, init, effects));

@@ -2,7 +2,7 @@
 //! retry after 20 to 100 ms. Here they wait for the few ms that the markers take.
 
 use crate::{Reply, Timer, TransactionalId, Transactions};
-use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
+use coordinator_core::{Effects, Now, Outcome, PendingRequestId, Transaction};
 use types::{ErrorCode, Monotonic, ProducerId, Refusal};
 
 /// Maximum wait time in ms. A partition may have no leader for a while.
@@ -12,8 +12,8 @@ const WAITING_MAX: usize = 32;
 
 /// A request that waits.
 #[derive(Clone, Debug)]
-pub(crate) struct Waiting {
-    pub(crate) ticket: Ticket,
+pub(crate) struct WaitingTxnRequest {
+    pub(crate) ticket: PendingRequestId,
     pub(crate) until: Monotonic,
     request: Request,
 }
@@ -31,7 +31,7 @@ impl Transactions {
     pub(crate) fn wait(
         &mut self,
         now: Now,
-        ticket: Ticket,
+        ticket: PendingRequestId,
         id: &TransactionalId,
         request: Request,
         effects: &mut Effects<Transactions>,
@@ -39,7 +39,7 @@ impl Transactions {
         match self.entries.get_mut(id) {
             Some(entry) if entry.waiting.len() < WAITING_MAX => {
                 let until = now.mono.plus_millis(WAIT_MS_MAX);
-                entry.waiting.push(Waiting { ticket, until, request });
+                entry.waiting.push(WaitingTxnRequest { ticket, until, request });
                 effects.wake(Timer::Id(TransactionalId::clone(id)), until);
             }
             _ => effects.reply(ticket, concurrent()),
@@ -49,7 +49,7 @@ impl Transactions {
     /// Processes the requests that waited for the transaction to complete, in arrival order.
     pub(crate) fn serve_waiting(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
         let waiting = self.entries.get_mut(id).map(|entry| std::mem::take(&mut entry.waiting)).unwrap_or_default();
-        for Waiting { ticket, request, .. } in waiting {
+        for WaitingTxnRequest { ticket, request, .. } in waiting {
             match request {
                 Request::Init(init) => self.init(now, ticket, init, effects),
                 Request::Add(add) => self.add(now, ticket, add, effects),

@@ -1,7 +1,7 @@
 //! Measures the memory used by a transactional ID with an open transaction. Runs in its own process because it counts
 //! the entire heap.
 
-use coordinator_core::{Effects, Now, Shard, Ticket};
+use coordinator_core::{Effects, Now, PendingRequestId, Shard};
 use thalweg_txn_coordinator::{Add, Init, Reply, Settings, TransactionalId, Transactions};
 use types::{Monotonic, Offset, ProducerId, Timestamp};
 
@@ -13,16 +13,16 @@ const BYTES_MAX: i64 = 1_024;
 const NOW: Now = Now { mono: Monotonic(1), wall: Timestamp(1_000_000) };
 
 /// A shard whose log commits immediately and discards its records.
-struct Committed {
+struct AutoCommitShard {
     shard: Shard<Transactions>,
     end: i64,
     asked: u64,
 }
 
-impl Committed {
-    fn ask(&mut self, decide: impl FnOnce(&mut Transactions, Ticket, &mut Effects<Transactions>)) -> Reply {
+impl AutoCommitShard {
+    fn ask(&mut self, decide: impl FnOnce(&mut Transactions, PendingRequestId, &mut Effects<Transactions>)) -> Reply {
         self.asked += 1;
-        let ticket = Ticket(self.asked);
+        let ticket = PendingRequestId(self.asked);
         self.shard.decide(|machine, effects| decide(machine, ticket, effects));
         while let Some(batch) = self.shard.take_batch() {
             self.end += i64::try_from(batch.records.len()).expect("few");
@@ -35,7 +35,7 @@ impl Committed {
 
 #[test]
 fn open_transaction_uses_at_most_one_kilobyte() {
-    let mut log = Committed { shard: Shard::new(Transactions::new(Settings::default(), 2)), end: 0, asked: 0 };
+    let mut log = AutoCommitShard { shard: Shard::new(Transactions::new(Settings::default(), 2)), end: 0, asked: 0 };
     log.shard.open(NOW, Offset::ZERO, Offset::ZERO);
     let before = counting_allocator::live_bytes();
     for number in 0..IDS {

@@ -9,7 +9,7 @@
 //! - Controlled shutdown to fenced: all other unfenced brokers have replayed the leader changes.
 //! - Any state to unregistered: UnregisterBroker.
 
-use crate::partition_change::Wish;
+use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, Decision, VersionedRecord};
 use metadata::{BrokerRegistration, MetadataImage, MetadataVersion, PartitionRegistration, TopicImage, is_online_dir};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -427,7 +427,12 @@ impl Controller {
             let is_here = is_here(partition);
             let gone = if is_here { Vec::new() } else { vec![node] };
             let can_lead = |other| if other == node { is_here } else { self.can_lead(partition, other) };
-            self.repartition(topic, partition, Wish { gone, elect: self.election(topic), ..Wish::default() }, can_lead)
+            self.repartition(
+                topic,
+                partition,
+                PartitionChangeSpec { gone, elect: self.election(topic), ..PartitionChangeSpec::default() },
+                can_lead,
+            )
         })
     }
 
@@ -439,7 +444,7 @@ impl Controller {
                 return None;
             }
             let (gone_now, lossy, elect) = (gone.to_vec(), lossy.to_vec(), self.election(topic));
-            let wish = Wish { gone: gone_now, lossy, elect, ..Wish::default() };
+            let wish = PartitionChangeSpec { gone: gone_now, lossy, elect, ..PartitionChangeSpec::default() };
             self.repartition(topic, partition, wish, |node| !gone.contains(&node) && self.can_lead(partition, node))
         })
     }

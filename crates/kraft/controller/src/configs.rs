@@ -4,7 +4,7 @@ use crate::dead_letters::{self, DeadLetterAuthor};
 use crate::internal_topics::InternalTopic;
 use crate::{Controller, Decision, VersionedRecord};
 use config::{
-    Honoured, Kind, Origin, Row, Update, changeable_row, changed_list, check_listener_config, client_metrics_row,
+    ConfigSupport, Kind, Origin, Row, Update, changeable_row, changed_list, check_listener_config, client_metrics_row,
     group_row, is_of_listener, is_of_store, node_row, topic_row, validate_topic, words,
 };
 use metadata::{ELIGIBLE_REPLICAS, check_topic_name};
@@ -438,7 +438,7 @@ fn check_update_modes(name: &str, values: &Values) -> Result<(), Refusal> {
         ))
     };
     let is_fixed = |key: &str, row: &Row| {
-        (row.update == Update::ReadOnly && !is_of_listener(key)) || row.honoured == Honoured::Protects
+        (row.update == Update::ReadOnly && !is_of_listener(key)) || row.honoured == ConfigSupport::Protects
     };
     refuse("dynamically", &|key| AT_START.contains(&key) || changeable_row(key).is_none_or(|row| is_fixed(key, row)))?;
     refuse("but for one listener, as listener.name.NAME.CONFIG", &is_of_store)?;

@@ -1,6 +1,6 @@
 //! Leader elections: ElectLeaders (KIP-460, KIP-183) and automatic leader rebalancing.
 
-use crate::partition_change::{Elect, Wish, change};
+use crate::partition_change::{LeaderElectionType, PartitionChangeSpec, change};
 use crate::{Controller, Decision, VersionedRecord};
 use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration, TopicImage};
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
@@ -22,8 +22,8 @@ impl Controller {
     #[must_use]
     pub fn elect_leaders(&self, request: &ElectLeadersRequest<'_>) -> Decision<ElectLeadersResponse<'static>> {
         let elect = match request.election_type {
-            PREFERRED => Elect::Preferred,
-            UNCLEAN => Elect::Unclean,
+            PREFERRED => LeaderElectionType::Preferred,
+            UNCLEAN => LeaderElectionType::Unclean,
             _ => return Decision::only(unknown_type(request)),
         };
         let mut records = Vec::new();
@@ -71,7 +71,7 @@ impl Controller {
         &self,
         topic: Option<&TopicImage>,
         index: i32,
-        elect: Elect,
+        elect: LeaderElectionType,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), Refusal> {
         let refuse = |code, why: &'static str| Err(Refusal::new(code, why));
@@ -80,13 +80,13 @@ impl Controller {
             return refuse(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.");
         };
         let is_needed = match elect {
-            Elect::Preferred => partition.replicas.first() != Some(&partition.leader),
-            Elect::Needed | Elect::Unclean => partition.leader == NodeId::NONE,
+            LeaderElectionType::Preferred => partition.replicas.first() != Some(&partition.leader),
+            LeaderElectionType::Needed | LeaderElectionType::Unclean => partition.leader == NodeId::NONE,
         };
         if !is_needed {
             return refuse(ErrorCode::ElectionNotNeeded, "Leader election not needed for topic partition.");
         }
-        let wish = Wish { elect, ..Wish::default() };
+        let wish = PartitionChangeSpec { elect, ..PartitionChangeSpec::default() };
         let changed = self.repartition(topic, partition, wish, |node| self.can_lead(partition, node));
         match changed {
             Some((_, record)) => {
@@ -94,7 +94,7 @@ impl Controller {
                 records.push((record.into(), self.version().partition_version()));
                 Ok(())
             }
-            None if elect == Elect::Preferred => {
+            None if elect == LeaderElectionType::Preferred => {
                 refuse(ErrorCode::PreferredLeaderNotAvailable, "The preferred leader was not available.")
             }
             None => refuse(ErrorCode::EligibleLeadersNotAvailable, "No eligible leaders are available."),
@@ -103,12 +103,12 @@ impl Controller {
 
     /// Returns the election type for a topic that needs a leader. `unclean.leader.election.enable` allows an
     /// out-of-sync replica to lead if no other can.
-    pub(crate) fn election(&self, topic: &TopicImage) -> Elect {
+    pub(crate) fn election(&self, topic: &TopicImage) -> LeaderElectionType {
         let is_enabled = self.topic_setting(topic, "unclean.leader.election.enable");
         if is_enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
-            Elect::Unclean
+            LeaderElectionType::Unclean
         } else {
-            Elect::Needed
+            LeaderElectionType::Needed
         }
     }
 
@@ -125,7 +125,7 @@ impl Controller {
         &self,
         topic: &TopicImage,
         partition: &PartitionRegistration,
-        wish: Wish,
+        wish: PartitionChangeSpec,
         can_lead: impl Fn(NodeId) -> bool,
     ) -> Option<(PartitionRegistration, PartitionChangeRecord)> {
         let min_isr = || {
@@ -133,7 +133,7 @@ impl Controller {
             set.and_then(|value| value.trim().parse().ok()).unwrap_or(1)
         };
         let min_isr = (self.image.feature(ELIGIBLE_REPLICAS) > 0 && self.version().has_elr()).then(min_isr);
-        change(partition, Wish { min_isr, ..wish }, can_lead)
+        change(partition, PartitionChangeSpec { min_isr, ..wish }, can_lead)
     }
 
     /// Moves leadership back to preferred leaders (`auto.leader.rebalance.enable`), for a limited number of partitions
@@ -143,7 +143,7 @@ impl Controller {
         self.elect_each(|_, partition| {
             let is_displaced =
                 partition.leader != NodeId::NONE && partition.replicas.first() != Some(&partition.leader);
-            is_displaced.then_some(Elect::Preferred)
+            is_displaced.then_some(LeaderElectionType::Preferred)
         })
     }
 
@@ -151,14 +151,15 @@ impl Controller {
     #[must_use]
     pub fn elect_unclean(&self) -> Vec<VersionedRecord> {
         self.elect_each(|topic, partition| {
-            (partition.leader == NodeId::NONE && self.election(topic) == Elect::Unclean).then_some(Elect::Unclean)
+            (partition.leader == NodeId::NONE && self.election(topic) == LeaderElectionType::Unclean)
+                .then_some(LeaderElectionType::Unclean)
         })
     }
 
     /// Runs the elections that `wanted` selects and that are possible, at most [`ELECTED_AT_ONCE`].
     fn elect_each(
         &self,
-        wanted: impl Fn(&TopicImage, &PartitionRegistration) -> Option<Elect>,
+        wanted: impl Fn(&TopicImage, &PartitionRegistration) -> Option<LeaderElectionType>,
     ) -> Vec<VersionedRecord> {
         let mut records = Vec::new();
         for topic in self.image.topics().iter() {

@@ -4,7 +4,7 @@
 //! partition epochs are current, the ISR contains the leader and only assigned replicas, and every member is eligible.
 //! The controller also changes the ISR itself when a broker goes offline or a reassignment completes.
 
-use crate::partition_change::Wish;
+use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, Decision, VersionedRecord};
 use metadata::{PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData};
@@ -85,7 +85,7 @@ impl Controller {
         let mut isr: Vec<NodeId> = followers.into_iter().map(|(node, _)| node).collect();
         isr.sort_unstable();
         isr.dedup();
-        let wish = Wish { isr: Some(isr), ..Wish::default() };
+        let wish = PartitionChangeSpec { isr: Some(isr), ..PartitionChangeSpec::default() };
         let changed = self.repartition(topic, partition, wish, |node| self.can_lead(partition, node));
         let Some((next, record)) = changed else { return Ok(partition.clone()) };
         let record = PartitionChangeRecord { partition_id: asked.partition_index, topic_id: topic.id(), ..record };

@@ -30,10 +30,10 @@ pub use brokers::routine_heartbeat;
 pub use dead_letters::{DEAD_LETTER_TOPIC, DeadLetterAuthor};
 pub use directories::place_replicas;
 pub use request_context::Asked;
-pub use request_context::Spend;
+pub use request_context::ChargeMutationQuota;
 pub use requests::{ControllerRequest, FREE};
 pub use scram::scram_record;
-pub use tokens::TokenRules;
+pub use tokens::DelegationTokenConfig;
 
 use metadata::{Changes, ELIGIBLE_REPLICAS, METADATA_VERSION, MetadataImage, MetadataVersion};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
@@ -91,7 +91,7 @@ pub struct Settings {
     /// The node's static configs, which topics fall back to.
     pub node_configs: BTreeMap<String, String>,
     /// Delegation token settings, if tokens are enabled.
-    pub tokens: Option<TokenRules>,
+    pub tokens: Option<DelegationTokenConfig>,
 }
 
 /// The quorum controller's state: the replayed metadata log and the brokers' heartbeat sessions.

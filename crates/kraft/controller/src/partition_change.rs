@@ -22,7 +22,7 @@ use types::{LeaderEpoch, NodeId, Uuid};
 
 /// The type of leader election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Elect {
+pub(crate) enum LeaderElectionType {
     /// Keep the current leader, or elect the first replica that can lead.
     #[default]
     Needed,
@@ -34,7 +34,7 @@ pub(crate) enum Elect {
 
 /// The replicas of a partition under reassignment, each with its log directory (KIP-455).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Replicas {
+pub(crate) struct ReassignmentReplicas {
     pub(crate) all: Vec<(NodeId, Uuid)>,
     pub(crate) adding: Vec<NodeId>,
     pub(crate) removing: Vec<NodeId>,
@@ -42,7 +42,7 @@ pub(crate) struct Replicas {
 
 /// A requested partition change. `None` fields are left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wish {
+pub(crate) struct PartitionChangeSpec {
     pub(crate) isr: Option<Vec<NodeId>>,
     /// Replicas that went offline and leave the ISR.
     pub(crate) gone: Vec<NodeId>,
@@ -50,15 +50,15 @@ pub(crate) struct Wish {
     pub(crate) lossy: Vec<NodeId>,
     /// The topic's `min.insync.replicas`, if eligible leader replicas are enabled.
     pub(crate) min_isr: Option<usize>,
-    pub(crate) replicas: Option<Replicas>,
-    pub(crate) elect: Elect,
+    pub(crate) replicas: Option<ReassignmentReplicas>,
+    pub(crate) elect: LeaderElectionType,
 }
 
 /// Applies a requested change. Returns the new partition state and the change record (without topic ID and partition
 /// index), or `None` if nothing changes. `can_lead` returns whether a replica's broker and log directory are online.
 pub(crate) fn change(
     partition: &PartitionRegistration,
-    wish: Wish,
+    wish: PartitionChangeSpec,
     can_lead: impl Fn(NodeId) -> bool,
 ) -> Option<(PartitionRegistration, PartitionChangeRecord)> {
     let mut next = partition.clone();
@@ -148,10 +148,11 @@ fn keep_eligible(
     next.elr = elr;
 }
 
-fn elect(next: &mut PartitionRegistration, wanted: Elect, can_lead: impl Fn(NodeId) -> bool) {
+fn elect(next: &mut PartitionRegistration, wanted: LeaderElectionType, can_lead: impl Fn(NodeId) -> bool) {
     let eligible = if next.isr.is_empty() { &next.elr } else { &next.isr };
     let is_eligible = |node: &NodeId| eligible.contains(node) && can_lead(*node);
-    let preferred = next.replicas.first().copied().filter(|node| wanted == Elect::Preferred && is_eligible(node));
+    let preferred =
+        next.replicas.first().copied().filter(|node| wanted == LeaderElectionType::Preferred && is_eligible(node));
     let known = Some(next.leader).filter(is_eligible);
     let leader = preferred.or(known).or_else(|| next.replicas.iter().copied().find(is_eligible));
     if let Some(leader) = leader {
@@ -166,7 +167,7 @@ fn elect(next: &mut PartitionRegistration, wanted: Elect, can_lead: impl Fn(Node
     // Committed records may have been lost. The last known leader probably has the most of them.
     let has_none = next.isr.is_empty() && next.elr.is_empty();
     let last = next.last_known_elr.first().copied().filter(|node| has_none && can_lead(*node));
-    let any = || next.replicas.iter().copied().find(|node| wanted == Elect::Unclean && can_lead(*node));
+    let any = || next.replicas.iter().copied().find(|node| wanted == LeaderElectionType::Unclean && can_lead(*node));
     next.leader = last.or_else(any).unwrap_or(NodeId::NONE);
     if next.leader != NodeId::NONE {
         next.isr = vec![next.leader];
@@ -201,7 +202,7 @@ fn difference(
 
 #[cfg(test)]
 mod tests {
-    use super::{Elect, Replicas, Wish, change};
+    use super::{LeaderElectionType, PartitionChangeSpec, ReassignmentReplicas, change};
     use metadata::PartitionRegistration;
     use types::{LeaderEpoch, NodeId, Uuid};
 
@@ -228,23 +229,23 @@ mod tests {
     #[test]
     fn isr_shrink_keeps_leader_epoch_and_new_leader_bumps_it() {
         let before = partition(&[3, 1, 2], &[1, 2, 3], 1);
-        let wish = |node| Wish { gone: nodes(&[node]), ..Wish::default() };
+        let wish = |node| PartitionChangeSpec { gone: nodes(&[node]), ..PartitionChangeSpec::default() };
         let (next, record) = change(&before, wish(2), |node| node != NodeId(2)).unwrap();
         assert_eq!((record.isr, record.leader), (Some(vec![1, 3]), -2));
         assert_eq!((next.leader_epoch, next.partition_epoch), (LeaderEpoch(4), 8));
         let (next, record) = change(&before, wish(1), |node| node != NodeId(1)).unwrap();
         assert_eq!(record.leader, 3, "the first replica that can, not the first in sync");
         assert_eq!(next.leader_epoch, LeaderEpoch(5));
-        assert_eq!(change(&before, Wish::default(), |_| true), None);
+        assert_eq!(change(&before, PartitionChangeSpec::default(), |_| true), None);
     }
 
     #[test]
     fn last_isr_member_stays_and_partition_goes_offline() {
         let before = partition(&[1, 2], &[1], 1);
-        let wish = || Wish { gone: nodes(&[1]), ..Wish::default() };
+        let wish = || PartitionChangeSpec { gone: nodes(&[1]), ..PartitionChangeSpec::default() };
         let (next, record) = change(&before, wish(), |node| node == NodeId(2)).unwrap();
         assert_eq!((record.isr, record.leader, next.leader), (None, -1, NodeId::NONE));
-        let unclean = Wish { elect: Elect::Unclean, ..wish() };
+        let unclean = PartitionChangeSpec { elect: LeaderElectionType::Unclean, ..wish() };
         let (next, record) = change(&before, unclean, |node| node == NodeId(2)).unwrap();
         assert_eq!((next.leader, next.isr, record.leader_recovery_state), (NodeId(2), nodes(&[2]), 1));
     }
@@ -252,7 +253,8 @@ mod tests {
     /// As observed in Kafka 4.4.0 with three replicas and `min.insync.replicas=2`.
     #[test]
     fn replicas_with_all_committed_records_stay_eligible() {
-        let gone = |node| Wish { gone: nodes(&[node]), min_isr: Some(2), ..Wish::default() };
+        let gone =
+            |node| PartitionChangeSpec { gone: nodes(&[node]), min_isr: Some(2), ..PartitionChangeSpec::default() };
         let (two, record) = change(&partition(&[1, 2, 3], &[1, 2, 3], 1), gone(3), |node| node.0 < 3).unwrap();
         assert_eq!((record.isr, record.eligible_leader_replicas), (Some(vec![1, 2]), None));
         let (one, record) = change(&two, gone(2), |node| node.0 < 2).unwrap();
@@ -261,27 +263,29 @@ mod tests {
         assert_eq!((record.isr, record.leader, record.last_known_elr), (Some(vec![]), -1, Some(vec![1])));
         assert_eq!((&none.elr, &none.isr), (&nodes(&[1, 2]), &vec![]));
 
-        let back = || Wish { min_isr: Some(2), ..Wish::default() };
+        let back = || PartitionChangeSpec { min_isr: Some(2), ..PartitionChangeSpec::default() };
         assert_eq!(change(&none, back(), |node| node == NodeId(3)), None, "it left before the others");
         let (led, record) = change(&none, back(), |node| node == NodeId(2)).unwrap();
         assert_eq!((led.leader, led.isr, led.elr, led.last_known_elr), (NodeId(2), nodes(&[2]), nodes(&[1]), vec![]));
         assert_eq!(record.leader_recovery_state, -1, "nothing is lost");
 
         // After unclean shutdowns, only the last known leader may lead, and the election is marked as unclean.
-        let lossy = |node| Wish { lossy: nodes(&[node]), ..back() };
+        let lossy = |node| PartitionChangeSpec { lossy: nodes(&[node]), ..back() };
         let (none, _) = change(&none, lossy(2), |node| node == NodeId(2)).unwrap();
         let (none, _) = change(&none, lossy(1), |_| false).unwrap();
         assert_eq!(change(&none, back(), |node| node == NodeId(2)), None);
         let (led, _) = change(&none, back(), |node| node == NodeId(1)).unwrap();
         assert_eq!((led.leader, led.isr.clone(), led.leader_recovery_state), (NodeId(1), nodes(&[1]), 1));
-        let (_, record) = change(&led, Wish { isr: Some(nodes(&[1, 2])), ..Wish::default() }, |_| true).unwrap();
+        let (_, record) =
+            change(&led, PartitionChangeSpec { isr: Some(nodes(&[1, 2])), ..PartitionChangeSpec::default() }, |_| true)
+                .unwrap();
         assert_eq!(record.leader_recovery_state, 0);
     }
 
     #[test]
     fn preferred_leader_is_elected_when_available() {
         let before = partition(&[3, 1], &[1, 3], 1);
-        let wish = || Wish { elect: Elect::Preferred, ..Wish::default() };
+        let wish = || PartitionChangeSpec { elect: LeaderElectionType::Preferred, ..PartitionChangeSpec::default() };
         assert_eq!(change(&before, wish(), |_| true).unwrap().1.leader, 3);
         assert_eq!(change(&before, wish(), |node| node != NodeId(3)), None);
     }
@@ -292,11 +296,13 @@ mod tests {
     fn reassignment_completes_when_adding_replicas_are_in_sync() {
         let before = partition(&[1, 3, 2], &[1, 2, 3], 1);
         let all = [4, 1, 3, 2].map(|id| (NodeId(id), Uuid(id as u128))).to_vec();
-        let replicas = Some(Replicas { all, adding: nodes(&[4]), removing: nodes(&[2]) });
-        let (moving, record) = change(&before, Wish { replicas, ..Wish::default() }, |_| true).unwrap();
+        let replicas = Some(ReassignmentReplicas { all, adding: nodes(&[4]), removing: nodes(&[2]) });
+        let (moving, record) =
+            change(&before, PartitionChangeSpec { replicas, ..PartitionChangeSpec::default() }, |_| true).unwrap();
         assert_eq!((record.replicas, record.leader), (Some(vec![4, 1, 3, 2]), -2));
         let isr = Some(nodes(&[1, 2, 3, 4]));
-        let (next, record) = change(&moving, Wish { isr, ..Wish::default() }, |_| true).unwrap();
+        let (next, record) =
+            change(&moving, PartitionChangeSpec { isr, ..PartitionChangeSpec::default() }, |_| true).unwrap();
         assert_eq!((next.replicas, next.isr), (nodes(&[4, 1, 3]), nodes(&[1, 3, 4])));
         assert_eq!((next.directories.len(), next.adding.len(), next.removing.len()), (3, 0, 0));
         assert_eq!((record.leader, next.leader_epoch), (1, LeaderEpoch(5)));

@@ -5,7 +5,7 @@ use types::{NodeId, SeededRng};
 
 /// A broker that can host replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Usable {
+pub(crate) struct UsableBroker {
     pub(crate) node: NodeId,
     pub(crate) rack: Option<String>,
     /// Whether the broker is fenced or shutting down. Such a broker gets a replica only if no other broker or rack is
@@ -17,7 +17,12 @@ pub(crate) struct Usable {
 /// shutting down.
 ///
 /// `factor` must not exceed the number of brokers, and at least one broker must be active.
-pub(crate) fn place(usable: &[Usable], partitions: usize, factor: usize, rng: &mut SeededRng) -> Vec<Vec<NodeId>> {
+pub(crate) fn place(
+    usable: &[UsableBroker],
+    partitions: usize,
+    factor: usize,
+    rng: &mut SeededRng,
+) -> Vec<Vec<NodeId>> {
     let ring = ring(usable);
     let leaders: Vec<usize> = (0..ring.len()).filter(|at| !ring[*at].1.is_away).collect();
     let start = rng.below(leaders.len() as u64) as usize;
@@ -26,8 +31,8 @@ pub(crate) fn place(usable: &[Usable], partitions: usize, factor: usize, rng: &m
 }
 
 /// Returns the brokers with their rack indexes, interleaved by rack.
-fn ring(usable: &[Usable]) -> Vec<(usize, &Usable)> {
-    let mut racks: BTreeMap<Option<&str>, Vec<&Usable>> = BTreeMap::new();
+fn ring(usable: &[UsableBroker]) -> Vec<(usize, &UsableBroker)> {
+    let mut racks: BTreeMap<Option<&str>, Vec<&UsableBroker>> = BTreeMap::new();
     for broker in usable {
         racks.entry(broker.rack.as_deref()).or_default().push(broker);
     }
@@ -37,7 +42,7 @@ fn ring(usable: &[Usable]) -> Vec<(usize, &Usable)> {
 
 /// Returns the broker at `leader` and its followers. Each follower is the next broker in the ring whose rack has the
 /// fewest replicas so far.
-fn replicas(ring: &[(usize, &Usable)], leader: usize, factor: usize) -> Vec<NodeId> {
+fn replicas(ring: &[(usize, &UsableBroker)], leader: usize, factor: usize) -> Vec<NodeId> {
     let mut left = [&ring[leader..], &ring[..leader]].concat();
     let mut in_rack = vec![0; ring.len()];
     let mut next = || {
@@ -51,13 +56,13 @@ fn replicas(ring: &[(usize, &Usable)], leader: usize, factor: usize) -> Vec<Node
 
 #[cfg(test)]
 mod tests {
-    use super::{Usable, place};
+    use super::{UsableBroker, place};
     use std::collections::BTreeSet;
     use types::{NodeId, SeededRng};
 
     /// Builds brokers 0, 1, ... with one letter per broker for its rack. An uppercase letter marks an inactive broker.
-    fn brokers(racks: &str) -> Vec<Usable> {
-        let broker = |(rack, id): (char, i32)| Usable {
+    fn brokers(racks: &str) -> Vec<UsableBroker> {
+        let broker = |(rack, id): (char, i32)| UsableBroker {
             node: NodeId(id),
             rack: Some(rack.to_lowercase().to_string()),
             is_away: rack.is_uppercase(),

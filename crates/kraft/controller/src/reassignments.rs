@@ -1,6 +1,6 @@
 //! Partition reassignment (KIP-455): AlterPartitionReassignments and ListPartitionReassignments.
 
-use crate::partition_change::{Replicas, Wish};
+use crate::partition_change::{PartitionChangeSpec, ReassignmentReplicas};
 use crate::{Controller, Decision, VersionedRecord};
 use metadata::{PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_reassignments_request::{
@@ -82,7 +82,7 @@ impl Controller {
         partition: &PartitionRegistration,
         wanted: &[NodeId],
         may_change_factor: bool,
-    ) -> Result<Wish, Refusal> {
+    ) -> Result<PartitionChangeSpec, Refusal> {
         let settled = settled(partition);
         let factor = partition.replicas.iter().filter(|node| !partition.removing.contains(node)).count();
         if wanted.len() != factor && !may_change_factor {
@@ -101,7 +101,10 @@ impl Controller {
             known => known,
         };
         let all = wanted.iter().chain(&removing).map(|node| (*node, directory(*node))).collect();
-        Ok(Wish { replicas: Some(Replicas { all, adding, removing }), ..Wish::default() })
+        Ok(PartitionChangeSpec {
+            replicas: Some(ReassignmentReplicas { all, adding, removing }),
+            ..PartitionChangeSpec::default()
+        })
     }
 
     /// Handles ListPartitionReassignments: lists all ongoing reassignments, or those of the requested partitions.
@@ -150,7 +153,7 @@ fn settled(partition: &PartitionRegistration) -> Vec<NodeId> {
 }
 
 /// Builds the change that cancels a reassignment and restores the previous replicas.
-fn cancelled(partition: &PartitionRegistration) -> Result<Wish, Refusal> {
+fn cancelled(partition: &PartitionRegistration) -> Result<PartitionChangeSpec, Refusal> {
     if partition.adding.is_empty() && partition.removing.is_empty() {
         return Err(Refusal::new(ErrorCode::NoReassignmentInProgress, "No partition reassignment is in progress."));
     }
@@ -162,6 +165,6 @@ fn cancelled(partition: &PartitionRegistration) -> Result<Wish, Refusal> {
         let why = "cannot cancel the reassignment: none of the original replicas is in sync";
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
     }
-    let replicas = Some(Replicas { all, adding: Vec::new(), removing: Vec::new() });
-    Ok(Wish { isr: Some(isr), replicas, ..Wish::default() })
+    let replicas = Some(ReassignmentReplicas { all, adding: Vec::new(), removing: Vec::new() });
+    Ok(PartitionChangeSpec { isr: Some(isr), replicas, ..PartitionChangeSpec::default() })
 }

@@ -21,9 +21,9 @@ pub struct Asked<'a> {
     /// The address of the client; `None` for a request from a node.
     pub host: Option<IpAddr>,
     /// Charges the controller mutation quota.
-    pub spend: Spend<'a>,
+    pub spend: ChargeMutationQuota<'a>,
 }
 
 /// Charges the mutation quota for a number of created or deleted partitions, or returns an error if the caller is
 /// throttled (KIP-599).
-pub type Spend<'a> = &'a dyn Fn(usize) -> Result<(), Refusal>;
+pub type ChargeMutationQuota<'a> = &'a dyn Fn(usize) -> Result<(), Refusal>;

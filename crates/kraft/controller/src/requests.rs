@@ -1,7 +1,7 @@
 //! The Kafka protocol requests that the controller handles, whether they come from the local broker, clients or other
 //! nodes.
 
-use crate::request_context::{Asked, Spend};
+use crate::request_context::{Asked, ChargeMutationQuota};
 use crate::{Controller, DeadLetterAuthor, Decision};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
@@ -31,7 +31,7 @@ use protocol::wire::Request;
 use types::Refusal;
 
 /// The unlimited quota used for requests from nodes.
-pub const FREE: Spend<'static> = &|_| Ok(());
+pub const FREE: ChargeMutationQuota<'static> = &|_| Ok(());
 
 /// A request that the active controller handles.
 pub trait ControllerRequest: Request {

@@ -25,18 +25,18 @@ use std::collections::BTreeMap;
 use types::{ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Uuid};
 
 /// Test fixture: a controller whose decisions are applied immediately.
-struct Rig {
+struct ControllerFixture {
     controller: Controller,
     log: Vec<crate::VersionedRecord>,
 }
 
-impl Rig {
-    fn new(brokers: i32) -> Rig {
+impl ControllerFixture {
+    fn new(brokers: i32) -> ControllerFixture {
         Self::with_file(brokers, &[])
     }
 
     /// Creates the fixture with the given static node configs.
-    fn with_file(brokers: i32, file: &[(&str, &str)]) -> Rig {
+    fn with_file(brokers: i32, file: &[(&str, &str)]) -> ControllerFixture {
         let settings = Settings {
             node_id: types::NodeId(1),
             cluster_id: "c".into(),
@@ -47,7 +47,7 @@ impl Rig {
             node_configs: file.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
             tokens: None,
         };
-        let mut rig = Rig { controller: Controller::new(settings, SeededRng::new(1)), log: Vec::new() };
+        let mut rig = ControllerFixture { controller: Controller::new(settings, SeededRng::new(1)), log: Vec::new() };
         let level = FeatureLevelRecord {
             name: Cow::Borrowed("metadata.version"),
             feature_level: 33,
@@ -94,7 +94,7 @@ impl Rig {
 
 #[test]
 fn new_controller_aborts_open_metadata_transaction() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     rig.commit(Decision { records: vec![(BeginTransactionRecord::default().into(), 0)], reply: () });
     let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     assert_eq!(rig.create(topic).0, ErrorCode::None);
@@ -108,7 +108,7 @@ fn new_controller_aborts_open_metadata_transaction() {
 #[test]
 fn reelected_controller_discards_old_registrations() {
     let request = |controller_id| ControllerRegistrationRequest { controller_id, ..Default::default() };
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     let without_it = rig.controller.image().clone();
     assert_eq!(rig.controller.register_controller(&request(2)).records.len(), 1);
     rig.controller.load(without_it);
@@ -160,7 +160,7 @@ fn topic(name: &str, partitions: i32, factor: i16) -> CreatableTopic<'_> {
 
 #[test]
 fn topics_are_created_with_defaults_and_directories() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     assert_eq!(rig.create(topic("t", -1, -1)).0, ErrorCode::None);
     let made = rig.controller.image().topics().by_name("t").unwrap();
     assert_eq!(made.partition_count(), 2);
@@ -171,7 +171,7 @@ fn topics_are_created_with_defaults_and_directories() {
 
 #[test]
 fn invalid_topics_are_rejected_with_kafka_error_codes() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     assert_eq!(rig.create(topic("a.b", 1, 1)).0, ErrorCode::None);
     for (bad, code, word) in [
         (topic("a.b", 1, 1), ErrorCode::TopicAlreadyExists, "already exists"),
@@ -204,7 +204,7 @@ fn invalid_topics_are_rejected_with_kafka_error_codes() {
 
 #[test]
 fn manual_assignments_are_checked() {
-    let mut rig = Rig::new(2);
+    let mut rig = ControllerFixture::new(2);
     let manual = |pairs: &[(i32, &[i32])]| CreatableTopic {
         assignments: pairs
             .iter()
@@ -227,7 +227,7 @@ fn manual_assignments_are_checked() {
 
 #[test]
 fn partitions_only_grow() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     rig.create(topic("t", 3, 1));
     for (count, code) in [(3, ErrorCode::InvalidPartitions), (2, ErrorCode::InvalidPartitions), (5, ErrorCode::None)] {
         let topics = vec![CreatePartitionsTopic {
@@ -246,7 +246,7 @@ fn partitions_only_grow() {
 
 #[test]
 fn recreated_topic_gets_a_new_id() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     rig.create(topic("t", 1, 1));
     let id = rig.controller.image().topics().by_name("t").unwrap().id();
     let request = DeleteTopicsRequest {
@@ -262,7 +262,7 @@ fn recreated_topic_gets_a_new_id() {
 
 #[test]
 fn configs_are_altered_incrementally() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     rig.create(topic("t", 1, 1));
     let mut alter = |kind: i8, name: &'static str, key: &'static str, op: i8, value: Option<&'static str>| {
         let config = AlterableConfig {
@@ -298,9 +298,10 @@ fn configs_are_altered_incrementally() {
 
 #[test]
 fn fenced_broker_loses_and_regains_leadership() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     rig.create(topic("t", 1, 1));
-    let leader = |rig: &Rig| rig.controller.image().topics().by_name("t").unwrap().partition(0).unwrap().clone();
+    let leader =
+        |rig: &ControllerFixture| rig.controller.image().topics().by_name("t").unwrap().partition(0).unwrap().clone();
     assert!(rig.controller.fence_expired(Monotonic(0).plus_millis(8_999), NodeId::NONE, &BTreeMap::new()).is_empty());
     let records = rig.controller.fence_expired(Monotonic(0).plus_millis(9_000), NodeId::NONE, &BTreeMap::new());
     rig.commit(Decision { records, reply: () });
@@ -316,7 +317,7 @@ fn fenced_broker_loses_and_regains_leadership() {
 
 #[test]
 fn broker_is_unfenced_from_catch_up_until_shutdown() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     let decision = rig.controller.register_broker(Monotonic(0), &registration(2), Offset(70)).unwrap();
     rig.commit(decision);
     let mut beat = |current_metadata_offset: i64, want_fence: bool, want_shut_down: bool| {
@@ -336,7 +337,7 @@ fn broker_is_unfenced_from_catch_up_until_shutdown() {
 
 #[test]
 fn invalid_heartbeats_and_registrations_are_rejected() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     for (id, epoch, code) in [(1, 99, ErrorCode::StaleBrokerEpoch), (7, 1, ErrorCode::BrokerIdNotRegistered)] {
         let refused = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, &[]), Offset(0));
         assert_eq!(refused.unwrap_err().code, code);
@@ -361,7 +362,7 @@ fn invalid_heartbeats_and_registrations_are_rejected() {
 
 #[test]
 fn producer_ids_never_repeat() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     let request = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: 1, ..AllocateProducerIdsRequest::default() };
     for first in [0, 1_000, 2_000] {
         let decision = rig.controller.allocate_producer_ids(&request).unwrap();
@@ -372,7 +373,7 @@ fn producer_ids_never_repeat() {
 
 #[test]
 fn feature_level_updates_are_validated() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     let mut update = |name: &'static str, level: i16, upgrade_type: i8| {
         let key = FeatureUpdateKey {
             feature: Cow::Borrowed(name),
@@ -410,8 +411,8 @@ fn controller_registration_is_logged_from_3_7_iv0() {
         let name = Cow::Borrowed("metadata.version");
         (FeatureLevelRecord { name, feature_level: level, ..FeatureLevelRecord::default() }.into(), 0)
     };
-    let mut rig = Rig::new(1);
-    let say = |rig: &mut Rig, incarnation: u128| {
+    let mut rig = ControllerFixture::new(1);
+    let say = |rig: &mut ControllerFixture, incarnation: u128| {
         let incarnation_id = Uuid(incarnation);
         let request = ControllerRegistrationRequest { controller_id: 1, incarnation_id, ..Default::default() };
         rig.controller.register_controller(&request).records
@@ -439,7 +440,7 @@ fn controller_registration_is_logged_from_3_7_iv0() {
 
 #[test]
 fn replaying_the_log_gives_the_same_state() {
-    let mut rig = Rig::new(2);
+    let mut rig = ControllerFixture::new(2);
     rig.create(topic("a", 4, 2));
     rig.create(topic("b", 1, 1));
     let records = rig.controller.fence_expired(Monotonic(u64::MAX), NodeId::NONE, &BTreeMap::new());
@@ -452,7 +453,7 @@ fn replaying_the_log_gives_the_same_state() {
 
 #[test]
 fn replica_log_dirs_are_recorded_as_in_kafka() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     let mut request = registration(2);
     request.log_dirs = vec![Uuid(6_001), Uuid(6_002)];
     let decision = rig.controller.register_broker(Monotonic(0), &request, Offset(50)).unwrap();
@@ -466,7 +467,7 @@ fn replica_log_dirs_are_recorded_as_in_kafka() {
     let open = partition.directory_of(NodeId(2)).to_string();
     assert_eq!(open, "AAAAAAAAAAAAAAAAAAAAAQ", "with several the broker chooses");
     let (leader, leader_epoch) = (partition.leader, partition.leader_epoch);
-    let assign = |rig: &Rig, broker_id, broker_epoch| {
+    let assign = |rig: &ControllerFixture, broker_id, broker_epoch| {
         let partitions = |all: &[i32]| {
             all.iter().map(|index| assign::PartitionData { partition_index: *index, ..Default::default() }).collect()
         };

@@ -26,7 +26,7 @@ const REQUESTER_SINCE: i16 = 3;
 
 /// The configs of delegation tokens.
 #[derive(Clone, Debug)]
-pub struct TokenRules {
+pub struct DelegationTokenConfig {
     /// delegation.token.secret.key.
     pub key: TokenKey,
     /// delegation.token.max.lifetime.ms.
@@ -169,7 +169,7 @@ impl Controller {
     }
 
     /// Finds the token with the given HMAC. Every token is compared, to avoid a timing side channel.
-    fn token_of(&self, secret: &[u8]) -> Result<(&TokenRules, &DelegationTokenRecord<'static>), Refusal> {
+    fn token_of(&self, secret: &[u8]) -> Result<(&DelegationTokenConfig, &DelegationTokenRecord<'static>), Refusal> {
         let disabled =
             || refusal(ErrorCode::DelegationTokenAuthDisabled, "delegation tokens are not enabled on this cluster");
         let rules = self.settings.tokens.as_ref().ok_or_else(disabled)?;

@@ -1,8 +1,8 @@
 //! Creating and deleting topics and partitions.
 
 use crate::internal_topics::InternalTopic;
-use crate::placement::{Usable, place};
-use crate::{Controller, Decision, Spend, VersionedRecord};
+use crate::placement::{UsableBroker, place};
+use crate::{ChargeMutationQuota, Controller, Decision, VersionedRecord};
 use config::{ConfigSource, Origin, Overrides, describe_topic, validate_topic};
 use metadata::{
     BrokerRegistration, PartitionRegistration, TopicImage, check_topic_name, has_collision, partition_record,
@@ -27,7 +27,7 @@ const TOPIC: i8 = 2;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// A validated topic that is ready to be created.
-struct Plan {
+struct ValidatedTopic {
     assignments: Vec<Vec<NodeId>>,
     configs: BTreeMap<String, String>,
 }
@@ -37,7 +37,7 @@ impl Controller {
     pub fn create_topics(
         &mut self,
         request: &CreateTopicsRequest<'_>,
-        spend: Spend<'_>,
+        spend: ChargeMutationQuota<'_>,
     ) -> Decision<CreateTopicsResponse<'static>> {
         let mut seen = BTreeSet::new();
         let twice: BTreeSet<&str> =
@@ -64,7 +64,7 @@ impl Controller {
         Decision { records, reply: CreateTopicsResponse { topics, ..CreateTopicsResponse::default() } }
     }
 
-    fn plan_topic(&mut self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<Plan, Refusal> {
+    fn plan_topic(&mut self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<ValidatedTopic, Refusal> {
         check_topic_name(&topic.name).map_err(|why| Refusal::new(ErrorCode::InvalidTopicException, why))?;
         if topic.name == METADATA_TOPIC {
             let why = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
@@ -102,7 +102,7 @@ impl Controller {
         {
             return Err(internal.partition_count_error());
         }
-        Ok(Plan { assignments, configs })
+        Ok(ValidatedTopic { assignments, configs })
     }
 
     fn automatic(&mut self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<Vec<Vec<NodeId>>, Refusal> {
@@ -126,12 +126,13 @@ impl Controller {
     }
 
     fn spread(&mut self, partitions: usize, factor: usize) -> Result<Vec<Vec<NodeId>>, Refusal> {
-        let usable = |broker: &BrokerRegistration| Usable {
+        let usable = |broker: &BrokerRegistration| UsableBroker {
             node: broker.node(),
             rack: broker.record.rack.as_deref().map(str::to_owned),
             is_away: broker.is_fenced() || broker.is_shutting_down(),
         };
-        let usable: Vec<Usable> = self.image.brokers().filter(|broker| !broker.is_cordoned()).map(usable).collect();
+        let usable: Vec<UsableBroker> =
+            self.image.brokers().filter(|broker| !broker.is_cordoned()).map(usable).collect();
         let refuse = |why: &str| {
             let why = format!("Unable to replicate the partition {factor} time(s): {why}");
             Err(Refusal::new(ErrorCode::InvalidReplicationFactor, why))
@@ -197,7 +198,7 @@ impl Controller {
     fn topic_made(
         &mut self,
         topic: &CreatableTopic<'_>,
-        plan: Plan,
+        plan: ValidatedTopic,
         validate_only: bool,
         records: &mut Vec<VersionedRecord>,
     ) -> CreatableTopicResult<'static> {
@@ -297,7 +298,7 @@ impl Controller {
         &self,
         request: &DeleteTopicsRequest<'_>,
         version: i16,
-        spend: Spend<'_>,
+        spend: ChargeMutationQuota<'_>,
     ) -> Decision<DeleteTopicsResponse<'static>> {
         let named = request.topic_names.iter().map(|name| (Some(name.to_string()), Uuid::ZERO));
         let states = request.topics.iter().map(|t| (t.name.as_deref().map(str::to_owned), t.topic_id));
@@ -375,7 +376,7 @@ impl Controller {
     pub fn create_partitions(
         &mut self,
         request: &CreatePartitionsRequest<'_>,
-        spend: Spend<'_>,
+        spend: ChargeMutationQuota<'_>,
     ) -> Decision<CreatePartitionsResponse<'static>> {
         let mut seen = BTreeSet::new();
         let twice: BTreeSet<&str> =

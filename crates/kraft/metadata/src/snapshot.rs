@@ -13,14 +13,14 @@ use protocol::metadata_record::MetadataRecord;
 use std::borrow::Cow;
 use types::NodeId;
 
-type Versioned = (MetadataRecord<'static>, i16);
+type SnapshotRecord = (MetadataRecord<'static>, i16);
 
 impl MetadataImage {
     /// Returns the records that rebuild this image, each with the version to encode it in.
     #[must_use]
-    pub fn to_records(&self) -> Vec<Versioned> {
+    pub fn to_records(&self) -> Vec<SnapshotRecord> {
         let version = self.metadata_version().unwrap_or(MetadataVersion::MINIMUM);
-        let mut out: Vec<Versioned> = Vec::new();
+        let mut out: Vec<SnapshotRecord> = Vec::new();
         // metadata.version comes first because it determines how the other records are read.
         let mut features: Vec<_> = self.features.iter().collect();
         features.sort_by_key(|(name, _)| *name != METADATA_VERSION);
@@ -64,7 +64,7 @@ impl MetadataImage {
         out
     }
 
-    fn push_clients_and_security(&self, out: &mut Vec<Versioned>) {
+    fn push_clients_and_security(&self, out: &mut Vec<SnapshotRecord>) {
         for (who, values) in &self.quotas {
             let entity: Vec<_> = who
                 .iter()
@@ -97,7 +97,7 @@ impl MetadataImage {
     }
 }
 
-fn push_topic(out: &mut Vec<Versioned>, topic: &TopicImage, version: MetadataVersion) {
+fn push_topic(out: &mut Vec<SnapshotRecord>, topic: &TopicImage, version: MetadataVersion) {
     let record =
         TopicRecord { name: Cow::Owned(topic.name().to_string()), topic_id: topic.id(), ..TopicRecord::default() };
     out.push((record.into(), 0));

@@ -26,7 +26,7 @@ mod unanswered;
 mod voters;
 mod wire;
 
-use crate::publisher::{Committed, Entry, Publisher};
+use crate::publisher::{CommittedEntries, Entry, Publisher};
 use crate::sessions::SessionEvents;
 use crate::state_lock::{StateGuard, StateLock};
 use crate::turns::{Inbox, Respond};
@@ -35,8 +35,8 @@ use arc_swap::ArcSwap;
 use controller::{Controller, Decision, VersionedRecord};
 use log_dirs::{Commit, Committer};
 use metadata::{MetadataImage, Provenance};
-use network::Peers;
-use partition_log::{Disk, DiskError, Log, SyncTicket, WriteAhead};
+use network::PeerTransport;
+use partition_log::{Disk, DiskError, Log, PendingLogSync, WriteAhead};
 use protocol::metadata_record::MetadataRecord;
 use raft::{Input, Output, Quorum, RequestId};
 use std::collections::{BTreeMap, VecDeque};
@@ -48,7 +48,7 @@ use types::{Awaited, Clock, ErrorCode, NodeId, Offset, Refusal, Timestamp, Uuid}
 
 pub use bootstrap::{feature_level, first_levels, write_bootstrap};
 pub use controller::scram_record;
-pub use link::{Asker, ControllerLink, Decided, Placement, Ways};
+pub use link::{Asker, ControllerConnections, ControllerLink, Decided, LogDirAssigner};
 pub use load::{Found, Loaded, load};
 pub use nodes::Nodes;
 pub use publisher::Subscriber;
@@ -97,7 +97,7 @@ struct Inner {
 }
 
 /// External dependencies of the quorum.
-pub struct Surroundings {
+pub struct QuorumDependencies {
     /// The committer of the metadata directory.
     pub committer: Arc<Committer>,
     /// The write-ahead log of the metadata directory. The metadata log does not write to it, but its own syncs are
@@ -106,9 +106,9 @@ pub struct Surroundings {
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Connections to the other nodes.
-    pub peers: Arc<dyn Peers>,
+    pub peers: Arc<dyn PeerTransport>,
     /// Separate connections for voter changes, whose responses can be slow and must not block replication.
-    pub errands: Arc<dyn Peers>,
+    pub errands: Arc<dyn PeerTransport>,
 }
 
 /// This node's handle to the metadata quorum.
@@ -125,7 +125,7 @@ pub struct MetadataQuorum {
     leader_changed: Notify,
     unanswered: Unanswered,
     failed: OnceLock<DiskError>,
-    around: Surroundings,
+    around: QuorumDependencies,
     node: NodeId,
     cluster_id: String,
     /// The ID of the metadata directory.
@@ -165,7 +165,7 @@ fn encode(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, Refusal> {
 
 impl MetadataQuorum {
     /// Creates the quorum from the loaded state. `subscriber` is notified of metadata changes.
-    pub fn new(loaded: Loaded, around: Surroundings, subscriber: Subscriber) -> Arc<Self> {
+    pub fn new(loaded: Loaded, around: QuorumDependencies, subscriber: Subscriber) -> Arc<Self> {
         let entries = loaded.uncommitted.into_iter().map(|(provenance, record)| Entry { provenance, record });
         let status = Status::of(&loaded.quorum, loaded.node, &loaded.nodes);
         let (cluster_id, directory_id) = (loaded.nodes.cluster_id.clone(), loaded.nodes.directory_id);
@@ -433,7 +433,7 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    fn durable(&self, inner: &mut Inner, ticket: &SyncTicket) -> Result<(), DiskError> {
+    fn durable(&self, inner: &mut Inner, ticket: &PendingLogSync) -> Result<(), DiskError> {
         match inner.log.durable_end(ticket) {
             Some(up_to) => self.step(inner, Input::Durable(up_to)),
             None => Ok(()),
@@ -450,7 +450,7 @@ impl MetadataQuorum {
             if is_all { std::mem::take(&mut inner.pending).into() } else { inner.pending.drain(..committed).collect() };
         let image = (is_all && inner.quorum.is_leader()).then(|| inner.controller.image().clone());
         let up_to = Awaited { end: high_watermark, epoch: inner.quorum.epoch() };
-        self.publisher.hand_over(Committed { entries, up_to, image, is_snapshot: false });
+        self.publisher.hand_over(CommittedEntries { entries, up_to, image, is_snapshot: false });
     }
 
     /// Returns the quorum state, as reported by DescribeQuorum.
@@ -503,14 +503,14 @@ impl MetadataQuorum {
 }
 
 impl Commit for MetadataQuorum {
-    fn ticket(&self, _: &Committer) -> Result<Option<SyncTicket>, DiskError> {
+    fn ticket(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         let mut inner = self.inner.lock();
         self.write_deferred(&mut inner)?;
         (inner.queued, inner.unsynced) = (false, false);
         inner.log.ticket()
     }
 
-    fn synced(self: Arc<Self>, ticket: &SyncTicket) {
+    fn synced(self: Arc<Self>, ticket: &PendingLogSync) {
         let mut inner = self.inner.lock();
         if let Err(error) = self.durable(&mut inner, ticket) {
             self.fail(&error);

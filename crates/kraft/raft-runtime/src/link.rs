@@ -3,9 +3,9 @@
 
 use crate::state_lock::StateGuard;
 use crate::{Inner, MetadataQuorum};
-use controller::{Asked, ControllerRequest, Decision, FREE, Spend, VersionedRecord};
+use controller::{Asked, ChargeMutationQuota, ControllerRequest, Decision, FREE, VersionedRecord};
 use metadata::MetadataImage;
-use network::{Address, Outbound, PeerError, Peers};
+use network::{Address, Outbound, PeerError, PeerTransport};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::wire::{Encode, Request};
@@ -16,7 +16,7 @@ use types::{Awaited, Clock, ErrorCode, NodeId, Refusal};
 
 /// Assigns this node's new replicas to log directories when the local controller creates them. A remote controller
 /// leaves them unassigned, and the node reports its choice later (KIP-858).
-pub trait Placement: Send + Sync {
+pub trait LogDirAssigner: Send + Sync {
     /// Assigns a log directory to each of this node's new replicas in `records`. `image` is the controller's image,
     /// which includes uncommitted changes.
     fn place(&self, image: &MetadataImage, records: &mut [VersionedRecord]);
@@ -30,7 +30,7 @@ pub struct Asker<'a> {
     /// The client's address; `None` for a node.
     pub host: Option<IpAddr>,
     /// Charges the request against the caller's quota.
-    pub spend: Spend<'a>,
+    pub spend: ChargeMutationQuota<'a>,
 }
 
 /// The caller for a node's own requests.
@@ -48,26 +48,31 @@ pub struct Decided {
 /// Connections to a remote active controller. They are separate because each responds in request order, and a client's
 /// request can be slow.
 #[derive(Clone, Debug)]
-pub struct Ways {
+pub struct ControllerConnections {
     /// For heartbeats, which must not wait for other requests.
-    pub heartbeats: Arc<dyn Peers>,
+    pub heartbeats: Arc<dyn PeerTransport>,
     /// For the node's other internal requests.
-    pub own: Arc<dyn Peers>,
+    pub own: Arc<dyn PeerTransport>,
     /// For requests forwarded from clients.
-    pub forwarded: Arc<dyn Peers>,
+    pub forwarded: Arc<dyn PeerTransport>,
 }
 
 /// A client of the active controller, whether local or remote.
 pub struct ControllerLink {
     quorum: Arc<MetadataQuorum>,
     clock: Arc<dyn Clock>,
-    placement: Arc<dyn Placement>,
-    ways: Ways,
+    placement: Arc<dyn LogDirAssigner>,
+    ways: ControllerConnections,
 }
 
 impl ControllerLink {
     /// Creates a link that uses this node's quorum.
-    pub fn new(quorum: Arc<MetadataQuorum>, clock: Arc<dyn Clock>, placement: Arc<dyn Placement>, ways: Ways) -> Self {
+    pub fn new(
+        quorum: Arc<MetadataQuorum>,
+        clock: Arc<dyn Clock>,
+        placement: Arc<dyn LogDirAssigner>,
+        ways: ControllerConnections,
+    ) -> Self {
         Self { quorum, clock, placement, ways }
     }
 
@@ -161,7 +166,7 @@ impl ControllerLink {
 
     async fn send<R: Request + Encode>(
         &self,
-        way: &Arc<dyn Peers>,
+        way: &Arc<dyn PeerTransport>,
         version: i16,
         request: &R,
         timeout: Duration,

@@ -25,7 +25,7 @@ pub(crate) struct Entry {
 }
 
 /// A run of consecutive committed records.
-pub(crate) struct Committed {
+pub(crate) struct CommittedEntries {
     pub(crate) entries: Vec<Entry>,
     /// The high watermark that committed them, and its epoch.
     pub(crate) up_to: Awaited,
@@ -37,7 +37,7 @@ pub(crate) struct Committed {
 }
 
 /// The image of all committed records, and the changes that are not yet published.
-struct Folded {
+struct UnpublishedImage {
     image: MetadataImage,
     changes: Changes,
     up_to: Option<Awaited>,
@@ -47,7 +47,7 @@ struct Folded {
 struct Inbox {
     /// Committed records awaiting publication. Bounded by the controller's decisions, each of which has a waiting
     /// request.
-    committed: Vec<Committed>,
+    committed: Vec<CommittedEntries>,
     /// Whether unpublished records have arrived.
     is_new: bool,
     /// Whether the node has caught up with everything that was committed when it started.
@@ -57,26 +57,26 @@ struct Inbox {
 
 /// The log position up to which responses are released.
 #[derive(Clone, Copy, Debug)]
-enum Released {
+enum ReleasedPosition {
     UpTo(Awaited),
     /// The metadata log failed: nothing more is committed.
     Failed,
 }
 
-impl Released {
+impl ReleasedPosition {
     /// Returns `Some(Ok(()))` if `awaited` is committed, an error if that can no longer be confirmed, and `None` while
     /// it is pending.
     fn settles(self, awaited: Awaited) -> Option<Result<(), Refusal>> {
         match self {
-            Released::Failed => Some(Err(Refusal::new(
+            ReleasedPosition::Failed => Some(Err(Refusal::new(
                 ErrorCode::KafkaStorageError,
                 "the metadata log failed before the change was on disk",
             ))),
-            Released::UpTo(reached) if reached.epoch > awaited.epoch => Some(Err(Refusal::new(
+            ReleasedPosition::UpTo(reached) if reached.epoch > awaited.epoch => Some(Err(Refusal::new(
                 ErrorCode::NotController,
                 "the active controller changed while the change was in progress; it may still have taken effect",
             ))),
-            Released::UpTo(reached) => (reached.end >= awaited.end).then_some(Ok(())),
+            ReleasedPosition::UpTo(reached) => (reached.end >= awaited.end).then_some(Ok(())),
         }
     }
 }
@@ -85,11 +85,11 @@ impl Released {
 pub(crate) struct Publisher {
     inbox: Mutex<Inbox>,
     woken: Condvar,
-    folded: Mutex<Folded>,
+    folded: Mutex<UnpublishedImage>,
     image: ArcSwap<MetadataImage>,
     /// Locked during notification, so that the subscriber sees changes one at a time.
     subscriber: Mutex<Subscriber>,
-    released: watch::Sender<Released>,
+    released: watch::Sender<ReleasedPosition>,
 }
 
 impl Publisher {
@@ -99,10 +99,10 @@ impl Publisher {
         Self {
             inbox: Mutex::default(),
             woken: Condvar::new(),
-            folded: Mutex::new(Folded { image: image.clone(), changes: Changes::default(), up_to: None }),
+            folded: Mutex::new(UnpublishedImage { image: image.clone(), changes: Changes::default(), up_to: None }),
             image: ArcSwap::from_pointee(image),
             subscriber: Mutex::new(subscriber),
-            released: watch::Sender::new(Released::UpTo(none)),
+            released: watch::Sender::new(ReleasedPosition::UpTo(none)),
         }
     }
 
@@ -115,7 +115,7 @@ impl Publisher {
     }
 
     /// Queues committed records from the quorum.
-    pub(crate) fn hand_over(&self, committed: Committed) {
+    pub(crate) fn hand_over(&self, committed: CommittedEntries) {
         let mut inbox = self.inbox.lock();
         inbox.committed.push(committed);
         inbox.is_new = true;
@@ -136,11 +136,11 @@ impl Publisher {
     }
 
     /// Applies the queued records to the image.
-    fn fold(&self) -> MutexGuard<'_, Folded> {
+    fn fold(&self) -> MutexGuard<'_, UnpublishedImage> {
         let mut folded = self.folded.lock();
         let committed = std::mem::take(&mut self.inbox.lock().committed);
-        for Committed { entries, up_to, image: same, is_snapshot } in committed {
-            let Folded { image, changes, .. } = &mut *folded;
+        for CommittedEntries { entries, up_to, image: same, is_snapshot } in committed {
+            let UnpublishedImage { image, changes, .. } = &mut *folded;
             for Entry { provenance, record } in entries {
                 image.apply(&record, changes);
                 image.set_provenance(provenance);
@@ -178,7 +178,7 @@ impl Publisher {
         };
         subscriber(&image, &changes);
         self.image.store(Arc::new(image));
-        self.released.send_replace(Released::UpTo(up_to));
+        self.released.send_replace(ReleasedPosition::UpTo(up_to));
         true
     }
 
@@ -205,17 +205,17 @@ impl Publisher {
     /// Fails the requests that wait for an earlier controller's decisions, after another controller takes over.
     pub(crate) fn depose(&self, epoch: LeaderEpoch) {
         self.released.send_if_modified(|released| match released {
-            Released::UpTo(reached) if reached.epoch < epoch => {
+            ReleasedPosition::UpTo(reached) if reached.epoch < epoch => {
                 reached.epoch = epoch;
                 true
             }
-            Released::UpTo(_) | Released::Failed => false,
+            ReleasedPosition::UpTo(_) | ReleasedPosition::Failed => false,
         });
     }
 
     /// Fails all waiting requests.
     pub(crate) fn fail(&self) {
-        self.released.send_replace(Released::Failed);
+        self.released.send_replace(ReleasedPosition::Failed);
     }
 
     pub(crate) async fn reached(&self, awaited: Awaited) -> Result<(), Refusal> {
@@ -228,7 +228,7 @@ impl Publisher {
 
 #[cfg(test)]
 mod tests {
-    use super::Released;
+    use super::ReleasedPosition;
     use types::{Awaited, ErrorCode, LeaderEpoch, Offset};
 
     fn awaited(end: i64, epoch: i32) -> Awaited {
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn change_is_acknowledged_only_in_the_epoch_that_made_it() {
         let settles = |reached, asked| {
-            let settled = Released::UpTo(reached).settles(asked);
+            let settled = ReleasedPosition::UpTo(reached).settles(asked);
             settled.map(|done| done.map_err(|refusal| refusal.code))
         };
         assert_eq!(settles(awaited(7, 2), awaited(8, 2)), None);

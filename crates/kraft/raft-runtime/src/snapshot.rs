@@ -59,7 +59,7 @@ fn snapshot_of(image: &MetadataImage) -> Option<SnapshotId> {
 }
 
 /// A snapshot file and its size.
-struct Kept {
+struct RetainedSnapshot {
     id: SnapshotId,
     bytes: u64,
 }
@@ -116,10 +116,10 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    fn snapshots(&self) -> Result<Vec<Kept>, DiskError> {
+    fn snapshots(&self) -> Result<Vec<RetainedSnapshot>, DiskError> {
         let kept = ids(self.disk.as_ref(), &self.dir)?.into_iter().map(|id| {
             let path = self.dir.join(id.file_name());
-            Ok(Kept { id, bytes: self.disk.file_len(&path).map_err(DiskError::on("measure", &path))? })
+            Ok(RetainedSnapshot { id, bytes: self.disk.file_len(&path).map_err(DiskError::on("measure", &path))? })
         });
         kept.collect()
     }

@@ -4,7 +4,7 @@
 //! disk before it is sent and network event loops must not block on that.
 
 use super::{Entry, Inner, MetadataQuorum};
-use crate::publisher::Committed;
+use crate::publisher::CommittedEntries;
 use crate::wire;
 use metadata::{Changes, MetadataImage, Provenance};
 use network::{Address, PeerError};
@@ -359,7 +359,12 @@ impl MetadataQuorum {
         inner.log.truncate_fully(snapshot.end_offset).map_err(|error| self.as_disk_error(error))?;
         inner.pending.clear();
         let up_to = Awaited { end: snapshot.end_offset, epoch: inner.quorum.epoch() };
-        self.publisher.hand_over(Committed { entries: Vec::new(), up_to, image: Some(image), is_snapshot: true });
+        self.publisher.hand_over(CommittedEntries {
+            entries: Vec::new(),
+            up_to,
+            image: Some(image),
+            is_snapshot: true,
+        });
         self.step(inner, Input::Loaded { snapshot, voters })
     }
 

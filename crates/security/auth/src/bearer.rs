@@ -138,11 +138,11 @@ struct ProviderKey {
     id: Option<String>,
     /// The algorithm that the key is restricted to, if any.
     algorithm: Option<String>,
-    material: Material,
+    material: PublicKeyMaterial,
 }
 
 #[derive(Clone, Debug)]
-enum Material {
+enum PublicKeyMaterial {
     Rsa { n: Vec<u8>, e: Vec<u8> },
     P256(Vec<u8>),
     P384(Vec<u8>),
@@ -200,21 +200,21 @@ fn provider_key(key: &Value) -> Option<ProviderKey> {
         Some([vec![4], pad(bytes("x")?)?, pad(bytes("y")?)?].concat())
     };
     let material = match (text("kty")?, text("crv")) {
-        ("RSA", _) => Material::Rsa { n: bytes("n")?, e: bytes("e")? },
-        ("EC", Some("P-256")) => Material::P256(point(32)?),
-        ("EC", Some("P-384")) => Material::P384(point(48)?),
-        ("OKP", Some("Ed25519")) => Material::Ed25519(bytes("x")?),
+        ("RSA", _) => PublicKeyMaterial::Rsa { n: bytes("n")?, e: bytes("e")? },
+        ("EC", Some("P-256")) => PublicKeyMaterial::P256(point(32)?),
+        ("EC", Some("P-384")) => PublicKeyMaterial::P384(point(48)?),
+        ("OKP", Some("Ed25519")) => PublicKeyMaterial::Ed25519(bytes("x")?),
         _ => return None,
     };
     Some(ProviderKey { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), material })
 }
 
-impl Material {
+impl PublicKeyMaterial {
     /// Verifies a signature. The algorithm must match the key type, so a key is never used as a shared secret.
     fn verifies(&self, algorithm: &str, signed: &[u8], tag: &[u8]) -> bool {
         let by_point = |algorithm, point: &[u8]| UnparsedPublicKey::new(algorithm, point).verify(signed, tag).is_ok();
         match self {
-            Material::Rsa { n, e } => {
+            PublicKeyMaterial::Rsa { n, e } => {
                 let parameters = match algorithm {
                     "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
                     "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
@@ -226,9 +226,13 @@ impl Material {
                 };
                 RsaPublicKeyComponents { n, e }.verify(parameters, signed, tag).is_ok()
             }
-            Material::P256(point) => algorithm == "ES256" && by_point(&signature::ECDSA_P256_SHA256_FIXED, point),
-            Material::P384(point) => algorithm == "ES384" && by_point(&signature::ECDSA_P384_SHA384_FIXED, point),
-            Material::Ed25519(point) => algorithm == "EdDSA" && by_point(&signature::ED25519, point),
+            PublicKeyMaterial::P256(point) => {
+                algorithm == "ES256" && by_point(&signature::ECDSA_P256_SHA256_FIXED, point)
+            }
+            PublicKeyMaterial::P384(point) => {
+                algorithm == "ES384" && by_point(&signature::ECDSA_P384_SHA384_FIXED, point)
+            }
+            PublicKeyMaterial::Ed25519(point) => algorithm == "EdDSA" && by_point(&signature::ED25519, point),
         }
     }
 }

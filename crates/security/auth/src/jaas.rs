@@ -43,7 +43,7 @@ impl LoginModule {
 /// # Errors
 /// Returns a description of the syntax error. It omits the input, which may contain a password.
 pub fn login_module(text: &str) -> Result<LoginModule, ConfigError> {
-    let mut words = Words(text);
+    let mut words = JaasTokenizer(text);
     let class = words.next()?.filter(|word| !word.quoted).ok_or("no login module is specified")?.text;
     let flag = words.next()?.map(|word| word.text.to_ascii_lowercase()).unwrap_or_default();
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
@@ -68,22 +68,22 @@ pub fn login_module(text: &str) -> Result<LoginModule, ConfigError> {
     Ok(LoginModule { class, options })
 }
 
-struct Word {
+struct JaasToken {
     text: String,
     quoted: bool,
 }
 
-impl Word {
+impl JaasToken {
     fn is(&self, sign: &str) -> bool {
         !self.quoted && self.text == sign
     }
 }
 
 /// Tokenizer for a JAAS config: names, quoted values, `=` and `;`.
-struct Words<'t>(&'t str);
+struct JaasTokenizer<'t>(&'t str);
 
-impl Words<'_> {
-    fn next(&mut self) -> Result<Option<Word>, ConfigError> {
+impl JaasTokenizer<'_> {
+    fn next(&mut self) -> Result<Option<JaasToken>, ConfigError> {
         self.0 = self.0.trim_start();
         let Some(first) = self.0.chars().next() else { return Ok(None) };
         if first == '"' || first == '\'' {
@@ -96,17 +96,17 @@ impl Words<'_> {
         };
         let (word, rest) = self.0.split_at(end);
         self.0 = rest;
-        Ok(Some(Word { text: word.to_owned(), quoted: false }))
+        Ok(Some(JaasToken { text: word.to_owned(), quoted: false }))
     }
 
-    fn quoted(&mut self, quote: char) -> Result<Word, ConfigError> {
+    fn quoted(&mut self, quote: char) -> Result<JaasToken, ConfigError> {
         let mut text = String::new();
         let mut chars = self.0[1..].char_indices();
         while let Some((at, c)) = chars.next() {
             match c {
                 c if c == quote => {
                     self.0 = &self.0[1 + at + 1..];
-                    return Ok(Word { text, quoted: true });
+                    return Ok(JaasToken { text, quoted: true });
                 }
                 // Escapes follow Java's `StreamTokenizer`.
                 '\\' => text.extend(chars.next().map(|(_, escaped)| match escaped {

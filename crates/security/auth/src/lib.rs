@@ -24,7 +24,7 @@ pub use distinguished_name::subject;
 pub use error::AuthError;
 pub use jaas::{LoginModule, login_module};
 pub use key_store::{KeyEntry, KeyStore, StoreKind};
-pub use login::{Accounts, Authenticated, ClientLogin, Credentials, Refused, ServerLogin, Step};
+pub use login::{Authenticated, ClientLogin, CredentialStore, Credentials, Refused, ServerLogin, Step};
 pub use mapping_rules::MappingRules;
 pub use mechanism::Mechanism;
 pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};

@@ -10,7 +10,7 @@ use crate::scram::{Challenge, Client, ClientFirst, ScramCredential, ScramHash};
 use crate::secret::Secret;
 
 /// The server's source of user credentials.
-pub trait Accounts {
+pub trait CredentialStore {
     /// Returns whether `password` is the user's PLAIN password. Takes the same time for an unknown user.
     fn is_password(&self, user: &str, password: &Secret) -> bool;
 
@@ -116,7 +116,7 @@ impl ServerLogin {
     ///
     /// # Errors
     /// Returns an error if authentication failed, which ends the exchange.
-    pub fn step(&mut self, message: &[u8], accounts: &dyn Accounts) -> Result<Step, Refused> {
+    pub fn step(&mut self, message: &[u8], accounts: &dyn CredentialStore) -> Result<Step, Refused> {
         match (std::mem::replace(&mut self.state, State::Begun), self.mechanism) {
             (State::Challenged(challenge, authenticated), mechanism) => match challenge.finish(message) {
                 Some(proof) => Ok(Step::Done(proof, authenticated)),
@@ -136,7 +136,7 @@ impl ServerLogin {
         }
     }
 
-    fn challenge(&mut self, hash: ScramHash, message: &[u8], accounts: &dyn Accounts) -> Result<Step, Refused> {
+    fn challenge(&mut self, hash: ScramHash, message: &[u8], accounts: &dyn CredentialStore) -> Result<Step, Refused> {
         let first = match &self.named {
             None => ClientFirst::parse(message),
             Some(user) => ClientFirst::parse_for(user, message),
@@ -162,7 +162,7 @@ impl ServerLogin {
         Ok(Step::Continue(message))
     }
 
-    fn bearer_login(&mut self, message: &[u8], accounts: &dyn Accounts) -> Result<Step, Refused> {
+    fn bearer_login(&mut self, message: &[u8], accounts: &dyn CredentialStore) -> Result<Step, Refused> {
         let first = bearer::parse_message(message)
             .ok_or_else(|| Refused::credentials(self.mechanism, Some("malformed OAUTHBEARER client message".into())))?;
         match accounts.bearer(first.token) {
@@ -189,7 +189,7 @@ impl Refused {
     }
 }
 
-fn plain_login(message: &[u8], accounts: &dyn Accounts) -> Result<Step, Refused> {
+fn plain_login(message: &[u8], accounts: &dyn CredentialStore) -> Result<Step, Refused> {
     let plain::Message { authorization_id, user, password } = plain::parse(message).map_err(Refused::with_message)?;
     // S26: the client cannot distinguish an unknown user from a wrong password.
     if !accounts.is_password(user, &Secret::new(password)) {

@@ -14,6 +14,6 @@ mod table;
 
 pub use bucket::Bucket;
 pub use budget::Budget;
-pub use meters::Meters;
+pub use meters::QuotaMeters;
 pub use rate::{Rate, Window};
-pub use table::{Entity, EntityKind, Limit, Quota, Sharing, Table};
+pub use table::{Entity, EntityKind, Limit, Quota, QuotaScope, Table};

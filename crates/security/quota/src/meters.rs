@@ -3,7 +3,7 @@
 use crate::bucket::Bucket;
 use crate::budget::Budget;
 use crate::rate::Window;
-use crate::table::{Limit, Quota, Sharing, Table};
+use crate::table::{Limit, Quota, QuotaScope, Table};
 use std::collections::HashMap;
 use std::time::Duration;
 use types::Monotonic;
@@ -12,20 +12,20 @@ use types::Monotonic;
 const METERS_MAX: usize = 50_000;
 
 /// The key of the overflow meter, shared by all clients beyond the limit.
-const TOO_MANY: Sharing = Sharing { user: None, client_id: None };
+const TOO_MANY: QuotaScope = QuotaScope { user: None, client_id: None };
 
 /// The quota meters of a node.
 #[derive(Debug)]
-pub struct Meters {
+pub struct QuotaMeters {
     table: Table,
     window: Window,
     /// The window for the controller mutation quota.
     window_of_changes: Window,
-    rates: HashMap<(Quota, Sharing), Budget>,
-    buckets: HashMap<Sharing, Bucket>,
+    rates: HashMap<(Quota, QuotaScope), Budget>,
+    buckets: HashMap<QuotaScope, Bucket>,
 }
 
-impl Meters {
+impl QuotaMeters {
     /// Creates empty meters.
     #[must_use]
     pub fn new(window: Window, window_of_changes: Window) -> Self {
@@ -61,7 +61,7 @@ impl Meters {
         self.table.of_client(quota, user, client_id).map(|limit| limit.quota)
     }
 
-    /// Returns how long a client must wait before its next controller mutation. Call [`Meters::take_mutations`] only
+    /// Returns how long a client must wait before its next controller mutation. Call [`QuotaMeters::take_mutations`] only
     /// when this is zero.
     pub fn mutation_debt(&mut self, now: Monotonic, user: &str, client_id: &str) -> Duration {
         self.bucket(now, user, client_id, |bucket, span, quota| bucket.debt(now, span, quota))
@@ -97,17 +97,17 @@ impl Meters {
 
 #[cfg(test)]
 mod tests {
-    use super::{METERS_MAX, Meters};
+    use super::{METERS_MAX, QuotaMeters};
     use crate::{Entity, EntityKind, Quota, Table, Window};
     use types::Monotonic;
 
     const WINDOW: Window = Window { samples: 11, sample_ms: 1_000 };
 
-    fn meters(entity: &[(EntityKind, Option<&str>)]) -> Meters {
+    fn meters(entity: &[(EntityKind, Option<&str>)]) -> QuotaMeters {
         let entity: Entity = entity.iter().map(|(kind, name)| (*kind, name.map(str::to_owned))).collect();
         let mut table = Table::default();
         table.set(&entity, "producer_byte_rate", 100.0);
-        let mut meters = Meters::new(WINDOW, WINDOW);
+        let mut meters = QuotaMeters::new(WINDOW, WINDOW);
         meters.set_table(table);
         meters
     }
@@ -147,7 +147,7 @@ mod tests {
     fn idle_mutation_buckets_make_room_for_new_clients() {
         let mut table = Table::default();
         table.set(&[(EntityKind::ClientId, None)].into_iter().collect(), "controller_mutation_rate", 1.0);
-        let mut meters = Meters::new(WINDOW, WINDOW);
+        let mut meters = QuotaMeters::new(WINDOW, WINDOW);
         meters.set_table(table);
         for client in 0..METERS_MAX {
             meters.take_mutations(Monotonic(0), "ann", &client.to_string(), 1.0);

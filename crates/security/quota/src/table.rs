@@ -89,7 +89,7 @@ pub type Entity = BTreeMap<EntityKind, Option<String>>;
 
 /// The clients that share a quota: those with the same user, client ID, or both.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Sharing {
+pub struct QuotaScope {
     /// The user, if the quota is tracked per user.
     pub user: Option<Box<str>>,
     /// The client ID, if the quota is tracked per client ID.
@@ -102,7 +102,7 @@ pub struct Limit {
     /// The allowed rate per second.
     pub quota: f64,
     /// The clients that share this quota.
-    pub shared_by: Sharing,
+    pub shared_by: QuotaScope,
 }
 
 /// All quotas of a cluster.
@@ -144,7 +144,7 @@ impl Table {
             let entity = part(EntityKind::User, of_user).into_iter().chain(part(EntityKind::ClientId, of_client));
             let quota = *all.get(&entity.collect::<Entity>())?;
             let shared_by =
-                Sharing { user: of_user.map(|_| user.into()), client_id: of_client.map(|_| client_id.into()) };
+                QuotaScope { user: of_user.map(|_| user.into()), client_id: of_client.map(|_| client_id.into()) };
             Some(Limit { quota, shared_by })
         })
     }
@@ -160,7 +160,7 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
-    use super::{Entity, EntityKind, Quota, Sharing, Table};
+    use super::{Entity, EntityKind, Quota, QuotaScope, Table};
 
     fn entity(user: Option<&str>, client_id: Option<&str>) -> Entity {
         let part = |kind, name: Option<&str>| name.map(|name| (kind, Some(name.to_owned()).filter(|name| name != "*")));
@@ -188,7 +188,7 @@ mod tests {
             }
             let limit = table.of_client(Quota::ProducerByteRate, "ann", "app").expect("a quota");
             assert_eq!(limit.quota, first as f64);
-            let shared = Sharing { user: user.map(|_| "ann".into()), client_id: client_id.map(|_| "app".into()) };
+            let shared = QuotaScope { user: user.map(|_| "ann".into()), client_id: client_id.map(|_| "app".into()) };
             assert_eq!(limit.shared_by, shared, "{user:?} {client_id:?}");
         }
     }

@@ -2,13 +2,13 @@
 
 use crate::cluster::or_why_not;
 use crate::query::Query;
-use crate::reply::{Failure, Replied, ok};
-use crate::{Desk, Service};
+use crate::reply::{Failure, HandlerResult, ok};
+use crate::{Service, UserContext};
 use authorizer::{Acl, Action, Filter, Operation, Principal, Resource, ResourceType};
 use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr};
 
-pub(crate) async fn show(service: &Service, desk: &Desk) -> Replied {
+pub(crate) async fn show(service: &Service, desk: &UserContext) -> HandlerResult {
     let acl = |acl: &Acl| {
         json!({
             "principal": acl.principal, "host": acl.host, "permission": acl.permission.name(),
@@ -33,7 +33,7 @@ pub(crate) async fn show(service: &Service, desk: &Desk) -> Replied {
 }
 
 /// Returns the authorization result that a broker would reach, with its reason.
-pub(crate) async fn why(desk: &Desk, query: &Query) -> Replied {
+pub(crate) async fn why(desk: &UserContext, query: &Query) -> HandlerResult {
     let needed = |name: &'static str| query.get(name).ok_or_else(|| Failure::wrong(format!("`{name}` is missing")));
     let principal = needed("principal")?;
     let principal = match principal.contains(':') {

@@ -4,11 +4,11 @@
 //! request also needs a custom header, which a cross-site page cannot send.
 
 use crate::query::{Query, body};
-use crate::reply::{Failure, JSON, LINES, Replied, ok};
+use crate::reply::{Failure, HandlerResult, JSON, LINES, ok};
 use crate::session::{COOKIE, cookie};
 use crate::{
-    Desk, Service, access, audit, cluster, configs, groups, login, moves, overview, produce, records, search, sql,
-    topics,
+    Service, UserContext, access, audit, cluster, configs, groups, login, moves, overview, produce, records, search,
+    sql, topics,
 };
 use auth::{Credentials, Secret};
 use http_server::{Answer, Request};
@@ -130,7 +130,7 @@ async fn credentials(service: &Service, request: &Request) -> Result<Option<Cred
     if named.is_some() { Ok(named) } else { request.credentials().map_err(malformed) }
 }
 
-async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Replied {
+async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> HandlerResult {
     match (request.method.as_str(), path) {
         ("GET", ["openapi.json"]) => return Ok(ok(&document())),
         ("GET", ["logins"]) => {
@@ -167,7 +167,7 @@ async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Re
     }
 }
 
-async fn look(service: &Rc<Service>, desk: Rc<Desk>, path: &[&str], query: &Query) -> Replied {
+async fn look(service: &Rc<Service>, desk: Rc<UserContext>, path: &[&str], query: &Query) -> HandlerResult {
     match path {
         ["session"] => Ok(session(service, &desk).await),
         ["overview"] => overview::show(&desk).await,
@@ -192,7 +192,7 @@ async fn look(service: &Rc<Service>, desk: Rc<Desk>, path: &[&str], query: &Quer
     }
 }
 
-async fn session(service: &Service, desk: &Desk) -> Answer {
+async fn session(service: &Service, desk: &UserContext) -> Answer {
     let metadata = desk.client.metadata();
     ok(&json!({
         "user": desk.user.to_string(),
@@ -204,7 +204,7 @@ async fn session(service: &Service, desk: &Desk) -> Answer {
     }))
 }
 
-async fn log_in(service: &Service, request: &mut Request) -> Replied {
+async fn log_in(service: &Service, request: &mut Request) -> HandlerResult {
     let body = body(request).await?;
     let text = |name: &str| body[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {

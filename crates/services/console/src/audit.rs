@@ -1,8 +1,8 @@
 //! Reads the audit log of the console's own node, newest lines first. Other nodes' audit logs are not available.
 
 use crate::query::Query;
-use crate::reply::{Failure, Replied, ok};
-use crate::{Desk, Service};
+use crate::reply::{Failure, HandlerResult, ok};
+use crate::{Service, UserContext};
 use authorizer::Operation;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -13,7 +13,7 @@ use std::path::Path;
 const BYTES_MAX: u64 = 4 << 20;
 const LINES: usize = 500;
 
-pub(crate) async fn show(service: &Service, desk: &Desk, query: &Query) -> Replied {
+pub(crate) async fn show(service: &Service, desk: &UserContext, query: &Query) -> HandlerResult {
     let path = service.settings.audit.as_deref().ok_or_else(|| {
         Failure::new(404, "there is no audit log here: set `thalweg.audit.log` on a node and open that node's console")
     })?;

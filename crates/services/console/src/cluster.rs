@@ -1,8 +1,8 @@
 //! Cluster page: brokers and their disks, controllers, health problems with their causes, and reassignments.
 
-use crate::Desk;
+use crate::UserContext;
 use crate::query::Query;
-use crate::reply::{self, Failure, Replied, ok};
+use crate::reply::{self, Failure, HandlerResult, ok};
 use client::plan::{Move, balanced, drained};
 use client::{Admin, BrokerNode, Error, LogDirDescription, QuorumDescription, QuorumReplica};
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// Maximum number of health problems to list individually.
 const FAULTS_MAX: usize = 200;
 
-pub(crate) async fn show(desk: &Desk) -> Replied {
+pub(crate) async fn show(desk: &UserContext) -> HandlerResult {
     let admin = &desk.admin;
     let described = admin.describe_cluster().await?;
     let mut brokers = Vec::new();
@@ -38,7 +38,7 @@ pub(crate) async fn show(desk: &Desk) -> Replied {
 }
 
 /// Returns a reassignment plan that either drains the broker `drain` or balances replicas evenly.
-pub(crate) async fn plan(desk: &Desk, query: &Query) -> Replied {
+pub(crate) async fn plan(desk: &UserContext, query: &Query) -> HandlerResult {
     let (spots, brokers) = desk.admin.places().await?;
     let moves = match query.read::<i32>("drain")? {
         Some(broker) => drained(&spots, &brokers, broker).map_err(|why| Failure::new(422, why))?,
@@ -55,7 +55,7 @@ pub(crate) async fn plan(desk: &Desk, query: &Query) -> Replied {
 }
 
 /// Reassigns partitions to the replicas in `to`. A null `to` cancels a reassignment in progress.
-pub(crate) async fn carry_out(desk: &Desk, body: &Value) -> Replied {
+pub(crate) async fn carry_out(desk: &UserContext, body: &Value) -> HandlerResult {
     let wrong = || Failure::wrong("`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}");
     let number = |value: &Value| value.as_i64().and_then(|number| i32::try_from(number).ok()).ok_or_else(wrong);
     let mut moves = Vec::new();

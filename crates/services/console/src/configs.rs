@@ -1,12 +1,12 @@
 //! Topic configs: each value, its source, and the value that would apply without it.
 
-use crate::Desk;
-use crate::reply::{Failure, Replied, ok};
+use crate::UserContext;
+use crate::reply::{Failure, HandlerResult, ok};
 use client::{ConfigEntry, ConfigResource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) async fn show(desk: &Desk, topic: &str) -> Replied {
+pub(crate) async fn show(desk: &UserContext, topic: &str) -> HandlerResult {
     let entries = desk.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
     Ok(ok(&json!({"configs": entries.iter().map(config).collect::<Vec<_>>()})))
 }
@@ -35,7 +35,7 @@ fn set_by(entry: &ConfigEntry) -> &'static str {
 }
 
 /// Sets configs by name. A null value resets a config to its default.
-pub(crate) async fn set(desk: &Desk, topic: &str, body: &Value) -> Replied {
+pub(crate) async fn set(desk: &UserContext, topic: &str, body: &Value) -> HandlerResult {
     let changes =
         body.as_object().ok_or_else(|| Failure::wrong("configs must be a JSON object of names and values"))?;
     let change = |(name, value): (&String, &Value)| match value {

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// JSON for an editor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Editable {
+pub(crate) struct EditableJson {
     pub(crate) text: String,
     /// Whether the JSON is lossless. Protobuf JSON omits fields that are not in the schema.
     pub(crate) is_whole: bool,
@@ -15,10 +15,10 @@ pub(crate) struct Editable {
 
 /// Converts a key or value to editable JSON. Returns `None` if it references no schema. `header` is the record header
 /// that identifies the schema, if there is one.
-pub(crate) fn editable(reader: &mut Reader, bytes: &[u8], header: Option<&[u8]>) -> Option<Editable> {
+pub(crate) fn editable(reader: &mut Reader, bytes: &[u8], header: Option<&[u8]>) -> Option<EditableJson> {
     let (schema, data) = reader.split(bytes, header).ok()??;
     if let Schema::Json(_) = &*schema {
-        return Some(Editable { text: String::from_utf8(data).ok()?, is_whole: true });
+        return Some(EditableJson { text: String::from_utf8(data).ok()?, is_whole: true });
     }
     let exact = schema.decode(&data, Form::Exact).ok()?;
     let becomes_the_same =
@@ -26,7 +26,7 @@ pub(crate) fn editable(reader: &mut Reader, bytes: &[u8], header: Option<&[u8]>)
     // Unions are easier to read without type names, provided that each value fits only one branch.
     let plain = schema.decode(&data, Form::People).ok().filter(becomes_the_same);
     let is_whole = plain.is_some() || becomes_the_same(&exact);
-    Some(Editable { text: plain.unwrap_or(exact).to_string(), is_whole })
+    Some(EditableJson { text: plain.unwrap_or(exact).to_string(), is_whole })
 }
 
 /// Encodes edited JSON with the schema that the original bytes `like` reference.

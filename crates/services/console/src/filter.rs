@@ -19,7 +19,7 @@ pub(crate) use parse::Refused;
 pub(crate) type Headers = Vec<(String, Option<Vec<u8>>)>;
 
 /// A record after decoding and masking.
-pub(crate) struct Seen<'a> {
+pub(crate) struct DecodedRecord<'a> {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     /// The timestamp, in ms since the Unix epoch.
@@ -105,12 +105,12 @@ impl Filter {
         Filter(Expression::All(filters.into_iter().map(|filter| filter.0).collect()))
     }
 
-    pub(crate) fn chooses(&self, record: &Seen<'_>) -> bool {
+    pub(crate) fn chooses(&self, record: &DecodedRecord<'_>) -> bool {
         self.0.holds(record)
     }
 
     /// Returns a substring that every matching record must contain, if there is one.
-    pub(crate) fn needle(&self) -> Option<Needle> {
+    pub(crate) fn needle(&self) -> Option<SubstringPrefilter> {
         self.0.needle()
     }
 }
@@ -118,13 +118,13 @@ impl Filter {
 /// A substring that a record's raw bytes must contain for it to match. This prefilter skips most of a topic several
 /// times faster than decoding the records.
 #[derive(Debug)]
-pub(crate) struct Needle {
+pub(crate) struct SubstringPrefilter {
     finder: Finder<'static>,
     /// Whether JSON might contain the substring in escaped form.
     may_be_escaped: bool,
 }
 
-impl Needle {
+impl SubstringPrefilter {
     /// Returns whether no record in `bytes` can match.
     pub(crate) fn rules_out(&self, bytes: &[u8]) -> bool {
         !(self.may_be_escaped && memchr(b'\\', bytes).is_some()) && self.finder.find(bytes).is_none()
@@ -132,7 +132,7 @@ impl Needle {
 }
 
 impl Expression {
-    fn holds(&self, record: &Seen<'_>) -> bool {
+    fn holds(&self, record: &DecodedRecord<'_>) -> bool {
         match self {
             Expression::All(all) => all.iter().all(|one| one.holds(record)),
             Expression::Any(any) => any.iter().any(|one| one.holds(record)),
@@ -141,7 +141,7 @@ impl Expression {
         }
     }
 
-    fn needle(&self) -> Option<Needle> {
+    fn needle(&self) -> Option<SubstringPrefilter> {
         match self {
             Expression::All(all) => all.iter().find_map(Expression::needle),
             Expression::Any(_) | Expression::Not(_) => None,
@@ -153,7 +153,7 @@ impl Expression {
 }
 
 impl Operand {
-    fn passes(&self, record: &Seen<'_>, test: &Test) -> bool {
+    fn passes(&self, record: &DecodedRecord<'_>, test: &Test) -> bool {
         match self {
             Operand::Key(path) => at_path(record.key.as_deref(), path, test),
             Operand::Value(path) => at_path(record.value.as_deref(), path, test),
@@ -228,12 +228,12 @@ impl Test {
     }
 
     /// Returns a substring that a whole key, value or header must contain to pass this test.
-    fn needle(&self) -> Option<Needle> {
+    fn needle(&self) -> Option<SubstringPrefilter> {
         match self {
-            Test::Contains(finder) => Some(Needle { finder: (**finder).clone(), may_be_escaped: false }),
+            Test::Contains(finder) => Some(SubstringPrefilter { finder: (**finder).clone(), may_be_escaped: false }),
             // A number has several textual forms, and may also be binary.
             Test::Compare(Compare::Equal, with) if !with.text.is_empty() && !with.is_number => {
-                Some(Needle { finder: Finder::new(&with.text).into_owned(), may_be_escaped: true })
+                Some(SubstringPrefilter { finder: Finder::new(&with.text).into_owned(), may_be_escaped: true })
             }
             Test::IsNull | Test::Compare(..) | Test::Matches(_) => None,
         }

@@ -2,13 +2,13 @@
 
 use crate::lags::read;
 use crate::query::Query;
-use crate::reply::{Failure, Replied, ok};
-use crate::{Desk, lags, produce};
+use crate::reply::{Failure, HandlerResult, ok};
+use crate::{UserContext, lags, produce};
 use client::{GroupDescription, GroupExtras, ListedGroup, Place};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) async fn list(desk: &Desk) -> Replied {
+pub(crate) async fn list(desk: &UserContext) -> HandlerResult {
     let groups = lags::groups(desk).await?;
     let group = |(group, lag): &(ListedGroup, Option<Value>)| {
         json!({
@@ -18,7 +18,7 @@ pub(crate) async fn list(desk: &Desk) -> Replied {
     Ok(ok(&json!({"groups": groups.iter().map(group).collect::<Vec<_>>()})))
 }
 
-pub(crate) async fn show(desk: &Desk, group: &str, query: &Query) -> Replied {
+pub(crate) async fn show(desk: &UserContext, group: &str, query: &Query) -> HandlerResult {
     let options = json!({"since_ms": query.read::<u64>("since")?.unwrap_or(0), "topic": query.get("topic")});
     let extras = GroupExtras { journal: true, lag: Some(options.to_string()) };
     let found = desk.admin.describe_group_with(group, &extras).await?;
@@ -65,7 +65,7 @@ fn journal(group: &GroupDescription) -> Result<Value, Failure> {
     Ok(journal)
 }
 
-pub(crate) async fn delete(desk: &Desk, group: &str) -> Replied {
+pub(crate) async fn delete(desk: &UserContext, group: &str) -> HandlerResult {
     desk.admin.delete_group(group).await?;
     Ok(ok(&json!({})))
 }

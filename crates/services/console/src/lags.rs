@@ -5,7 +5,7 @@
 //! them.
 
 use crate::reply::Failure;
-use crate::{Desk, EARLIEST, LATEST};
+use crate::{EARLIEST, LATEST, UserContext};
 use client::{GroupLag, Isolation, ListedGroup, NextRecord, Place};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ const HOLD: Duration = Duration::from_secs(15);
 
 /// Returns all groups with their lag, as reported by the coordinator or else computed from offsets. A group without
 /// committed offsets has no lag.
-pub(crate) async fn groups(desk: &Desk) -> Result<Vec<(ListedGroup, Option<Value>)>, Failure> {
+pub(crate) async fn groups(desk: &UserContext) -> Result<Vec<(ListedGroup, Option<Value>)>, Failure> {
     let groups = desk.admin.list_groups_with(&[], &[], true).await?;
     let others: Vec<&ListedGroup> = groups.iter().filter(|group| group.lag.is_none()).collect();
     let known = desk.lags.borrow().as_ref().filter(|(at, _)| at.elapsed() < HOLD).map(|(_, lags)| Rc::clone(lags));
@@ -59,7 +59,7 @@ fn summary_of(counted: Option<&str>, by_offsets: Option<&Value>) -> Result<Optio
 }
 
 /// Computes a lag summary for each group, or null for a group without committed offsets.
-async fn summaries(desk: &Desk, groups: &[&ListedGroup]) -> Result<Lags, Failure> {
+async fn summaries(desk: &UserContext, groups: &[&ListedGroup]) -> Result<Lags, Failure> {
     let mut committed: BTreeMap<&str, BTreeMap<Place, i64>> = BTreeMap::new();
     for group in groups.iter().filter(|group| group.group_type != "share") {
         let offsets = desk.admin.group_offsets(&group.id, Isolation::ReadUncommitted).await?;
@@ -97,7 +97,7 @@ async fn summaries(desk: &Desk, groups: &[&ListedGroup]) -> Result<Lags, Failure
 /// Returns a group's lag per partition, including partitions without a committed offset. `members` maps partitions to
 /// their assigned members.
 pub(crate) async fn partitions(
-    desk: &Desk,
+    desk: &UserContext,
     group: &str,
     members: &BTreeMap<Place, String>,
     now_ms: i64,

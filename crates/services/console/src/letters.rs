@@ -6,7 +6,7 @@
 use crate::filter::Headers;
 
 /// A framework's dead-letter header names, relative to its prefix.
-struct Family {
+struct DeadLetterHeaderNames {
     name: &'static str,
     prefix: &'static str,
     topic: &'static str,
@@ -17,8 +17,8 @@ struct Family {
     reason: &'static str,
 }
 
-const FAMILIES: [Family; 4] = [
-    Family {
+const FAMILIES: [DeadLetterHeaderNames; 4] = [
+    DeadLetterHeaderNames {
         name: "Kafka Connect",
         prefix: "__connect.errors.",
         topic: "topic",
@@ -27,7 +27,7 @@ const FAMILIES: [Family; 4] = [
         timestamp: None,
         reason: "exception.message",
     },
-    Family {
+    DeadLetterHeaderNames {
         name: "Spring",
         prefix: "kafka_dlt-",
         topic: "original-topic",
@@ -36,7 +36,7 @@ const FAMILIES: [Family; 4] = [
         timestamp: Some("original-timestamp"),
         reason: "exception-message",
     },
-    Family {
+    DeadLetterHeaderNames {
         name: "Kafka Streams",
         prefix: "__streams.errors.",
         topic: "topic",
@@ -45,7 +45,7 @@ const FAMILIES: [Family; 4] = [
         timestamp: None,
         reason: "message",
     },
-    Family {
+    DeadLetterHeaderNames {
         name: SHARE_GROUP,
         prefix: "__dlq.errors.",
         topic: "topic",
@@ -59,7 +59,7 @@ const SHARE_GROUP: &str = "a share group";
 
 /// The source of a dead-letter record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Origin {
+pub(crate) struct DeadLetterOrigin {
     /// The framework that dead-lettered the record.
     pub(crate) by: &'static str,
     pub(crate) topic: String,
@@ -71,7 +71,7 @@ pub(crate) struct Origin {
     pub(crate) reason: Option<String>,
 }
 
-impl Origin {
+impl DeadLetterOrigin {
     /// Returns whether a redrive must read the original record. A share group's dead-letter record lacks the original
     /// headers.
     pub(crate) fn needs_original(&self) -> bool {
@@ -80,7 +80,7 @@ impl Origin {
 }
 
 /// Returns the source of a record, or `None` if it is not a dead-letter record.
-pub(crate) fn origin(headers: &Headers) -> Option<Origin> {
+pub(crate) fn origin(headers: &Headers) -> Option<DeadLetterOrigin> {
     // The framework whose headers come last is the one that dead-lettered it most recently.
     let last = headers.iter().rev().find_map(|(name, _)| family(name))?;
     let value = |name: &str| {
@@ -89,7 +89,7 @@ pub(crate) fn origin(headers: &Headers) -> Option<Origin> {
         found.and_then(|(_, value)| value.as_deref()).map(crate::filter::plain)
     };
     let number = |name: &str| value(name).and_then(|text| text.parse::<i64>().ok()).filter(|number| *number >= 0);
-    Some(Origin {
+    Some(DeadLetterOrigin {
         by: last.name,
         topic: value(last.topic).filter(|topic| !topic.is_empty())?.into_owned(),
         partition: number(last.partition).and_then(|partition| i32::try_from(partition).ok()),
@@ -104,7 +104,7 @@ pub(crate) fn own_headers(headers: &Headers) -> Headers {
     headers.iter().filter(|(name, _)| family(name).is_none()).cloned().collect()
 }
 
-fn family(header: &str) -> Option<&'static Family> {
+fn family(header: &str) -> Option<&'static DeadLetterHeaderNames> {
     FAMILIES.iter().find(|family| header.starts_with(family.prefix))
 }
 

@@ -126,7 +126,7 @@ pub(crate) struct Service {
     /// OIDC logins in progress.
     logins: oidc::Logins,
     /// Per-user state, keyed by login.
-    desks: RefCell<BTreeMap<String, Rc<Desk>>>,
+    desks: RefCell<BTreeMap<String, Rc<UserContext>>>,
     /// The decoder for schema-encoded records.
     reader: RefCell<Reader>,
     schemas_read: Cell<Option<Instant>>,
@@ -136,7 +136,7 @@ pub(crate) struct Service {
 }
 
 /// One user's cluster connection and cached state.
-pub(crate) struct Desk {
+pub(crate) struct UserContext {
     user: Rc<User>,
     pub(crate) client: Client,
     pub(crate) admin: Admin,
@@ -162,7 +162,7 @@ impl Service {
     }
 
     /// Returns the user's connection and cached state, which last as long as the login.
-    pub(crate) async fn desk(&self, user: Rc<User>) -> Result<Rc<Desk>, Failure> {
+    pub(crate) async fn desk(&self, user: Rc<User>) -> Result<Rc<UserContext>, Failure> {
         let name = user.key().to_owned();
         let known = self.desks.borrow().get(&name).filter(|desk| Rc::ptr_eq(&desk.user, &user)).map(Rc::clone);
         if let Some(desk) = known {
@@ -176,7 +176,7 @@ impl Service {
         // Drop inactive users, which only this map still references.
         desks.retain(|_, desk| Rc::strong_count(&desk.user) > 1);
         let admin = Admin::new(client.clone());
-        let desk = Rc::new(Desk { user, client, admin, lags: RefCell::default(), producer: OnceCell::new() });
+        let desk = Rc::new(UserContext { user, client, admin, lags: RefCell::default(), producer: OnceCell::new() });
         desks.insert(name, Rc::clone(&desk));
         Ok(desk)
     }
@@ -204,7 +204,7 @@ impl Service {
     }
 }
 
-impl Desk {
+impl UserContext {
     pub(crate) async fn producer(&self) -> Result<&Producer, Failure> {
         // Disable idempotence: a rejected record would leave a gap in the sequence numbers and fail the producer.
         let options =

@@ -2,8 +2,8 @@
 //!
 //! The plan includes the current offsets, so a second reset to those offsets undoes the first.
 
-use crate::reply::{self, Failure, Replied, ok};
-use crate::{Desk, EARLIEST, LATEST};
+use crate::reply::{self, Failure, HandlerResult, ok};
+use crate::{EARLIEST, LATEST, UserContext};
 use client::{CommittedOffset, Isolation, Place};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use types::ErrorCode;
 
 /// The target of an offset reset.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Target {
+enum OffsetResetTarget {
     Earliest,
     Latest,
     Offset(i64),
@@ -23,8 +23,8 @@ enum Target {
     Group(String),
 }
 
-impl Target {
-    fn read(to: &Value) -> Result<Target, Failure> {
+impl OffsetResetTarget {
+    fn read(to: &Value) -> Result<OffsetResetTarget, Failure> {
         let wrong = || {
             let forms =
                 "\"earliest\", \"latest\", {\"offset\": N}, {\"time\": MS}, {\"shift\": N} or {\"group\": \"..\"}";
@@ -32,14 +32,14 @@ impl Target {
         };
         let number = |name: &str| to[name].as_i64();
         Ok(match to.as_str() {
-            Some("earliest") => Target::Earliest,
-            Some("latest") => Target::Latest,
+            Some("earliest") => OffsetResetTarget::Earliest,
+            Some("latest") => OffsetResetTarget::Latest,
             Some(_) => return Err(wrong()),
             None => match (number("offset"), number("time"), number("shift"), to["group"].as_str()) {
-                (Some(offset @ 0..), None, None, None) => Target::Offset(offset),
-                (None, Some(time @ 0..), None, None) => Target::Time(time),
-                (None, None, Some(shift), None) => Target::Shift(shift),
-                (None, None, None, Some(group)) => Target::Group(group.to_owned()),
+                (Some(offset @ 0..), None, None, None) => OffsetResetTarget::Offset(offset),
+                (None, Some(time @ 0..), None, None) => OffsetResetTarget::Time(time),
+                (None, None, Some(shift), None) => OffsetResetTarget::Shift(shift),
+                (None, None, None, Some(group)) => OffsetResetTarget::Group(group.to_owned()),
                 _ => return Err(wrong()),
             },
         })
@@ -56,24 +56,24 @@ struct At {
     found: Option<i64>,
 }
 
-impl Target {
+impl OffsetResetTarget {
     /// Returns the new offset, or `None` if the target has none for this partition.
     fn offset(&self, at: &At) -> Option<i64> {
         let wanted = match self {
-            Target::Earliest => at.begin,
-            Target::Latest => at.end,
-            Target::Offset(offset) => *offset,
+            OffsetResetTarget::Earliest => at.begin,
+            OffsetResetTarget::Latest => at.end,
+            OffsetResetTarget::Offset(offset) => *offset,
             // A partition with no record at or after that time resets to its end.
-            Target::Time(_) => at.found.filter(|offset| *offset >= 0).unwrap_or(at.end),
-            Target::Shift(by) => at.committed?.saturating_add(*by),
-            Target::Group(_) => at.found?,
+            OffsetResetTarget::Time(_) => at.found.filter(|offset| *offset >= 0).unwrap_or(at.end),
+            OffsetResetTarget::Shift(by) => at.committed?.saturating_add(*by),
+            OffsetResetTarget::Group(_) => at.found?,
         };
         Some(wanted.clamp(at.begin, at.end))
     }
 }
 
-pub(crate) async fn plan(desk: &Desk, group: &str, body: &Value) -> Replied {
-    let target = Target::read(&body["to"])?;
+pub(crate) async fn plan(desk: &UserContext, group: &str, body: &Value) -> HandlerResult {
+    let target = OffsetResetTarget::read(&body["to"])?;
     let (is_share, why_not) = state(desk, group).await?;
     let committed = committed(desk, group, is_share).await?;
     let places = places(desk, &body["topics"], &committed).await?;
@@ -82,11 +82,11 @@ pub(crate) async fn plan(desk: &Desk, group: &str, body: &Value) -> Replied {
     let begins = desk.client.list_offsets(&asked, EARLIEST, isolation).await?;
     let ends = desk.client.list_offsets(&asked, LATEST, isolation).await?;
     let times = match target {
-        Target::Time(time) => desk.client.list_offsets(&asked, time, isolation).await?,
+        OffsetResetTarget::Time(time) => desk.client.list_offsets(&asked, time, isolation).await?,
         _ => BTreeMap::new(),
     };
     let others = match &target {
-        Target::Group(other) => {
+        OffsetResetTarget::Group(other) => {
             let (is_share, _) = state(desk, other).await?;
             self::committed(desk, other, is_share).await?
         }
@@ -105,7 +105,7 @@ pub(crate) async fn plan(desk: &Desk, group: &str, body: &Value) -> Replied {
 }
 
 /// Returns whether the group is a share group, and the reason that its offsets cannot be reset now, if any.
-async fn state(desk: &Desk, group: &str) -> Result<(bool, Option<String>), Failure> {
+async fn state(desk: &UserContext, group: &str) -> Result<(bool, Option<String>), Failure> {
     match desk.admin.describe_group(group, false).await {
         Ok(found) => {
             let members = found.members.len();
@@ -120,7 +120,7 @@ async fn state(desk: &Desk, group: &str) -> Result<(bool, Option<String>), Failu
     }
 }
 
-async fn committed(desk: &Desk, group: &str, is_share: bool) -> Result<BTreeMap<Place, i64>, Failure> {
+async fn committed(desk: &UserContext, group: &str, is_share: bool) -> Result<BTreeMap<Place, i64>, Failure> {
     if is_share {
         let offsets = desk.admin.share_offsets(group).await?.into_iter();
         return Ok(offsets.filter_map(|(place, offset)| Some((place, offset.start?))).collect());
@@ -130,7 +130,11 @@ async fn committed(desk: &Desk, group: &str, is_share: bool) -> Result<BTreeMap<
 }
 
 /// Returns all partitions of `topics`, or of the topics for which the group has committed offsets.
-async fn places(desk: &Desk, topics: &Value, committed: &BTreeMap<Place, i64>) -> Result<BTreeSet<Place>, Failure> {
+async fn places(
+    desk: &UserContext,
+    topics: &Value,
+    committed: &BTreeMap<Place, i64>,
+) -> Result<BTreeSet<Place>, Failure> {
     let named: BTreeSet<&str> = match topics.as_array() {
         Some(topics) => topics.iter().filter_map(Value::as_str).collect(),
         None => committed.keys().map(|place| place.0.as_str()).collect(),
@@ -151,7 +155,7 @@ async fn places(desk: &Desk, topics: &Value, committed: &BTreeMap<Place, i64>) -
 }
 
 /// Commits the given offsets. A null offset deletes the committed offset.
-pub(crate) async fn carry_out(desk: &Desk, group: &str, body: &Value) -> Replied {
+pub(crate) async fn carry_out(desk: &UserContext, group: &str, body: &Value) -> HandlerResult {
     let wrong = || Failure::wrong("`offsets` must be a list of {\"topic\": .., \"partition\": .., \"to\": ..}");
     let (mut set, mut removed) = (BTreeMap::new(), Vec::new());
     for one in body["offsets"].as_array().ok_or_else(wrong)? {
@@ -189,21 +193,21 @@ pub(crate) async fn carry_out(desk: &Desk, group: &str, body: &Value) -> Replied
 
 #[cfg(test)]
 mod tests {
-    use super::{At, Target};
+    use super::{At, OffsetResetTarget};
     use serde_json::json;
 
     #[test]
     fn reset_targets_are_clamped_to_the_log() {
         let at = At { begin: 10, end: 100, committed: Some(50), found: Some(70) };
-        let to = |target| Target::read(&target).expect("a target").offset(&at);
+        let to = |target| OffsetResetTarget::read(&target).expect("a target").offset(&at);
         assert_eq!((to(json!("earliest")), to(json!("latest"))), (Some(10), Some(100)));
         assert_eq!((to(json!({"offset": 5})), to(json!({"offset": 500}))), (Some(10), Some(100)));
         assert_eq!((to(json!({"shift": -20})), to(json!({"shift": i64::MAX}))), (Some(30), Some(100)));
         assert_eq!((to(json!({"time": 5})), to(json!({"group": "other"}))), (Some(70), Some(70)));
         let empty = At { committed: None, found: None, ..at };
-        assert_eq!(Target::Shift(1).offset(&empty), None, "nothing is committed that could shift");
-        assert_eq!(Target::Group("g".to_owned()).offset(&empty), None);
-        assert_eq!(Target::Time(5).offset(&At { found: Some(-1), ..at }), Some(100));
+        assert_eq!(OffsetResetTarget::Shift(1).offset(&empty), None, "nothing is committed that could shift");
+        assert_eq!(OffsetResetTarget::Group("g".to_owned()).offset(&empty), None);
+        assert_eq!(OffsetResetTarget::Time(5).offset(&At { found: Some(-1), ..at }), Some(100));
     }
 
     #[test]
@@ -211,7 +215,7 @@ mod tests {
         for to in
             [json!(null), json!("now"), json!({}), json!({"offset": -1}), json!({"offset": 1, "shift": 1}), json!(5)]
         {
-            assert!(Target::read(&to).is_err(), "{to}");
+            assert!(OffsetResetTarget::read(&to).is_err(), "{to}");
         }
     }
 }

@@ -78,7 +78,7 @@ impl Endpoints {
 }
 
 /// A pending login that is waiting for the callback.
-struct Begun {
+struct PendingLogin {
     verifier: String,
     nonce: String,
     /// The page that the user originally requested.
@@ -90,17 +90,17 @@ struct Begun {
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
     pub(crate) token: Secret,
-    pub(crate) renewal: Option<Renewal>,
+    pub(crate) renewal: Option<TokenRenewal>,
 }
 
 /// A refresh token and the time at which to use it.
 #[derive(Clone, Debug)]
-pub(crate) struct Renewal {
+pub(crate) struct TokenRenewal {
     token: Secret,
     due: Instant,
 }
 
-impl Renewal {
+impl TokenRenewal {
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         now >= self.due
     }
@@ -111,7 +111,7 @@ impl Renewal {
 pub(crate) struct Logins {
     endpoints: OnceCell<Endpoints>,
     /// Pending logins, keyed by their `state` parameter.
-    begun: RefCell<HashMap<String, Begun>>,
+    begun: RefCell<HashMap<String, PendingLogin>>,
 }
 
 impl Logins {
@@ -140,7 +140,7 @@ impl Logins {
             let oldest = begun.iter().min_by_key(|(_, login)| login.at).map(|(state, _)| state.clone());
             oldest.and_then(|state| begun.remove(&state));
         }
-        begun.insert(state.clone(), Begun { verifier, nonce, then: own_page(then).to_owned(), at: now });
+        begun.insert(state.clone(), PendingLogin { verifier, nonce, then: own_page(then).to_owned(), at: now });
         Ok((state, page))
     }
 
@@ -176,7 +176,7 @@ impl Logins {
     }
 
     /// Exchanges a refresh token for a new token.
-    pub(crate) async fn renew(&self, oidc: &Oidc, renewal: &Renewal) -> Result<Token, Failure> {
+    pub(crate) async fn renew(&self, oidc: &Oidc, renewal: &TokenRenewal) -> Result<Token, Failure> {
         let body = form(&[
             ("grant_type", "refresh_token"),
             ("refresh_token", renewal.token.reveal()),
@@ -222,7 +222,7 @@ fn token(answer: &Value, before: Option<&Secret>) -> Result<Token, Failure> {
         token.ok_or_else(|| Failure::new(502, "the identity provider returned no token that brokers can read"))?;
     let holds = answer["expires_in"].as_u64().map_or(HOLDS, Duration::from_secs).saturating_sub(RENEWED_BEFORE);
     let next = text("refresh_token").map(Secret::new).or_else(|| before.cloned());
-    let renewal = next.map(|token| Renewal { token, due: Instant::now() + holds });
+    let renewal = next.map(|token| TokenRenewal { token, due: Instant::now() + holds });
     Ok(Token { token: Secret::new(token), renewal })
 }
 

@@ -1,7 +1,7 @@
 //! Overview page: problems that need attention, each with its next step, and the size of the cluster.
 
-use crate::reply::{Replied, ok};
-use crate::{Desk, cluster, lags};
+use crate::reply::{HandlerResult, ok};
+use crate::{UserContext, cluster, lags};
 use client::{Error, Fault, Health};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ const FREE_SHARE_MIN: f64 = 0.1;
 /// Maximum number of partitions with the same problem to list individually. More are grouped.
 const TOLD_ALONE_MAX: usize = 3;
 
-pub(crate) async fn show(desk: &Desk) -> Replied {
+pub(crate) async fn show(desk: &UserContext) -> HandlerResult {
     let health = desk.admin.health().await;
     if let Err(error) = &health
         && error.is_retriable()
@@ -58,7 +58,7 @@ fn faults(health: &Health) -> Vec<Value> {
 }
 
 /// Returns notes on disks that need attention, and the used fraction of the fullest disk, from 0 to 1.
-async fn disks(desk: &Desk) -> Result<(Vec<Value>, Option<f64>), Error> {
+async fn disks(desk: &UserContext) -> Result<(Vec<Value>, Option<f64>), Error> {
     let (mut notes, mut fullest) = (Vec::new(), None);
     let brokers: Vec<i32> = desk.client.metadata().brokers.keys().copied().collect();
     for broker in brokers {

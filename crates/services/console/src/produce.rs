@@ -3,13 +3,13 @@
 //! Unedited parts keep their exact bytes, because the original is reread here and never passes through the browser.
 
 use crate::filter::Headers;
-use crate::letters::{self, Origin};
-use crate::records::{Spot, Stored, read};
-use crate::reply::{self, Failure, Replied, ok};
-use crate::{Desk, Service, editing};
+use crate::letters::{self, DeadLetterOrigin};
+use crate::records::{OwnedRecord, PartitionAndOffset, read};
+use crate::reply::{self, Failure, HandlerResult, ok};
+use crate::{Service, UserContext, editing};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use client::ToSend;
+use client::ProducerRecord;
 use record::Header;
 use schema_formats::wire;
 use serde_json::{Map, Value, json};
@@ -20,7 +20,7 @@ const LETTERS_MAX: usize = 5_000;
 const FIELDS: [&str; 6] = ["like", "partition", "timestamp", "key", "value", "headers"];
 
 /// Produces one record.
-pub(crate) async fn write(service: &Service, desk: &Desk, topic: &str, body: &Value) -> Replied {
+pub(crate) async fn write(service: &Service, desk: &UserContext, topic: &str, body: &Value) -> HandlerResult {
     let fields = body.as_object().ok_or_else(|| Failure::wrong("a record must be a JSON object"))?;
     if let Some(unknown) = fields.keys().find(|name| !FIELDS.contains(&name.as_str())) {
         return Err(Failure::wrong(format!("a record has no `{unknown}` field; valid fields: {}", FIELDS.join(", "))));
@@ -45,7 +45,7 @@ pub(crate) async fn write(service: &Service, desk: &Desk, topic: &str, body: &Va
     let partition = number("partition")?.map(i32::try_from).transpose();
     let partition = partition.map_err(|_| Failure::wrong("there is no such partition"))?;
     let timestamp = number("timestamp")?.unwrap_or_else(now);
-    let written = send(desk, topic, partition, &Stored { timestamp, key, value, headers }).await?;
+    let written = send(desk, topic, partition, &OwnedRecord { timestamp, key, value, headers }).await?;
     Ok(ok(&json!({"partition": written.partition, "offset": reply::integer(written.offset)})))
 }
 
@@ -56,7 +56,7 @@ fn part(
     name: &str,
     schema: &str,
     fields: &Map<String, Value>,
-    like: Option<(&Option<Vec<u8>>, &Stored)>,
+    like: Option<(&Option<Vec<u8>>, &OwnedRecord)>,
 ) -> Result<Option<Vec<u8>>, Failure> {
     let Some(given) = fields.get(name) else { return Ok(like.and_then(|(bytes, _)| bytes.clone())) };
     let Some(text) = given["json"].as_str() else { return bytes(name, given) };
@@ -72,14 +72,14 @@ fn part(
 }
 
 async fn send(
-    desk: &Desk,
+    desk: &UserContext,
     topic: &str,
     partition: Option<i32>,
-    record: &Stored,
+    record: &OwnedRecord,
 ) -> Result<client::RecordMetadata, Failure> {
     let headers: Vec<Header<'_>> =
         record.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
-    let record = ToSend {
+    let record = ProducerRecord {
         partition,
         key: record.key.as_deref(),
         value: record.value.as_deref(),
@@ -92,7 +92,7 @@ async fn send(
 }
 
 /// Reads the original record that `like` identifies as `{topic, partition, offset}`.
-async fn original(service: &Service, desk: &Desk, like: &Value) -> Result<Stored, Failure> {
+async fn original(service: &Service, desk: &UserContext, like: &Value) -> Result<OwnedRecord, Failure> {
     let wrong = || Failure::wrong("`like` must identify a record by topic, partition and offset");
     let topic = like["topic"].as_str().ok_or_else(wrong)?;
     let spot = spot(&like["partition"], &like["offset"]).ok_or_else(wrong)?;
@@ -104,7 +104,7 @@ async fn original(service: &Service, desk: &Desk, like: &Value) -> Result<Stored
     found.ok_or_else(|| Failure::new(404, format!("{topic}-{} has no record at offset {}", spot.0, spot.1)))
 }
 
-fn spot(partition: &Value, offset: &Value) -> Option<Spot> {
+fn spot(partition: &Value, offset: &Value) -> Option<PartitionAndOffset> {
     let partition = i32::try_from(partition.as_i64()?).ok()?;
     let offset = offset.as_i64().or_else(|| offset.as_str()?.parse().ok())?;
     Some((partition, offset))
@@ -131,7 +131,7 @@ fn headers(given: &Value) -> Result<Headers, Failure> {
 }
 
 /// Redrives dead-letter records to their source topics. Without `execute`, only reports the destinations.
-pub(crate) async fn redrive(service: &Service, desk: &Desk, topic: &str, body: &Value) -> Replied {
+pub(crate) async fn redrive(service: &Service, desk: &UserContext, topic: &str, body: &Value) -> HandlerResult {
     let wrong = || Failure::wrong("`records` must be a list of {\"partition\": .., \"offset\": ..}");
     let records = body["records"].as_array().ok_or_else(wrong)?;
     if records.len() > LETTERS_MAX {
@@ -141,7 +141,7 @@ pub(crate) async fn redrive(service: &Service, desk: &Desk, topic: &str, body: &
         )));
     }
     let spots = records.iter().map(|one| spot(&one["partition"], &one["offset"]).ok_or_else(wrong));
-    let spots: BTreeSet<Spot> = spots.collect::<Result<_, _>>()?;
+    let spots: BTreeSet<PartitionAndOffset> = spots.collect::<Result<_, _>>()?;
     let letters = read(desk, topic, &spots).await?;
     let executes = body["execute"] == true;
     let (mut told, mut sent) = (Vec::new(), 0);
@@ -165,9 +165,9 @@ pub(crate) async fn redrive(service: &Service, desk: &Desk, topic: &str, body: &
 /// Redrives one record. Returns the destination topic and partition, and the new offset if it was produced.
 async fn one(
     service: &Service,
-    desk: &Desk,
+    desk: &UserContext,
     topic: &str,
-    letter: &Stored,
+    letter: &OwnedRecord,
     executes: bool,
 ) -> Result<(String, Option<i32>, Option<i64>), Failure> {
     let none = || Failure::new(422, "its headers do not say where it came from");
@@ -190,17 +190,18 @@ async fn one(
 }
 
 /// Reconstructs the record as it was before it failed.
-async fn restored(desk: &Desk, letter: &Stored, origin: &Origin) -> Result<Stored, Failure> {
+async fn restored(desk: &UserContext, letter: &OwnedRecord, origin: &DeadLetterOrigin) -> Result<OwnedRecord, Failure> {
     if origin.needs_original() {
         let (Some(partition), Some(offset)) = (origin.partition, origin.offset) else {
             return Err(Failure::new(422, "its headers do not identify the original record"));
         };
         let spot = (partition, offset);
-        let found: BTreeMap<Spot, Stored> = read(desk, &origin.topic, &BTreeSet::from([spot])).await?;
+        let found: BTreeMap<PartitionAndOffset, OwnedRecord> =
+            read(desk, &origin.topic, &BTreeSet::from([spot])).await?;
         let gone = || Failure::new(404, format!("{}-{partition} has no offset {offset} any more", origin.topic));
         return found.into_values().next().ok_or_else(gone);
     }
-    Ok(Stored {
+    Ok(OwnedRecord {
         timestamp: origin.timestamp.unwrap_or(letter.timestamp),
         headers: letters::own_headers(&letter.headers),
         ..letter.clone()

@@ -1,9 +1,9 @@
 //! Reads individual records in full, by partition and offset.
 
 use crate::filter::Headers;
-use crate::reply::{self, Failure, Replied, ok};
-use crate::shown::{Lens, Part, header, kind};
-use crate::{Desk, PATIENCE, Service, editing, letters};
+use crate::reply::{self, Failure, HandlerResult, ok};
+use crate::shown::{Part, RecordRenderer, header, kind};
+use crate::{PATIENCE, Service, UserContext, editing, letters};
 use client::{Consumer, ConsumerOptions, Start};
 use record::RecordView;
 use schema_formats::wire;
@@ -14,22 +14,22 @@ use std::ops::ControlFlow;
 use tokio::time::{Duration, timeout};
 
 /// A partition and an offset.
-pub(crate) type Spot = (i32, i64);
+pub(crate) type PartitionAndOffset = (i32, i64);
 
 /// An owned copy of a record, independent of its fetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stored {
+pub(crate) struct OwnedRecord {
     pub(crate) timestamp: i64,
     pub(crate) key: Option<Vec<u8>>,
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) headers: Headers,
 }
 
-impl Stored {
-    fn of(record: &RecordView<'_>) -> Stored {
+impl OwnedRecord {
+    fn of(record: &RecordView<'_>) -> OwnedRecord {
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
         let headers = record.headers().map(|(name, value)| (name.into_owned(), owned(value)));
-        Stored {
+        OwnedRecord {
             timestamp: record.timestamp.0,
             key: owned(record.key),
             value: owned(record.value),
@@ -38,16 +38,20 @@ impl Stored {
     }
 }
 
-pub(crate) fn place(partition: &str, offset: &str) -> Result<Spot, Failure> {
+pub(crate) fn place(partition: &str, offset: &str) -> Result<PartitionAndOffset, Failure> {
     let wrong = || Failure::wrong(format!("`{partition}/{offset}` is not a valid partition and offset"));
     Ok((partition.parse().map_err(|_| wrong())?, offset.parse().map_err(|_| wrong())?))
 }
 
 /// Reads the records at the given positions. Deleted or nonexistent records are omitted.
-pub(crate) async fn read(desk: &Desk, topic: &str, spots: &BTreeSet<Spot>) -> Result<BTreeMap<Spot, Stored>, Failure> {
+pub(crate) async fn read(
+    desk: &UserContext,
+    topic: &str,
+    spots: &BTreeSet<PartitionAndOffset>,
+) -> Result<BTreeMap<PartitionAndOffset, OwnedRecord>, Failure> {
     let mut found = BTreeMap::new();
     visit(desk, topic, spots, &mut |partition, record| {
-        found.insert((partition, record.offset.0), Stored::of(record));
+        found.insert((partition, record.offset.0), OwnedRecord::of(record));
     })
     .await?;
     Ok(found)
@@ -55,9 +59,9 @@ pub(crate) async fn read(desk: &Desk, topic: &str, spots: &BTreeSet<Spot>) -> Re
 
 /// Calls `see` with each record at the given positions, partition by partition.
 async fn visit(
-    desk: &Desk,
+    desk: &UserContext,
     topic: &str,
-    spots: &BTreeSet<Spot>,
+    spots: &BTreeSet<PartitionAndOffset>,
     see: &mut dyn FnMut(i32, &RecordView<'_>),
 ) -> Result<(), Failure> {
     // Do not wait: a missing record will not arrive later.
@@ -103,9 +107,14 @@ async fn visit(
 }
 
 /// Responds with a record's position, its full bytes, and their decoded form.
-pub(crate) async fn show(service: &Service, desk: &Desk, topic: &str, spot: Spot) -> Replied {
+pub(crate) async fn show(
+    service: &Service,
+    desk: &UserContext,
+    topic: &str,
+    spot: PartitionAndOffset,
+) -> HandlerResult {
     service.learn_schemas().await;
-    let lens = Lens { masks: service.settings.masks.of(topic), reader: &service.reader };
+    let lens = RecordRenderer { masks: service.settings.masks.of(topic), reader: &service.reader };
     let mut shown = None;
     visit(desk, topic, &BTreeSet::from([spot]), &mut |partition, record| {
         shown = Some(whole(&lens, partition, record));
@@ -115,7 +124,7 @@ pub(crate) async fn show(service: &Service, desk: &Desk, topic: &str, spot: Spot
     shown.as_ref().map(ok).ok_or_else(gone)
 }
 
-fn whole(lens: &Lens<'_>, partition: i32, record: &RecordView<'_>) -> Value {
+fn whole(lens: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> Value {
     let (key, value) = (lens.key(record), lens.value(record));
     let raw_key = record.key.filter(|_| !lens.masks.hides_key());
     let raw_value = record.value.filter(|_| !lens.masks.hides_value());

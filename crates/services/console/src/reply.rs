@@ -20,7 +20,7 @@ pub(crate) struct Failure {
     message: String,
 }
 
-pub(crate) type Replied = Result<Answer, Failure>;
+pub(crate) type HandlerResult = Result<Answer, Failure>;
 
 impl Failure {
     pub(crate) fn new(status: u16, message: impl Into<String>) -> Failure {

@@ -7,12 +7,12 @@
 mod download;
 mod wanted;
 
-use crate::filter::Needle;
+use crate::filter::SubstringPrefilter;
 use crate::query::Query;
-use crate::reply::{Failure, LINES, Replied};
-use crate::shown::Lens;
-use crate::walk::{Newest, Walk};
-use crate::{Desk, Service};
+use crate::reply::{Failure, HandlerResult, LINES};
+use crate::shown::RecordRenderer;
+use crate::walk::{NewestMatches, PartitionScan};
+use crate::{Service, UserContext};
 use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
 pub(crate) use download::download;
 use http_server::{Body, Response, Sender};
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
 use tokio::time::{Duration, Instant, timeout};
-use wanted::Wanted;
+use wanted::SearchCriteria;
 
 /// Interval between progress reports.
 const TELL: Duration = Duration::from_millis(250);
@@ -36,7 +36,7 @@ const FETCH_BYTES: i32 = 512 << 10;
 
 /// The search state of one partition.
 struct Place {
-    walk: Walk,
+    walk: PartitionScan,
     window: Range<i64>,
     /// Bytes read from the current window so far.
     bytes: u64,
@@ -45,10 +45,10 @@ struct Place {
 }
 
 /// The sort key of a record: timestamp, partition and offset.
-type Rank = (i64, i32, i64);
+type RecordSortKey = (i64, i32, i64);
 
 /// The progress of a search.
-struct Work {
+struct SearchProgress {
     began: Instant,
     told: Instant,
     /// Total number of offsets to scan, across all partitions.
@@ -57,10 +57,10 @@ struct Work {
     bytes: u64,
 }
 
-impl Work {
-    fn new(all: i64) -> Work {
+impl SearchProgress {
+    fn new(all: i64) -> SearchProgress {
         let now = Instant::now();
-        Work { began: now, told: now, all, read: 0, bytes: 0 }
+        SearchProgress { began: now, told: now, all, read: 0, bytes: 0 }
     }
 
     fn json(&self) -> Value {
@@ -70,8 +70,8 @@ impl Work {
 }
 
 /// Starts a search. An invalid search is rejected before streaming begins.
-pub(crate) async fn answer(service: &Rc<Service>, desk: Rc<Desk>, topic: &str, query: &Query) -> Replied {
-    let wanted = Wanted::read(query)?;
+pub(crate) async fn answer(service: &Rc<Service>, desk: Rc<UserContext>, topic: &str, query: &Query) -> HandlerResult {
+    let wanted = SearchCriteria::read(query)?;
     let ranges = if wanted.follows { Vec::new() } else { wanted.ranges(&desk.client, topic).await? };
     service.learn_schemas().await;
     let (lines, body) = Body::in_pieces();
@@ -87,53 +87,53 @@ pub(crate) async fn answer(service: &Rc<Service>, desk: Rc<Desk>, topic: &str, q
         };
         match searched {
             Ok(()) => {}
-            Err(Ended::Gone) => tracing::debug!(topic, "search canceled by the client"),
-            Err(Ended::Failed(failure)) => drop(tell(&lines, &json!({"trouble": failure.message()})).await),
+            Err(SearchAbort::Gone) => tracing::debug!(topic, "search canceled by the client"),
+            Err(SearchAbort::Failed(failure)) => drop(tell(&lines, &json!({"trouble": failure.message()})).await),
         }
     });
     Ok(Response { status: 200, content_type: Some(LINES.to_owned()), body }.into())
 }
 
 /// The reason that a search ended early.
-enum Ended {
+enum SearchAbort {
     /// The client disconnected.
     Gone,
     Failed(Failure),
 }
 
-impl<E: Into<Failure>> From<E> for Ended {
-    fn from(error: E) -> Ended {
-        Ended::Failed(error.into())
+impl<E: Into<Failure>> From<E> for SearchAbort {
+    fn from(error: E) -> SearchAbort {
+        SearchAbort::Failed(error.into())
     }
 }
 
-async fn tell(lines: &Sender, line: &Value) -> Result<(), Ended> {
-    lines.send(format!("{line}\n").into()).await.map_err(|_| Ended::Gone)
+async fn tell(lines: &Sender, line: &Value) -> Result<(), SearchAbort> {
+    lines.send(format!("{line}\n").into()).await.map_err(|_| SearchAbort::Gone)
 }
 
 /// A running search.
 struct Search<'a> {
     topic: &'a str,
-    wanted: &'a Wanted,
-    needle: Option<Needle>,
-    lens: Lens<'a>,
+    wanted: &'a SearchCriteria,
+    needle: Option<SubstringPrefilter>,
+    lens: RecordRenderer<'a>,
     lines: &'a Sender,
     consumer: Consumer,
     places: BTreeMap<i32, Place>,
-    work: Work,
-    newest: Newest,
+    work: SearchProgress,
+    newest: NewestMatches,
     /// Buffered results of an unfiltered search, which finishes quickly. Holds at most the requested number of records.
-    held: BTreeMap<Rank, Value>,
+    held: BTreeMap<RecordSortKey, Value>,
 }
 
 async fn search(
     service: &Service,
-    desk: &Desk,
+    desk: &UserContext,
     topic: &str,
-    wanted: &Wanted,
+    wanted: &SearchCriteria,
     ranges: Vec<(i32, Range<i64>)>,
     lines: &Sender,
-) -> Result<(), Ended> {
+) -> Result<(), SearchAbort> {
     // Only existing records are fetched, so the broker need not wait for more.
     let options = ConsumerOptions {
         isolation: wanted.isolation,
@@ -142,7 +142,7 @@ async fn search(
         out_of_range: client::OutOfRange::Earliest,
         ..ConsumerOptions::default()
     };
-    let lens = Lens { masks: service.settings.masks.of(topic), reader: &service.reader };
+    let lens = RecordRenderer { masks: service.settings.masks.of(topic), reader: &service.reader };
     let mut search = Search {
         topic,
         wanted,
@@ -151,8 +151,8 @@ async fn search(
         lines,
         consumer: Consumer::new(desk.client.clone(), options),
         places: BTreeMap::new(),
-        work: Work::new(ranges.iter().map(|(_, range)| range.end - range.start).sum()),
-        newest: Newest::new(wanted.limit),
+        work: SearchProgress::new(ranges.iter().map(|(_, range)| range.end - range.start).sum()),
+        newest: NewestMatches::new(wanted.limit),
         held: BTreeMap::new(),
     };
     // Most producers partition by key hash, so search that partition first.
@@ -168,10 +168,10 @@ async fn search(
 
 impl Search<'_> {
     /// Scans these partitions until they can yield no more results.
-    async fn read(&mut self, ranges: Vec<(i32, Range<i64>)>) -> Result<(), Ended> {
+    async fn read(&mut self, ranges: Vec<(i32, Range<i64>)>) -> Result<(), SearchAbort> {
         let first = i64::try_from(self.wanted.limit).unwrap_or(i64::MAX);
         for (partition, range) in ranges {
-            let mut walk = Walk::backwards(range, first);
+            let mut walk = PartitionScan::backwards(range, first);
             if let Some(window) = walk.next() {
                 self.consumer.assign(self.topic, partition, Start::Offset(window.start)).await?;
                 self.places.insert(partition, Place { walk, window, bytes: 0, earliest: i64::MAX });
@@ -191,7 +191,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    async fn take(&mut self, records: &PartitionRecords) -> Result<(), Ended> {
+    async fn take(&mut self, records: &PartitionRecords) -> Result<(), SearchAbort> {
         let Some(place) = self.places.get_mut(&records.partition) else { return Ok(()) };
         let passed = self.needle.as_ref().and_then(|needle| pass_over(records.bytes(), needle));
         let (found, trouble) = match passed {
@@ -236,7 +236,7 @@ impl Search<'_> {
 
 /// Scans raw batches for the needle. Returns their earliest base timestamp if none can match. Returns `None` if the
 /// records must be decoded, because the needle may be present or the batches are compressed or corrupt.
-fn pass_over(bytes: &[u8], needle: &Needle) -> Option<i64> {
+fn pass_over(bytes: &[u8], needle: &SubstringPrefilter) -> Option<i64> {
     if !needle.rules_out(bytes) {
         return None;
     }
@@ -254,10 +254,10 @@ impl Place {
     fn take(
         &mut self,
         records: &PartitionRecords,
-        lens: &Lens<'_>,
-        wanted: &Wanted,
-        newest: &mut Newest,
-    ) -> (Vec<(Rank, Value)>, Option<String>) {
+        lens: &RecordRenderer<'_>,
+        wanted: &SearchCriteria,
+        newest: &mut NewestMatches,
+    ) -> (Vec<(RecordSortKey, Value)>, Option<String>) {
         let mut found = Vec::new();
         let read = records.for_each(&mut |record| {
             if record.offset.0 >= self.window.end {
@@ -276,7 +276,7 @@ impl Place {
     }
 
     /// Returns the start of the next window, or `None` if the partition can yield no more results.
-    fn next(&mut self, newest: &Newest) -> Option<i64> {
+    fn next(&mut self, newest: &NewestMatches) -> Option<i64> {
         self.walk.has_read(&self.window, self.bytes);
         if !newest.wants_before(self.earliest) {
             return None;
@@ -290,13 +290,13 @@ impl Place {
 /// Streams new records as they are produced, until the client disconnects.
 async fn follow(
     service: &Service,
-    desk: &Desk,
+    desk: &UserContext,
     topic: &str,
-    wanted: &Wanted,
+    wanted: &SearchCriteria,
     partitions: &[i32],
     lines: &Sender,
-) -> Result<(), Ended> {
-    let lens = Lens { masks: service.settings.masks.of(topic), reader: &service.reader };
+) -> Result<(), SearchAbort> {
+    let lens = RecordRenderer { masks: service.settings.masks.of(topic), reader: &service.reader };
     let options = ConsumerOptions {
         isolation: wanted.isolation,
         out_of_range: client::OutOfRange::Latest,

@@ -4,7 +4,7 @@
 //! minute (`schema_registry::Users`), so a password change ends the session. This module does no I/O, except that
 //! session IDs come from the system's random source.
 
-use crate::oidc::{Renewal, Token};
+use crate::oidc::{Token, TokenRenewal};
 use auth::Credentials;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -24,12 +24,12 @@ struct Session {
     credentials: Credentials,
     used: Instant,
     /// The refresh token, for sessions from an identity provider.
-    renewal: Option<Renewal>,
+    renewal: Option<TokenRenewal>,
 }
 
 impl Sessions {
     /// Creates a session and returns its ID. Evicts the least recently used session if the limit is reached.
-    pub(crate) fn begin(&mut self, now: Instant, credentials: Credentials, renewal: Option<Renewal>) -> String {
+    pub(crate) fn begin(&mut self, now: Instant, credentials: Credentials, renewal: Option<TokenRenewal>) -> String {
         self.0.retain(|_, session| now.duration_since(session.used) < IDLE_MAX);
         if self.0.len() >= SESSIONS_MAX {
             let oldest = self.0.iter().min_by_key(|(_, session)| session.used).map(|(name, _)| name.clone());
@@ -49,7 +49,7 @@ impl Sessions {
 
     /// Takes the session's refresh token if a refresh is due. Only one caller gets it; other requests continue with the
     /// old token.
-    pub(crate) fn renewal(&mut self, now: Instant, name: &str) -> Option<Renewal> {
+    pub(crate) fn renewal(&mut self, now: Instant, name: &str) -> Option<TokenRenewal> {
         self.0.get_mut(name)?.renewal.take_if(|renewal| renewal.is_due(now))
     }
 

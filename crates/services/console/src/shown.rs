@@ -1,6 +1,6 @@
 //! Formats keys, values and headers for display. Bytes become text without being parsed as numbers along the way.
 
-use crate::filter::{Headers, Seen, integer};
+use crate::filter::{DecodedRecord, Headers, integer};
 use crate::mask::TopicMasks;
 use crate::{json, letters, reply};
 use base64::Engine;
@@ -141,12 +141,12 @@ pub(crate) fn kind(part: &Part<'_>) -> Option<&'static str> {
 }
 
 /// Decodes one topic's records for display, applying schemas and masks.
-pub(crate) struct Lens<'a> {
+pub(crate) struct RecordRenderer<'a> {
     pub(crate) masks: TopicMasks,
     pub(crate) reader: &'a RefCell<Reader>,
 }
 
-impl Lens<'_> {
+impl RecordRenderer<'_> {
     pub(crate) fn key<'r>(&self, record: &RecordView<'r>) -> Option<Part<'r>> {
         let part = self.read(record.key?, header(record, wire::KEY_HEADER));
         Some(Part { bytes: self.masks.key(part.bytes), schema: part.schema })
@@ -192,7 +192,12 @@ impl Lens<'_> {
     }
 
     /// Calls `judge` with the decoded and masked record.
-    pub(crate) fn look<T>(&self, partition: i32, record: &RecordView<'_>, judge: impl FnOnce(&Seen<'_>) -> T) -> T {
+    pub(crate) fn look<T>(
+        &self,
+        partition: i32,
+        record: &RecordView<'_>,
+        judge: impl FnOnce(&DecodedRecord<'_>) -> T,
+    ) -> T {
         let is_framed = |part: Option<&[u8]>| part.and_then(wire::unframe).is_some();
         let may_name_schema = is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();
         // Fast path: most records need no decoding, and a search scans millions per second.
@@ -201,7 +206,7 @@ impl Lens<'_> {
             false => (record.key.map(Cow::Borrowed), record.value.map(Cow::Borrowed)),
         };
         let (offset, timestamp, size) = (record.offset.0, record.timestamp.0, record.size());
-        judge(&Seen { partition, offset, timestamp, size, key, value, headers: &|| self.headers(record) })
+        judge(&DecodedRecord { partition, offset, timestamp, size, key, value, headers: &|| self.headers(record) })
     }
 
     /// Formats a record as a list row.

@@ -3,7 +3,7 @@
 use crate::Service;
 use crate::mask::Masks;
 use crate::query::Query;
-use crate::reply::{Failure, LINES, Replied};
+use crate::reply::{Failure, HandlerResult, LINES};
 use auth::Credentials;
 use http_server::{Body, Response, Sender};
 use serde_json::json;
@@ -40,7 +40,7 @@ pub(crate) fn answer(
     credentials: Option<Credentials>,
     host: IpAddr,
     query: &Query,
-) -> Replied {
+) -> HandlerResult {
     let none = || Failure::new(501, "SQL is not available: install the thalweg-sql executable next to thalweg");
     let sql = service.settings.sql.as_ref().ok_or_else(none)?;
     let statement = query.get("statement").ok_or_else(|| Failure::wrong("`statement` is missing"))?;

@@ -1,8 +1,8 @@
 //! Topic endpoints: list, offsets and sizes, describe, create and delete.
 
 use crate::query::Query;
-use crate::reply::{self, Failure, Replied, ok};
-use crate::{Desk, EARLIEST, LATEST, Service};
+use crate::reply::{self, Failure, HandlerResult, ok};
+use crate::{EARLIEST, LATEST, Service, UserContext};
 use client::{Isolation, NewTopic, TopicMetadata};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const FIGURES_MAX: usize = 500;
 
 /// Lists all topics. Rows are arrays without field names, because there may be ten thousand.
-pub(crate) async fn list(desk: &Desk) -> Replied {
+pub(crate) async fn list(desk: &UserContext) -> HandlerResult {
     let row = |topic: &TopicMetadata| {
         let lacking = topic.partitions.iter().filter(|one| one.isr.len() < one.replicas.len()).count();
         let leaderless = topic.partitions.iter().filter(|one| one.leader < 0).count();
@@ -24,7 +24,7 @@ pub(crate) async fn list(desk: &Desk) -> Replied {
 }
 
 /// Returns each topic's summed log start and end offsets, or null if a partition has no leader.
-pub(crate) async fn figures(desk: &Desk, query: &Query) -> Replied {
+pub(crate) async fn figures(desk: &UserContext, query: &Query) -> HandlerResult {
     let wanted: BTreeSet<&str> = query.all("topic").take(FIGURES_MAX).collect();
     let mut metadata = desk.client.metadata();
     if wanted.iter().any(|name| !metadata.topics.contains_key(*name)) {
@@ -46,7 +46,7 @@ pub(crate) async fn figures(desk: &Desk, query: &Query) -> Replied {
 
 /// Returns the start and end offsets of each partition that has a leader.
 async fn ranges<'t>(
-    desk: &Desk,
+    desk: &UserContext,
     topics: &[&'t TopicMetadata],
 ) -> Result<BTreeMap<(&'t str, i32), (i64, i64)>, Failure> {
     let partitions = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
@@ -59,7 +59,7 @@ async fn ranges<'t>(
 
 /// Returns each topic's size in bytes, for one replica and for all replicas. Also lists the brokers that did not
 /// respond.
-pub(crate) async fn sizes(desk: &Desk) -> Replied {
+pub(crate) async fn sizes(desk: &UserContext) -> HandlerResult {
     let brokers: Vec<i32> = desk.client.metadata().brokers.keys().copied().collect();
     let (mut largest, mut all): (BTreeMap<(String, i32), i64>, BTreeMap<String, i64>) = Default::default();
     let mut silent = Vec::new();
@@ -85,7 +85,7 @@ pub(crate) async fn sizes(desk: &Desk) -> Replied {
 }
 
 /// Describes a topic and its partitions.
-pub(crate) async fn show(service: &Service, desk: &Desk, name: &str) -> Replied {
+pub(crate) async fn show(service: &Service, desk: &UserContext, name: &str) -> HandlerResult {
     let topic = desk.admin.describe_topic(name).await?;
     let ranges = ranges(desk, &[&topic]).await?;
     let partition = |one: &client::PartitionMetadata| {
@@ -107,7 +107,7 @@ pub(crate) async fn show(service: &Service, desk: &Desk, name: &str) -> Replied 
     })))
 }
 
-pub(crate) async fn make(desk: &Desk, body: &Value) -> Replied {
+pub(crate) async fn make(desk: &UserContext, body: &Value) -> HandlerResult {
     let name = body["name"].as_str().filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Failure::wrong("the topic `name` is required"))?;
     let number = |field: &str| match &body[field] {
@@ -130,7 +130,7 @@ pub(crate) async fn make(desk: &Desk, body: &Value) -> Replied {
     Ok(ok(&json!({"name": name, "id": made.id.to_string()})))
 }
 
-pub(crate) async fn delete(desk: &Desk, name: &str) -> Replied {
+pub(crate) async fn delete(desk: &UserContext, name: &str) -> HandlerResult {
     desk.admin.delete_topic(name).await?;
     Ok(ok(&json!({})))
 }

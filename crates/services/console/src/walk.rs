@@ -14,16 +14,16 @@ const GROWTH: i64 = 8;
 
 /// The offsets of a partition that are still to be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Walk {
+pub(crate) struct PartitionScan {
     left: Range<i64>,
     /// The number of offsets in the next window.
     window: i64,
 }
 
-impl Walk {
+impl PartitionScan {
     /// Creates a walk from the newest offset backward, starting with a window of `first` offsets.
-    pub(crate) fn backwards(offsets: Range<i64>, first: i64) -> Walk {
-        Walk { left: offsets, window: first.max(1) }
+    pub(crate) fn backwards(offsets: Range<i64>, first: i64) -> PartitionScan {
+        PartitionScan { left: offsets, window: first.max(1) }
     }
 
     /// Returns the next window, to be read in ascending order.
@@ -47,14 +47,14 @@ impl Walk {
 
 /// The newest matches so far, by timestamp.
 #[derive(Debug)]
-pub(crate) struct Newest {
+pub(crate) struct NewestMatches {
     limit: usize,
     kept: BTreeSet<(i64, i32, i64)>,
 }
 
-impl Newest {
-    pub(crate) fn new(limit: usize) -> Newest {
-        Newest { limit, kept: BTreeSet::new() }
+impl NewestMatches {
+    pub(crate) fn new(limit: usize) -> NewestMatches {
+        NewestMatches { limit, kept: BTreeSet::new() }
     }
 
     /// Adds a match and returns whether it is among the newest.
@@ -75,11 +75,11 @@ impl Newest {
 
 #[cfg(test)]
 mod tests {
-    use super::{Newest, Walk};
+    use super::{NewestMatches, PartitionScan};
 
     #[test]
     fn windows_cover_every_offset_once() {
-        let mut walk = Walk::backwards(5..10_000, 50);
+        let mut walk = PartitionScan::backwards(5..10_000, 50);
         let (mut end, mut sizes) = (10_000, Vec::new());
         while let Some(window) = walk.next() {
             assert_eq!(window.end, end);
@@ -89,12 +89,12 @@ mod tests {
         }
         assert_eq!(end, 5);
         assert_eq!(sizes, [50, 400, 3_200, 6_345], "they grow, not all at once");
-        assert_eq!(Walk::backwards(5..5, 50).next(), None);
+        assert_eq!(PartitionScan::backwards(5..5, 50).next(), None);
     }
 
     #[test]
     fn window_shrinks_for_large_records() {
-        let mut walk = Walk::backwards(0..1_000, 50);
+        let mut walk = PartitionScan::backwards(0..1_000, 50);
         let window = walk.next().expect("there are offsets");
         walk.has_read(&window, 800 << 20);
         assert_eq!(walk.next(), Some(946..950));
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn newest_matches_across_partitions_are_kept() {
-        let mut newest = Newest::new(2);
+        let mut newest = NewestMatches::new(2);
         assert!(newest.takes(10, 0, 0) && newest.wants_before(1));
         assert!(newest.takes(20, 1, 0) && !newest.wants_before(10));
         assert!(!newest.takes(5, 2, 0), "it is older than both");

@@ -7,8 +7,8 @@ use crate::Proxy;
 use crate::entity::{Format, UNREADABLE};
 use crate::reply::{Failure, Reply};
 use client::{
-    CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, Isolation, OutOfRange, PartitionRecords,
-    Place, Polled, Start,
+    CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupOptions, Isolation, OutOfRange,
+    PartitionRecords, Place, Start,
 };
 use schema_formats::wire;
 use serde_json::{Value, json};
@@ -43,7 +43,7 @@ const SETTINGS: [&str; 7] = [
 ];
 
 /// A request to create a consumer instance.
-pub(crate) struct New {
+pub(crate) struct CreateConsumerRequest {
     name: Option<String>,
     settings: Settings,
 }
@@ -58,8 +58,8 @@ struct Settings {
     wait: Duration,
 }
 
-impl New {
-    pub(crate) fn read(body: &Value) -> Result<New, Failure> {
+impl CreateConsumerRequest {
+    pub(crate) fn read(body: &Value) -> Result<CreateConsumerRequest, Failure> {
         crate::reply::only(body, &SETTINGS)?;
         let text = |name: &str| body.get(name).and_then(Value::as_str);
         let invalid = |name: &str, value: &str, rule: &str| {
@@ -91,12 +91,12 @@ impl New {
         let wait =
             number("consumer.request.timeout.ms", 0)?.map_or(WAIT, |millis| Duration::from_millis(millis as u64));
         let settings = Settings { format, start, commits, min_bytes, wait };
-        Ok(New { name: text("name").or(text("id")).map(str::to_owned), settings })
+        Ok(CreateConsumerRequest { name: text("name").or(text("id")).map(str::to_owned), settings })
     }
 }
 
 /// A request to a consumer instance.
-pub(crate) struct Asked<'a> {
+pub(crate) struct InstanceRequest<'a> {
     pub(crate) method: &'a str,
     pub(crate) path: &'a [&'a str],
     pub(crate) query: &'a str,
@@ -106,12 +106,12 @@ pub(crate) struct Asked<'a> {
 
 #[derive(Default)]
 pub(crate) struct Consumers {
-    all: RefCell<BTreeMap<(String, String), Kept>>,
+    all: RefCell<BTreeMap<(String, String), InstanceEntry>>,
     /// Counter for generated instance names.
     named: Cell<u64>,
 }
 
-struct Kept {
+struct InstanceEntry {
     instance: Rc<Mutex<Instance>>,
     asked_at: Instant,
 }
@@ -126,10 +126,10 @@ enum Reader {
     /// A group member subscribed to these topics.
     Member(Box<GroupConsumer>, Vec<String>),
     /// Waiting for an assignment. The join can outlast a request's timeout and must not be canceled.
-    Joining(JoinHandle<Joined>, Vec<String>),
+    Joining(JoinHandle<GroupPollResult>, Vec<String>),
 }
 
-type Joined = (Box<GroupConsumer>, Result<Polled, client::Error>);
+type GroupPollResult = (Box<GroupConsumer>, Result<GroupConsumerEvent, client::Error>);
 
 impl Reader {
     /// Starts joining the group if the consumer is subscribed but not a member.
@@ -154,7 +154,7 @@ impl Reader {
     }
 
     /// Polls until `deadline`. Returns `None` on timeout.
-    async fn poll(&mut self, deadline: Instant) -> Result<Option<Polled>, Failure> {
+    async fn poll(&mut self, deadline: Instant) -> Result<Option<GroupConsumerEvent>, Failure> {
         self.join();
         let (joined, topics) = match self {
             Reader::Idle | Reader::Outside(..) => {
@@ -162,11 +162,11 @@ impl Reader {
             }
             Reader::Assigned(consumer) => {
                 let polled = timeout_at(deadline, consumer.poll()).await.ok().transpose()?;
-                return Ok(polled.map(Polled::Records));
+                return Ok(polled.map(GroupConsumerEvent::Records));
             }
             Reader::Member(member, topics) => {
                 let polled = timeout_at(deadline, member.poll()).await.ok().transpose()?;
-                if let Some(Polled::Revoked) = polled {
+                if let Some(GroupConsumerEvent::Revoked) = polled {
                     let topics = std::mem::take(topics);
                     if let Reader::Member(member, _) = std::mem::replace(self, Reader::Idle) {
                         *self = Reader::Outside(member, topics);
@@ -229,7 +229,7 @@ impl Consumers {
         self.all.borrow_mut().retain(|_, kept| kept.asked_at.elapsed() < IDLE_MAX);
     }
 
-    pub(crate) fn make(&self, group: &str, new: &New) -> Result<String, Failure> {
+    pub(crate) fn make(&self, group: &str, new: &CreateConsumerRequest) -> Result<String, Failure> {
         self.forget_idle();
         let mut all = self.all.borrow_mut();
         let name = new.name.clone().unwrap_or_else(|| {
@@ -255,7 +255,7 @@ impl Consumers {
             held: VecDeque::new(),
             read: BTreeMap::new(),
         };
-        all.insert(key, Kept { instance: Rc::new(Mutex::new(instance)), asked_at: Instant::now() });
+        all.insert(key, InstanceEntry { instance: Rc::new(Mutex::new(instance)), asked_at: Instant::now() });
         Ok(name)
     }
 
@@ -264,7 +264,7 @@ impl Consumers {
         proxy: &Proxy,
         group: &str,
         name: &str,
-        asked: &Asked<'_>,
+        asked: &InstanceRequest<'_>,
     ) -> Result<Reply, Failure> {
         self.forget_idle();
         let key = (group.to_owned(), name.to_owned());
@@ -293,7 +293,7 @@ impl Instance {
         std::mem::replace(&mut self.reader, Reader::Idle).stop().await
     }
 
-    async fn answer(&mut self, proxy: &Proxy, asked: &Asked<'_>) -> Result<Reply, Failure> {
+    async fn answer(&mut self, proxy: &Proxy, asked: &InstanceRequest<'_>) -> Result<Reply, Failure> {
         match (asked.method, asked.path) {
             ("GET", ["records"]) => self.records(proxy, asked).await,
             ("POST", ["subscription"]) => self.subscribe(proxy, asked.body).await,
@@ -390,7 +390,7 @@ impl Instance {
         }
     }
 
-    async fn records(&mut self, proxy: &Proxy, asked: &Asked<'_>) -> Result<Reply, Failure> {
+    async fn records(&mut self, proxy: &Proxy, asked: &InstanceRequest<'_>) -> Result<Reply, Failure> {
         if asked.wanted.is_some_and(|wanted| wanted != self.settings.format) {
             let what = "The requested embedded data format does not match the deserializer for this consumer instance";
             return Err(Failure::new(40601, what));
@@ -409,9 +409,11 @@ impl Instance {
         while self.held.is_empty() {
             match self.reader.poll(deadline).await? {
                 None => break,
-                Some(Polled::Records(records)) => records.iter().try_for_each(|records| self.hold(records))?,
-                Some(Polled::Assigned(places)) => self.places = places.into_keys().collect(),
-                Some(Polled::Revoked) => {
+                Some(GroupConsumerEvent::Records(records)) => {
+                    records.iter().try_for_each(|records| self.hold(records))?
+                }
+                Some(GroupConsumerEvent::Assigned(places)) => self.places = places.into_keys().collect(),
+                Some(GroupConsumerEvent::Revoked) => {
                     self.read.clear();
                     self.places.clear();
                 }

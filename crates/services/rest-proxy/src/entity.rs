@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use schema_formats::avro::Form;
 use schema_formats::data::Reader;
-use schema_formats::registry::{Change, NewSchema, State, WhichVersion};
+use schema_formats::registry::{Change, NewSchema, State, VersionSelector};
 use schema_formats::rest::Needed;
 use schema_formats::{Schema, SchemaType, wire};
 use serde_json::{Value, json};
@@ -93,7 +93,7 @@ impl Known {
 
 /// How a request identifies its schema.
 #[derive(Default)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct SchemaSelector<'a> {
     pub(crate) kind: Option<SchemaType>,
     pub(crate) subject: Option<&'a str>,
     /// The schema text to register.
@@ -102,7 +102,7 @@ pub(crate) struct Wanted<'a> {
     pub(crate) version: Option<i32>,
 }
 
-fn known(state: &State, subject: &str, which: WhichVersion) -> Result<Known, Failure> {
+fn known(state: &State, subject: &str, which: VersionSelector) -> Result<Known, Failure> {
     let version = state.version(subject, which, false)?;
     let schema = Arc::new(state.schema(version)?);
     Ok(Known { subject: subject.to_owned(), id: version.id, version: version.version, kind: version.kind, schema })
@@ -110,7 +110,12 @@ fn known(state: &State, subject: &str, which: WhichVersion) -> Result<Known, Fai
 
 impl Proxy {
     /// Looks up or registers a schema. Defaults to the subject's latest version.
-    pub(crate) async fn schema(&self, from: IpAddr, subject: &str, wanted: &Wanted<'_>) -> Result<Known, Failure> {
+    pub(crate) async fn schema(
+        &self,
+        from: IpAddr,
+        subject: &str,
+        wanted: &SchemaSelector<'_>,
+    ) -> Result<Known, Failure> {
         let schemas = self.schemas().await;
         let subject = wanted.subject.unwrap_or(subject).to_owned();
         let operation = if wanted.text.is_some() { Operation::Write } else { Operation::Describe };
@@ -142,14 +147,14 @@ impl Proxy {
             let state = schemas.read().await?;
             let found = state.look_up(&subject, &schema, false, false)?;
             let version = found["version"].as_i64().and_then(|version| i32::try_from(version).ok());
-            return known(&state, &subject, version.map_or(WhichVersion::Latest, WhichVersion::Number));
+            return known(&state, &subject, version.map_or(VersionSelector::Latest, VersionSelector::Number));
         }
         if let Some(id) = wanted.id {
             let version = state.by_id(id, Some(&subject))?;
             let schema = Arc::new(state.schema(version)?);
             return Ok(Known { subject, id, version: version.version, kind: version.kind, schema });
         }
-        known(&state, &subject, wanted.version.map_or(WhichVersion::Latest, WhichVersion::Number))
+        known(&state, &subject, wanted.version.map_or(VersionSelector::Latest, VersionSelector::Number))
     }
 
     /// Decodes a key or value to JSON in a consumer's format.

@@ -21,7 +21,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Starts streaming a topic. Returns an error response immediately if the topic cannot be read.
 pub(crate) async fn follow(proxy: Rc<Proxy>, topic: &str, request: &Request) -> Response {
-    match Follower::new(&proxy, topic, request).await {
+    match TopicTailer::new(&proxy, topic, request).await {
         Err(failure) => Reply::from(failure).into_response(),
         Ok(mut follower) => {
             let (events, body) = Body::in_pieces();
@@ -31,7 +31,7 @@ pub(crate) async fn follow(proxy: Rc<Proxy>, topic: &str, request: &Request) -> 
     }
 }
 
-struct Follower {
+struct TopicTailer {
     consumer: Consumer,
     /// The next offset, by partition.
     positions: BTreeMap<i32, i64>,
@@ -47,8 +47,8 @@ struct Held {
     value: (Option<Vec<u8>>, Option<Vec<u8>>),
 }
 
-impl Follower {
-    async fn new(proxy: &Proxy, topic: &str, request: &Request) -> Result<Follower, Failure> {
+impl TopicTailer {
+    async fn new(proxy: &Proxy, topic: &str, request: &Request) -> Result<TopicTailer, Failure> {
         let query = |name: &str| {
             request
                 .query
@@ -80,7 +80,7 @@ impl Follower {
             let start = seen.get(&partition).map_or(start, |offset| Start::Offset(*offset));
             next.insert(partition, consumer.assign(topic, partition, start).await?);
         }
-        Ok(Follower { consumer, positions: next, schemas_read: None })
+        Ok(TopicTailer { consumer, positions: next, schemas_read: None })
     }
 
     /// Streams events. Returns `None` when the client disconnects.

@@ -4,11 +4,11 @@
 //! The HTTP status is always 200. Each record's outcome is in its own response object.
 
 use crate::Proxy;
-use crate::entity::{Format, Known, Wanted};
+use crate::entity::{Format, Known, SchemaSelector};
 use crate::reply::{Failure, JSON, only};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use client::{Delivery, ToSend};
+use client::{Delivery, ProducerRecord};
 use http_server::{Body, Request, Response, Sender};
 use record::Header;
 use serde_json::{Map, Value, json};
@@ -30,29 +30,29 @@ pub(crate) fn stream(proxy: Rc<Proxy>, topic: String, mut request: Request) -> R
     let (answers, body) = Body::in_pieces();
     tokio::task::spawn_local(async move {
         let (schemas, waiting) = (BTreeMap::new(), Vec::new());
-        let mut stream = Stream { proxy: &proxy, from: request.from, topic: &topic, schemas, waiting, answers };
+        let mut stream = ProduceStream { proxy: &proxy, from: request.from, topic: &topic, schemas, waiting, answers };
         stream.run(&mut request).await;
     });
     Response { status: 200, content_type: Some(JSON.to_owned()), body }
 }
 
 /// A sent record and the fields of its response.
-struct Sent {
+struct PendingProduce {
     delivery: Result<Delivery, Failure>,
     answer: Map<String, Value>,
 }
 
-struct Stream<'a> {
+struct ProduceStream<'a> {
     proxy: &'a Proxy,
     from: IpAddr,
     topic: &'a str,
     /// Resolved schemas, keyed by the request fields that identify them.
     schemas: BTreeMap<String, Known>,
-    waiting: Vec<Sent>,
+    waiting: Vec<PendingProduce>,
     answers: Sender,
 }
 
-impl Stream<'_> {
+impl ProduceStream<'_> {
     /// Processes the body to its end. Returns `None` if the client disconnects.
     async fn run(&mut self, request: &mut Request) -> Option<()> {
         let mut held: Vec<u8> = Vec::new();
@@ -86,13 +86,15 @@ impl Stream<'_> {
     }
 
     async fn take(&mut self, object: &Value) -> Option<()> {
-        let sent =
-            self.send(object).await.unwrap_or_else(|failure| Sent { delivery: Err(failure), answer: Map::new() });
+        let sent = self
+            .send(object)
+            .await
+            .unwrap_or_else(|failure| PendingProduce { delivery: Err(failure), answer: Map::new() });
         self.waiting.push(sent);
         if self.waiting.len() >= WAITING_MAX { self.flush().await } else { Some(()) }
     }
 
-    async fn send(&mut self, object: &Value) -> Result<Sent, Failure> {
+    async fn send(&mut self, object: &Value) -> Result<PendingProduce, Failure> {
         only(object, &RECORD)?;
         let partition = match object.get("partition_id") {
             None | Some(Value::Null) => None,
@@ -118,7 +120,7 @@ impl Stream<'_> {
         let headers = headers(object)?;
         let headers: Vec<Header<'_>> =
             headers.iter().map(|(key, value)| Header { key, value: value.as_deref() }).collect();
-        let record = ToSend {
+        let record = ProducerRecord {
             partition,
             key: key.as_deref(),
             value: value.as_deref(),
@@ -131,7 +133,7 @@ impl Stream<'_> {
             client::Error::Invalid(why) if !partition.is_none_or(is_there) => Failure::new(40401, why.clone()),
             _ => Failure::from(error),
         };
-        Ok(Sent { delivery: delivery.map_err(unknown), answer })
+        Ok(PendingProduce { delivery: delivery.map_err(unknown), answer })
     }
 
     /// Encodes the key or value, and adds its description to the response.
@@ -167,7 +169,7 @@ impl Stream<'_> {
                 }
                 let named = format!("{part}{named}");
                 if !self.schemas.contains_key(&named) {
-                    let wanted = Wanted {
+                    let wanted = SchemaSelector {
                         kind,
                         subject: text("subject"),
                         text: text("schema"),

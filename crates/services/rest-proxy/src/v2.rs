@@ -2,10 +2,10 @@
 
 use crate::Proxy;
 use crate::api::V2;
-use crate::consumers::New;
-use crate::entity::{Format, Known, Wanted};
+use crate::consumers::CreateConsumerRequest;
+use crate::entity::{Format, Known, SchemaSelector};
 use crate::reply::{Failure, JSON, Reply, only};
-use client::{Delivery, Isolation, PartitionMetadata, ToSend, TopicMetadata};
+use client::{Delivery, Isolation, PartitionMetadata, ProducerRecord, TopicMetadata};
 use http_server::Request;
 use schema_formats::SchemaType;
 use serde_json::{Map, Value, json};
@@ -101,14 +101,14 @@ impl Call<'_> {
                 self.produce(name, Some(number.parse().map_err(|_| Failure::not_found())?)).await
             }
             ("POST", ["consumers", group]) => {
-                let new = New::read(&self.json()?)?;
+                let new = CreateConsumerRequest::read(&self.json()?)?;
                 let name = self.proxy.consumers.make(group, &new)?;
                 let uri = format!("{}/consumers/{group}/instances/{name}", self.base);
                 Ok(Reply::ok(json!({"instance_id": name, "base_uri": uri})))
             }
             (method, ["consumers", group, "instances", name, rest @ ..]) => {
                 let body = if self.body.is_empty() { Value::Null } else { self.json()? };
-                let asked = crate::consumers::Asked {
+                let asked = crate::consumers::InstanceRequest {
                     method,
                     path: rest,
                     query: &self.query,
@@ -160,7 +160,7 @@ impl Call<'_> {
             }
             (None, None) => Ok(None),
             _ => {
-                let wanted = Wanted { kind: Some(kind), text, id, ..Wanted::default() };
+                let wanted = SchemaSelector { kind: Some(kind), text, id, ..SchemaSelector::default() };
                 self.proxy.schema(self.from, &format!("{topic}-{part}"), &wanted).await.map(Some)
             }
         }
@@ -197,12 +197,12 @@ impl Call<'_> {
         let now = crate::produce::now();
         let mut sent: Vec<Result<Delivery, Failure>> = Vec::with_capacity(ready.len());
         for (partition, key, value) in &ready {
-            let record = ToSend {
+            let record = ProducerRecord {
                 partition: *partition,
                 key: key.as_deref(),
                 value: value.as_deref(),
                 timestamp_ms: now.seconds * 1000 + i64::from(now.nanos / 1_000_000),
-                ..ToSend::default()
+                ..ProducerRecord::default()
             };
             sent.push(producer.send(topic, &record).await.map_err(Failure::from));
         }

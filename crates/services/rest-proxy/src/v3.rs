@@ -121,7 +121,7 @@ impl Call<'_> {
             [id] => self.get(async || Ok(broker(known(id)?))).await,
             [id, "configs", rest @ ..] => {
                 let id = known(id)?.id;
-                let place = Configured {
+                let place = ConfigurableResource {
                     resource: ConfigResource::Broker(Some(id)),
                     kind: "KafkaBrokerConfig",
                     path: format!("/brokers/{id}/configs"),
@@ -279,7 +279,7 @@ impl Call<'_> {
         }))
     }
 
-    async fn configs(&self, of: &Configured, path: &[&str]) -> Routed {
+    async fn configs(&self, of: &ConfigurableResource, path: &[&str]) -> Routed {
         let admin = &self.proxy.admin;
         let set = async |name: &str, value: Option<String>| {
             admin.alter_configs(&of.resource, &BTreeMap::from([(name.to_owned(), value)])).await?;
@@ -307,7 +307,7 @@ impl Call<'_> {
         }
     }
 
-    fn config(&self, of: &Configured, entry: &ConfigEntry) -> Value {
+    fn config(&self, of: &ConfigurableResource, entry: &ConfigEntry) -> Value {
         let synonyms: Vec<Value> = entry
             .synonyms
             .iter()
@@ -320,7 +320,7 @@ impl Call<'_> {
         }))
     }
 
-    async fn alter(&self, of: &Configured) -> Routed {
+    async fn alter(&self, of: &ConfigurableResource) -> Routed {
         let changes = changes(self.json(&["data"])?.get("data"))?;
         self.proxy.admin.alter_configs(&of.resource, &changes).await?;
         Ok(Reply::done())
@@ -328,7 +328,7 @@ impl Call<'_> {
 }
 
 /// A resource that has configs.
-struct Configured {
+struct ConfigurableResource {
     resource: ConfigResource,
     kind: &'static str,
     /// The path of the config list.
@@ -338,8 +338,8 @@ struct Configured {
     field: (&'static str, Value),
 }
 
-fn topic_configs(name: &str) -> Configured {
-    Configured {
+fn topic_configs(name: &str) -> ConfigurableResource {
+    ConfigurableResource {
         resource: ConfigResource::Topic(name.to_owned()),
         kind: "KafkaTopicConfig",
         path: format!("/topics/{name}/configs"),
@@ -349,8 +349,8 @@ fn topic_configs(name: &str) -> Configured {
 }
 
 /// Returns the cluster-wide default broker configs. A per-broker value takes precedence.
-fn configs_of_all_brokers() -> Configured {
-    Configured {
+fn configs_of_all_brokers() -> ConfigurableResource {
+    ConfigurableResource {
         resource: ConfigResource::Broker(None),
         kind: "KafkaClusterConfig",
         path: "/broker-configs".to_owned(),

@@ -26,9 +26,9 @@ pub use record::Record;
 pub use refusal::Refusal;
 pub use register::{NewSchema, Registered};
 pub use settings::Mode;
-pub use state::{Reference, State, Version, WhichVersion};
+pub use state::{Reference, State, Version, VersionSelector};
 pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, in_context, is_context, topic_of};
-pub use view::{Format, Named, Selection};
+pub use view::{Format, ListFilter, Named};
 
 use serde_json::{Map, Value as Json};
 
@@ -49,7 +49,7 @@ pub enum Change {
         /// The subject.
         subject: String,
         /// The version to delete.
-        version: WhichVersion,
+        version: VersionSelector,
         /// Whether to permanently delete a soft-deleted version.
         permanent: bool,
     },
@@ -107,7 +107,7 @@ pub enum Change {
         /// The subject.
         subject: String,
         /// The version to tag.
-        version: WhichVersion,
+        version: VersionSelector,
         /// `tagsToAdd` and `tagsToRemove`, in the REST API's format.
         tags: Map<String, Json>,
     },

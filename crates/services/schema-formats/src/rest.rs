@@ -9,10 +9,10 @@ mod rights;
 
 use crate::openapi::{Served, served};
 use crate::registry::{
-    Change, Format, NewAssociation, NewSchema, Refusal, Selection, State, Version, WhichVersion, in_context,
+    Change, Format, ListFilter, NewAssociation, NewSchema, Refusal, State, Version, VersionSelector, in_context,
 };
 pub use crate::text::{decoded, encoded};
-use request::{Asked, V1};
+use request::{ParsedRequest, V1};
 pub use request::{Request, Response, segments};
 pub use rights::{Needed, Of};
 use serde_json::{Value as Json, json};
@@ -56,7 +56,7 @@ impl Pending {
 /// Handles a request against a registry state. `cluster` is the Kafka cluster ID.
 #[must_use]
 pub fn respond(state: &State, cluster: &str, request: &Request<'_>) -> Outcome {
-    let asked = match Asked::read(request) {
+    let asked = match ParsedRequest::read(request) {
         Ok(asked) => asked,
         Err(response) => return Outcome::Answer(response),
     };
@@ -119,18 +119,18 @@ impl From<Refusal> for Failure {
     }
 }
 
-type Routed = Result<Reply, Failure>;
+type RouteResult = Result<Reply, Failure>;
 
 struct Router<'a> {
     state: &'a State,
     cluster: &'a str,
-    asked: &'a Asked<'a>,
+    asked: &'a ParsedRequest<'a>,
     /// The context that the path names.
     context: Option<&'a str>,
 }
 
 impl Router<'_> {
-    fn route(&self, path: &[&str]) -> Routed {
+    fn route(&self, path: &[&str]) -> RouteResult {
         match path {
             [] => self.only("GET", || Ok(json!({}))),
             ["subjects"] => self.only("GET", || Ok(self.state.subjects_json(&self.selection()?))),
@@ -155,7 +155,7 @@ impl Router<'_> {
         }
     }
 
-    fn only(&self, method: &str, reply: impl FnOnce() -> Result<Json, Refusal>) -> Routed {
+    fn only(&self, method: &str, reply: impl FnOnce() -> Result<Json, Refusal>) -> RouteResult {
         match self.asked.method == method {
             true => Ok(Reply::Json(reply()?)),
             false => Err(Failure::WrongMethod),
@@ -167,14 +167,14 @@ impl Router<'_> {
         in_context(self.context.unwrap_or_default(), subject)
     }
 
-    fn selection(&self) -> Result<Selection, Refusal> {
+    fn selection(&self) -> Result<ListFilter, Refusal> {
         let asked = self.asked;
         let prefix = asked.query("subjectPrefix");
         let prefix = match self.context {
             Some(context) => Some(format!(":{}:{}", context.trim_matches(':'), prefix.unwrap_or_default())),
             None => prefix.map(str::to_owned),
         };
-        Ok(Selection {
+        Ok(ListFilter {
             prefix,
             deleted: asked.flag("deleted"),
             deleted_only: asked.flag("deletedOnly"),
@@ -192,7 +192,7 @@ impl Router<'_> {
         }
     }
 
-    fn subject(&self, subject: &str, path: &[&str]) -> Routed {
+    fn subject(&self, subject: &str, path: &[&str]) -> RouteResult {
         let (state, asked) = (self.state, self.asked);
         let owned = || subject.to_owned();
         match (asked.method, path) {
@@ -214,13 +214,13 @@ impl Router<'_> {
                 let version = state.latest_with(subject, &wanted, asked.flag("deleted"))?;
                 Ok(Reply::Json(state.version_json(version, self.format())?))
             }
-            (_, ["versions", version, rest @ ..]) => self.version(subject, WhichVersion::parse(version)?, rest),
+            (_, ["versions", version, rest @ ..]) => self.version(subject, VersionSelector::parse(version)?, rest),
             (_, [] | ["versions" | "metadata"]) => Err(Failure::WrongMethod),
             _ => Err(Failure::NotFound),
         }
     }
 
-    fn version(&self, subject: &str, which: WhichVersion, path: &[&str]) -> Routed {
+    fn version(&self, subject: &str, which: VersionSelector, path: &[&str]) -> RouteResult {
         let asked = self.asked;
         let find = || self.state.version(subject, which, asked.flag("deleted"));
         match (asked.method, path) {
@@ -240,7 +240,7 @@ impl Router<'_> {
         }
     }
 
-    fn schemas(&self, path: &[&str]) -> Routed {
+    fn schemas(&self, path: &[&str]) -> RouteResult {
         let (state, asked) = (self.state, self.asked);
         match path {
             [] => self.only("GET", || match asked.query("ruleType") {
@@ -267,7 +267,7 @@ impl Router<'_> {
         }
     }
 
-    fn id(&self, id: i32, subject: Option<&str>, path: &[&str]) -> Routed {
+    fn id(&self, id: i32, subject: Option<&str>, path: &[&str]) -> RouteResult {
         let (state, asked) = (self.state, self.asked);
         if asked.method != "GET" {
             return Err(Failure::WrongMethod);
@@ -297,11 +297,11 @@ impl Router<'_> {
         })
     }
 
-    fn test(&self, subject: &str, path: &[&str]) -> Routed {
+    fn test(&self, subject: &str, path: &[&str]) -> RouteResult {
         let asked = self.asked;
         let which = match (asked.method, path) {
             ("POST", []) => None,
-            ("POST", [version]) => Some(WhichVersion::parse(version)?),
+            ("POST", [version]) => Some(VersionSelector::parse(version)?),
             (_, [] | [_]) => return Err(Failure::WrongMethod),
             _ => return Err(Failure::NotFound),
         };
@@ -314,7 +314,7 @@ impl Router<'_> {
         Ok(Reply::Json(json))
     }
 
-    fn config(&self, subject: Option<String>) -> Routed {
+    fn config(&self, subject: Option<String>) -> RouteResult {
         let asked = self.asked;
         Ok(match asked.method {
             "GET" => Reply::Json(self.state.config_json(level(&subject), asked.flag("defaultToGlobal"))?),
@@ -324,7 +324,7 @@ impl Router<'_> {
         })
     }
 
-    fn mode(&self, subject: Option<String>) -> Routed {
+    fn mode(&self, subject: Option<String>) -> RouteResult {
         let asked = self.asked;
         Ok(match asked.method {
             "GET" => Reply::Json(self.state.mode_json(level(&subject), asked.flag("defaultToGlobal"))?),
@@ -338,7 +338,7 @@ impl Router<'_> {
         })
     }
 
-    fn associations(&self, path: &[&str]) -> Routed {
+    fn associations(&self, path: &[&str]) -> RouteResult {
         let asked = self.asked;
         let kinds: Vec<String> = asked.queries("associationType").map(str::to_owned).collect();
         let kind = asked.query("resourceType");

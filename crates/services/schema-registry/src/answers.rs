@@ -14,7 +14,7 @@ const BYTES_MAX: usize = 16 << 20;
 /// The response cache. Used only for requests with the service's own permissions; other users are authorized on every
 /// request.
 #[derive(Default)]
-pub(crate) struct Answers(RefCell<Known>);
+pub(crate) struct ResponseCache(RefCell<Known>);
 
 #[derive(Default)]
 struct Known {
@@ -22,7 +22,7 @@ struct Known {
     bytes: usize,
 }
 
-impl Answers {
+impl ResponseCache {
     /// Returns the cache key of a cacheable request. The response depends on nothing else in the request.
     pub(crate) fn key(request: &Request) -> Option<String> {
         let is_look_up = request.method == "GET" && request.path.starts_with(LOOK_UPS);
@@ -55,12 +55,12 @@ impl Answers {
 
 #[cfg(test)]
 mod tests {
-    use super::{Answers, BYTES_MAX};
+    use super::{BYTES_MAX, ResponseCache};
     use http_server::{Body, Response};
 
     #[test]
     fn cache_is_bounded_and_cleared_on_change() {
-        let answers = Answers::default();
+        let answers = ResponseCache::default();
         let answer = |status, bytes: usize| Response { status, ..Response::text(200, &"x".repeat(bytes)) };
         answers.keep("missing".to_owned(), &answer(404, 1));
         answers.keep("one".to_owned(), &answer(200, 1));

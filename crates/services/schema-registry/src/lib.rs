@@ -11,7 +11,7 @@ mod topic;
 mod users;
 
 use crate::topic::writer;
-use answers::Answers;
+use answers::ResponseCache;
 use client::{Client, ClientOptions};
 pub use follower::Follower;
 use http_server::{Listener, Request, Response};
@@ -127,7 +127,7 @@ async fn answer(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Res
         Err(response) => return response,
     };
     // A user without a client has the service's permissions.
-    let key = Answers::key(&request).filter(|_| user.client().is_none());
+    let key = ResponseCache::key(&request).filter(|_| user.client().is_none());
     if let Some(known) = key.as_deref().and_then(|key| topic.answers.find(key)) {
         return known;
     }

@@ -2,8 +2,8 @@
 
 pub(crate) mod writer;
 
-use crate::answers::Answers;
-use crate::topic::writer::{Ask, PATIENCE};
+use crate::answers::ResponseCache;
+use crate::topic::writer::{PATIENCE, QueuedChange};
 use client::{Client, Error, Fold, PartitionRecords, StateTopic, read_state};
 use schema_formats::registry::{Change, Refusal, State};
 use serde_json::Value as Json;
@@ -53,8 +53,8 @@ pub(crate) struct Topic {
     log: StateTopic,
     state: RefCell<State>,
     /// Cached responses for the current state.
-    pub(crate) answers: Answers,
-    changes: mpsc::Sender<Ask>,
+    pub(crate) answers: ResponseCache,
+    changes: mpsc::Sender<QueuedChange>,
 }
 
 impl Topic {
@@ -64,7 +64,7 @@ impl Topic {
         let topic = Rc::new(Topic {
             log: StateTopic::new(client, TOPIC),
             state: RefCell::default(),
-            answers: Answers::default(),
+            answers: ResponseCache::default(),
             changes,
         });
         let followed = Rc::clone(&topic);
@@ -123,7 +123,7 @@ impl Topic {
     pub(crate) async fn ask(&self, change: Change) -> Answer {
         let (reply, answer) = oneshot::channel();
         // If the writer has exited, the change is dropped and the receiver reports it.
-        drop(self.changes.send(Ask { change, reply }).await);
+        drop(self.changes.send(QueuedChange { change, reply }).await);
         answer
     }
 }

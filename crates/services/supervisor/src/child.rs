@@ -2,7 +2,7 @@
 
 use crate::access::AccessError;
 use crate::limits::{exit_with_parent, limit_memory};
-use crate::protocol::{Call, Hello, Launch, NodeApi, OwnedAction, Port, StoredCredential, VERSION, send};
+use crate::protocol::{Call, Hello, LaunchConfig, NodeApi, OwnedAction, Port, StoredCredential, VERSION, send};
 use auth::{ScramCredential, ScramHash};
 use authorizer::{Action, Principal};
 use http_server::{Limits, Listener, MemoryBudget};
@@ -33,7 +33,7 @@ pub enum AttachError {
 /// A process that a [`crate::Supervisor`] has started.
 pub struct Child {
     /// The child's configuration.
-    pub launch: Launch,
+    pub launch: LaunchConfig,
     /// The child's connection to the node.
     pub node: Arc<NodeLink>,
     limits: Limits,

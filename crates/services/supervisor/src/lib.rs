@@ -22,5 +22,5 @@ mod supervisor;
 pub use access::{AccessError, AnonymousAccess, ClusterAccess, Endpoint, LoginAccess};
 pub use child::{AttachError, Child, NodeLink};
 pub use limits::{exit_with_parent, limit_memory};
-pub use protocol::{Launch, NodeApi, Port};
+pub use protocol::{LaunchConfig, NodeApi, Port};
 pub use supervisor::{ProcessSpec, Supervisor};

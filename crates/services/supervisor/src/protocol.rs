@@ -30,7 +30,7 @@ pub enum Port {
 
 /// The configuration of a child. The supervisor restarts the child when it changes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Launch {
+pub struct LaunchConfig {
     /// How the child reaches the cluster.
     pub access: ClusterAccess,
     /// The configs of the child's services, keyed by their names in `server.properties`. May contain secrets.
@@ -50,7 +50,7 @@ pub struct Launch {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) version: String,
-    pub(crate) launch: Launch,
+    pub(crate) launch: LaunchConfig,
     pub(crate) ports: Vec<PortSpec>,
 }
 

@@ -4,12 +4,14 @@
 //! |---|---|---|
 //! | starting | the child reports that it is ready | up |
 //! | starting, up | the child exits, or breaks the protocol and is killed | backing off |
-//! | starting, up | its [`Launch`] changes, so it gets SIGTERM | backing off |
+//! | starting, up | its [`LaunchConfig`] changes, so it gets SIGTERM | backing off |
 //! | backing off | the back-off ends | starting |
 //! | any | the [`Supervisor`] is dropped: SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] | stopped |
 
 use crate::limits::{OUT_OF_MEMORY_STATUS, anonymous_bytes};
-use crate::protocol::{CALL_BYTES_MAX, Call, Hello, Launch, NodeApi, Port, PortSpec, StoredCredential, VERSION, send};
+use crate::protocol::{
+    CALL_BYTES_MAX, Call, Hello, LaunchConfig, NodeApi, Port, PortSpec, StoredCredential, VERSION, send,
+};
 use auth::ScramHash;
 use http_server::Listener;
 use parking_lot::{Condvar, Mutex};
@@ -48,7 +50,7 @@ pub struct ProcessSpec {
     /// The ports that the process serves.
     pub listeners: Vec<(Port, Listener)>,
     /// Returns the current configuration of the process.
-    pub launch: Box<dyn Fn() -> Launch + Send>,
+    pub launch: Box<dyn Fn() -> LaunchConfig + Send>,
     /// Handles calls from the process. `None` denies every authorization request.
     pub node: Option<Arc<dyn NodeApi>>,
 }
@@ -181,7 +183,7 @@ impl Shared {
     }
 
     #[expect(clippy::disallowed_methods, reason = "child processes run in real time, and never in the simulator")]
-    fn handle_calls(&self, socket: &UnixStream, spec: &ProcessSpec, launch: &Launch) -> io::Result<()> {
+    fn handle_calls(&self, socket: &UnixStream, spec: &ProcessSpec, launch: &LaunchConfig) -> io::Result<()> {
         let (mut reader, mut line) = (BufReader::new(socket), Vec::new());
         let (mut polled, mut stop_deadline) = (Instant::now(), None);
         loop {
@@ -260,7 +262,7 @@ impl Shared {
     }
 }
 
-fn send_hello(socket: &UnixStream, launch: Launch, listeners: &[(Port, Listener)]) -> io::Result<()> {
+fn send_hello(socket: &UnixStream, launch: LaunchConfig, listeners: &[(Port, Listener)]) -> io::Result<()> {
     let sockets: Vec<_> = listeners.iter().map(|(_, listener)| listener.as_fd()).collect();
     let message = SendAncillaryMessage::ScmRights(&sockets);
     let mut space = vec![MaybeUninit::uninit(); message.size()];

@@ -319,7 +319,7 @@ impl Catalog {
             (*name, Table { columns: columns.split(' ').map(column).collect(), rows: Vec::new() })
         };
         let mut tables: BTreeMap<&'static str, Table> = TABLES.iter().map(table).collect();
-        let mut fill = Fill { tables: &mut tables, database };
+        let mut fill = SystemTableBuilder { tables: &mut tables, database };
         fill.server();
         fill.types();
         relations.iter().for_each(|relation| fill.relation(relation));
@@ -403,12 +403,12 @@ fn text_of_name(name: &str) -> Datum {
 }
 
 /// Populates the system tables.
-struct Fill<'a> {
+struct SystemTableBuilder<'a> {
     tables: &'a mut BTreeMap<&'static str, Table>,
     database: &'a str,
 }
 
-impl Fill<'_> {
+impl SystemTableBuilder<'_> {
     fn add(&mut self, table: &str, values: &[(&str, Datum)]) {
         self.tables.get_mut(table).expect("it is in the list").add(values);
     }

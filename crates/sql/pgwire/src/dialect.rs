@@ -46,7 +46,7 @@ pub(crate) fn unsupported<T>(what: impl Into<String>) -> Result<T> {
 }
 
 /// The data for one query execution, including the rows of each scan in order.
-pub(crate) struct Data<'a> {
+pub(crate) struct ExecutionData<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) scans: Vec<Rows>,
     /// The rows that each recursive query produced in its last iteration.
@@ -59,7 +59,7 @@ pub(crate) type Rows = Rc<Vec<Row>>;
 
 /// The evaluation context: the current row and the rows of enclosing queries.
 pub(crate) struct Env<'a> {
-    pub(crate) data: &'a Data<'a>,
+    pub(crate) data: &'a ExecutionData<'a>,
     pub(crate) row: &'a [Datum],
     /// The rows of the current group.
     pub(crate) group: Option<&'a [Row]>,
@@ -84,7 +84,7 @@ pub(crate) type Run = Rc<dyn Fn(&Env<'_>) -> Result<Datum>>;
 
 /// A compiled expression.
 #[derive(Clone)]
-pub(crate) struct Code {
+pub(crate) struct CompiledExpr {
     pub(crate) of: Kind,
     /// The value, if it is constant across rows.
     pub(crate) constant: Option<Datum>,
@@ -95,14 +95,14 @@ pub(crate) struct Code {
     pub(crate) run: Run,
 }
 
-impl Code {
-    pub(crate) fn new(of: Kind, run: impl Fn(&Env<'_>) -> Result<Datum> + 'static) -> Code {
-        Code { of, constant: None, is_set: false, parameter: None, run: Rc::new(run) }
+impl CompiledExpr {
+    pub(crate) fn new(of: Kind, run: impl Fn(&Env<'_>) -> Result<Datum> + 'static) -> CompiledExpr {
+        CompiledExpr { of, constant: None, is_set: false, parameter: None, run: Rc::new(run) }
     }
 
-    pub(crate) fn constant(of: Kind, value: Datum) -> Code {
+    pub(crate) fn constant(of: Kind, value: Datum) -> CompiledExpr {
         let known = value.clone();
-        Code { constant: Some(value), ..Code::new(of, move |_| Ok(known.clone())) }
+        CompiledExpr { constant: Some(value), ..CompiledExpr::new(of, move |_| Ok(known.clone())) }
     }
 
     pub(crate) fn value(&self, env: &Env<'_>) -> Result<Datum> {
@@ -198,7 +198,7 @@ impl Query {
     /// Returns an error if evaluation fails, for example on an invalid cast.
     pub fn run(&self, catalog: &Catalog, scans: Vec<Vec<Vec<Datum>>>) -> std::result::Result<Vec<Vec<Datum>>, Refusal> {
         let scans = scans.into_iter().map(Rc::new).collect();
-        let data = Data { catalog, scans, working: RefCell::default(), budget: Budget::default() };
+        let data = ExecutionData { catalog, scans, working: RefCell::default(), budget: Budget::default() };
         let env = Env { data: &data, row: &[], group: None, numbers: &[], outer: None };
         let rows = (self.node.run)(&env)?;
         // The caller serializes the rows, which copies every shared value.

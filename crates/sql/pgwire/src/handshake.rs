@@ -4,7 +4,7 @@
 
 use crate::messages::{Reader, Writer, take_message, write_error};
 use crate::{Broken, Connection, Key};
-use auth::{Accounts, ScramHash, ServerLogin, Step};
+use auth::{CredentialStore, ScramHash, ServerLogin, Step};
 
 /// Codes that take the place of the protocol version in the first message.
 const SSL_REQUEST: i32 = 80_877_103;
@@ -19,7 +19,7 @@ const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 /// A connection that has not authenticated yet.
 pub struct Handshake<'a> {
     key: Key,
-    accounts: Option<&'a dyn Accounts>,
+    accounts: Option<&'a dyn CredentialStore>,
     offers_tls: bool,
     input: Vec<u8>,
     /// Set by the startup message.
@@ -27,7 +27,7 @@ pub struct Handshake<'a> {
 }
 
 struct Login<'a> {
-    accounts: &'a dyn Accounts,
+    accounts: &'a dyn CredentialStore,
     user: String,
     exchange: ServerLogin,
     has_started: bool,
@@ -51,7 +51,7 @@ impl<'a> Handshake<'a> {
     /// Starts a handshake. Without `accounts`, every client is accepted. `key` must be unpredictable: it lets any
     /// client cancel the statements of this connection.
     #[must_use]
-    pub fn new(key: Key, accounts: Option<&'a dyn Accounts>, offers_tls: bool) -> Handshake<'a> {
+    pub fn new(key: Key, accounts: Option<&'a dyn CredentialStore>, offers_tls: bool) -> Handshake<'a> {
         Handshake { key, accounts, offers_tls, input: Vec::new(), login: None }
     }
 

@@ -1,7 +1,7 @@
 //! The server side of the Postgres wire protocol, version 3, for read-only clients.
 //!
 //! A [`Handshake`] authenticates a client and creates its [`Connection`], which decodes the client's bytes into a
-//! [`Demand`]. The caller runs the query, passes columns and rows back, and sends [`Connection::output`].
+//! [`FrontendRequest`]. The caller runs the query, passes columns and rows back, and sends [`Connection::output`].
 
 mod catalog;
 mod datum;
@@ -49,7 +49,7 @@ pub struct Column {
 
 /// A client request that the caller must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Demand {
+pub enum FrontendRequest {
     /// Run these statements in order. Respond to each with [`Connection::columns`], [`Connection::row`] and
     /// [`Connection::complete`], or fail the rest with [`Connection::refuse`]. Finish with [`Connection::ready`].
     Script(String),
@@ -174,7 +174,7 @@ impl Connection {
     ///
     /// # Errors
     /// Returns an error if the client violates the protocol.
-    pub fn next_demand(&mut self) -> Result<Option<Demand>, Broken> {
+    pub fn next_demand(&mut self) -> Result<Option<FrontendRequest>, Broken> {
         loop {
             if let Phase::Ended = self.phase {
                 return Ok(None);
@@ -187,7 +187,7 @@ impl Connection {
         }
     }
 
-    fn take(&mut self, kind: u8, body: &mut Reader<'_>) -> Result<Option<Demand>, Broken> {
+    fn take(&mut self, kind: u8, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, Broken> {
         match (kind, &mut self.phase) {
             (b'X', _) => self.phase = Phase::Ended,
             (b'S', _) => {
@@ -200,7 +200,7 @@ impl Connection {
             (_, Phase::Skip) => {}
             (b'Q', _) => {
                 self.running = None;
-                return Ok(Some(Demand::Script(body.text()?.to_owned())));
+                return Ok(Some(FrontendRequest::Script(body.text()?.to_owned())));
             }
             (b'P', _) => {
                 let (name, text) = (body.text()?.to_owned(), body.text()?.to_owned());

@@ -2,7 +2,8 @@
 
 use crate::messages::{Reader, Writer};
 use crate::{
-    Broken, Connection, Demand, KEPT_MAX, KEPT_TEXT_BYTES_MAX, Kind, MESSAGE_BYTES_MAX, Portal, Statement, datum,
+    Broken, Connection, FrontendRequest, KEPT_MAX, KEPT_TEXT_BYTES_MAX, Kind, MESSAGE_BYTES_MAX, Portal, Statement,
+    datum,
 };
 use std::collections::VecDeque;
 
@@ -51,7 +52,7 @@ impl Connection {
         Ok(())
     }
 
-    pub(super) fn describe(&mut self, body: &mut Reader<'_>) -> Result<Option<Demand>, Broken> {
+    pub(super) fn describe(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, Broken> {
         let (kind, name) = (body.byte()?, body.text()?);
         if kind == b'P' {
             let Some(portal) = self.portals.get(name) else {
@@ -62,7 +63,7 @@ impl Connection {
                 return Ok(None);
             };
             self.running = Some((name.to_owned(), 0));
-            return Ok(Some(Demand::Describe(portal.text.clone())));
+            return Ok(Some(FrontendRequest::Describe(portal.text.clone())));
         }
         let Some(Statement { text, parameters }) = self.statements.get(name) else {
             self.refuse("26000", "there is no prepared statement with this name", None);
@@ -74,7 +75,7 @@ impl Connection {
             return Ok(None);
         }
         let kinds = (0..count).map(|at| Kind(parameters.get(at).copied().unwrap_or(0))).collect();
-        let demand = Demand::Parameters(text.clone(), kinds);
+        let demand = FrontendRequest::Parameters(text.clone(), kinds);
         self.running = None;
         self.described = Some(name.to_owned());
         Ok(Some(demand))
@@ -94,7 +95,7 @@ impl Connection {
         filled.unwrap_or_else(|| statement.text.clone())
     }
 
-    pub(super) fn execute(&mut self, body: &mut Reader<'_>) -> Result<Option<Demand>, Broken> {
+    pub(super) fn execute(&mut self, body: &mut Reader<'_>) -> Result<Option<FrontendRequest>, Broken> {
         let (name, most) = (body.text()?.to_owned(), usize::try_from(body.int32()?).unwrap_or(0));
         let Some(portal) = self.portals.get(&name) else {
             self.refuse("34000", "there is no portal with this name", None);
@@ -111,7 +112,7 @@ impl Connection {
             return Ok(None);
         }
         self.running = Some((name, most));
-        Ok(Some(Demand::Run(text)))
+        Ok(Some(FrontendRequest::Run(text)))
     }
 
     /// Sends a portal's next rows, followed by CommandComplete or PortalSuspended.

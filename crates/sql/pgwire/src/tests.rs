@@ -1,6 +1,6 @@
 use crate::portals::with_parameters;
-use crate::{Catalog, Column, Connection, Datum, Demand, Handshake, Kind, Progress, Query};
-use auth::{Accounts, BearerToken, ClientLogin, Credentials, Mechanism, ScramCredential, ScramHash, Secret};
+use crate::{Catalog, Column, Connection, Datum, FrontendRequest, Handshake, Kind, Progress, Query};
+use auth::{BearerToken, ClientLogin, CredentialStore, Credentials, Mechanism, ScramCredential, ScramHash, Secret};
 use std::num::NonZeroU32;
 
 fn message(kind: u8, body: &[u8]) -> Vec<u8> {
@@ -24,7 +24,7 @@ fn connected() -> Connection {
 fn simple_query_returns_rows() {
     let mut connection = connected();
     connection.receive(&message(b'Q', b"SELECT 1\0"));
-    assert_eq!(connection.next_demand(), Ok(Some(Demand::Script("SELECT 1".to_owned()))));
+    assert_eq!(connection.next_demand(), Ok(Some(FrontendRequest::Script("SELECT 1".to_owned()))));
     connection.columns(&[Column { name: "n".to_owned(), kind: Kind::INT4 }]);
     connection.row(&[Datum::Int(1)], &[Column { name: "n".to_owned(), kind: Kind::INT4 }]);
     connection.complete("SELECT 1");
@@ -39,7 +39,7 @@ fn parameters_are_substituted_and_rows_are_paged() {
     connection.receive(&message(b'P', b"s\0SELECT $1, '$1'\0\0\0"));
     connection.receive(&message(b'B', b"p\0s\0\0\0\0\x01\0\0\0\x03a'b\0\x01\0\x01"));
     connection.receive(&message(b'E', b"p\0\0\0\0\x01"));
-    assert_eq!(connection.next_demand(), Ok(Some(Demand::Run("SELECT 'a''b', '$1'".to_owned()))));
+    assert_eq!(connection.next_demand(), Ok(Some(FrontendRequest::Run("SELECT 'a''b', '$1'".to_owned()))));
     connection.output().clear();
     for number in 1..=2 {
         connection.row(&[Datum::Int(number)], &[Column { name: "n".to_owned(), kind: Kind::INT4 }]);
@@ -65,9 +65,9 @@ fn messages_after_an_error_are_skipped_until_sync() {
 }
 
 /// One user, `ann`, with the password `secret`.
-struct Ann;
+struct SingleUserAccounts;
 
-impl Accounts for Ann {
+impl CredentialStore for SingleUserAccounts {
     fn is_password(&self, _: &str, _: &Secret) -> bool {
         false
     }
@@ -98,7 +98,7 @@ fn pending<'a>(handshake: Handshake<'a>, bytes: &[u8]) -> (Handshake<'a>, Vec<u8
 fn log_in(password: &str) -> Progress<'static> {
     let credentials = Credentials::Password { user: "ann".into(), password: Secret::new(password), is_token: false };
     let mut client = ClientLogin::new(Mechanism::Scram(ScramHash::Sha256), &credentials, "client").expect("a login");
-    let (handshake, offer) = pending(Handshake::new((1, 0), Some(&Ann), false), STARTUP);
+    let (handshake, offer) = pending(Handshake::new((1, 0), Some(&SingleUserAccounts), false), STARTUP);
     assert_eq!(offer, message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"));
     let first = client.first();
     let first = [&b"SCRAM-SHA-256\0"[..], &(first.len() as u32).to_be_bytes(), &first].concat();
@@ -112,7 +112,7 @@ fn only_the_right_password_creates_a_connection() {
     assert!(matches!(log_in("secret"), Progress::Ready(connection) if connection.user() == Some("ann")));
     assert!(matches!(log_in("guess"), Progress::Rejected));
     for kind in *b"QSPX" {
-        let (handshake, _) = pending(Handshake::new((1, 0), Some(&Ann), false), STARTUP);
+        let (handshake, _) = pending(Handshake::new((1, 0), Some(&SingleUserAccounts), false), STARTUP);
         assert!(handshake.receive(&message(kind, b"\0"), &mut Vec::new()).is_err(), "{}", char::from(kind));
     }
 }

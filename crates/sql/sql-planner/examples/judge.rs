@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use streams_dsl::{Headers, TestDriver, TestRecord};
 use thalweg_sql_planner::{
-    Answer, Catalog, Inserted, Outcome, Persistent, Source, TestRegistry, Type, Windowing, WrittenSchema,
+    Answer, Catalog, InsertedRecord, Outcome, Persistent, SchemaToRegister, Source, TestRegistry, Type, Windowing,
 };
 
 #[derive(Deserialize)]
@@ -55,14 +55,14 @@ struct Output {
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct SourceDescription {
     #[serde(rename = "type")]
     kind: &'static str,
     schema: String,
 }
 
 #[derive(Serialize)]
-struct Answered {
+struct QueryOutput {
     schema: String,
     rows: Vec<Vec<Box<RawValue>>>,
     end: &'static str,
@@ -72,8 +72,8 @@ struct Answered {
 struct Result {
     id: String,
     out: Vec<Output>,
-    sources: BTreeMap<String, Shown>,
-    answers: Vec<Option<Answered>>,
+    sources: BTreeMap<String, SourceDescription>,
+    answers: Vec<Option<QueryOutput>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
     at: usize,
@@ -98,7 +98,7 @@ fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats
             schema => (SchemaType::Avro, schema.to_string()),
         };
         let id = facts[format!("{side}_schema_id")].as_i64().and_then(|id| i32::try_from(id).ok());
-        let schema = WrittenSchema { subject: format!("{topic}-{side}"), kind, text };
+        let schema = SchemaToRegister { subject: format!("{topic}-{side}"), kind, text };
         registry.register(&schema, id.or_else(|| named_id(case, topic, side)))?;
     }
     Ok(registry)
@@ -150,7 +150,7 @@ fn run(case: &Case<'_>) -> Result {
             match outcome {
                 Ok(Outcome::Persistent(query)) => queries.push((at, query)),
                 Ok(Outcome::Answer(answer)) => selects.push((at, answer)),
-                Ok(Outcome::Insert(Inserted { topic, key, value, timestamp })) => {
+                Ok(Outcome::Insert(InsertedRecord { topic, key, value, timestamp })) => {
                     let timestamp = types::Timestamp(timestamp.unwrap_or(0));
                     written.push(topic.clone());
                     topics.push(&topic, at, TestRecord { key, value, timestamp, ..TestRecord::default() });
@@ -188,10 +188,12 @@ fn run(case: &Case<'_>) -> Result {
     let records = written.iter().filter_map(|topic| Some((topic, by_topic(topic)?, topics.0.get(topic)?)));
     let out = records
         .flat_map(|(topic, source, records)| records.iter().map(move |(_, record)| decode(topic, source, record)));
-    let shown =
-        |source: &Source| Shown { kind: if source.is_table { "TABLE" } else { "STREAM" }, schema: source.schema() };
+    let shown = |source: &Source| SourceDescription {
+        kind: if source.is_table { "TABLE" } else { "STREAM" },
+        schema: source.schema(),
+    };
     let sources = catalog.sources().map(|source| (source.name.clone(), shown(source))).collect();
-    let mut answers: Vec<Option<Answered>> = case.sql.iter().map(|_| None).collect();
+    let mut answers: Vec<Option<QueryOutput>> = case.sql.iter().map(|_| None).collect();
     for (at, answer) in &selects {
         answers[*at] = Some(topics.answer(answer));
     }
@@ -229,7 +231,7 @@ impl Topics {
     }
 
     /// Compares the topics with the expected records in order, and returns the mismatches.
-    fn unexpected(&self, expected: &[(usize, Inserted)]) -> Vec<(String, usize, Option<TestRecord>)> {
+    fn unexpected(&self, expected: &[(usize, InsertedRecord)]) -> Vec<(String, usize, Option<TestRecord>)> {
         let mut next: HashMap<&str, usize> = HashMap::new();
         let mut wrong = Vec::new();
         for (at, wanted) in expected {
@@ -247,7 +249,7 @@ impl Topics {
         wrong
     }
 
-    fn answer(&self, answer: &Answer) -> Answered {
+    fn answer(&self, answer: &Answer) -> QueryOutput {
         let mut driver = TestDriver::new(&answer.topology().expect("a plan that was accepted can be built"));
         for (topic, _, record) in self.ordered(&answer.topics()) {
             driver.pipe_record(&topic, record).expect("a query reads all records");
@@ -276,7 +278,7 @@ impl Topics {
             format!("`{name}` {of}{}", if *is_key && !answer.follows { " KEY" } else { "" })
         };
         let schema: Vec<String> = answer.columns.iter().zip(&answer.keys).map(column).collect();
-        Answered { schema: schema.join(", "), rows: rows.iter().map(cells).collect(), end }
+        QueryOutput { schema: schema.join(", "), rows: rows.iter().map(cells).collect(), end }
     }
 }
 

@@ -103,7 +103,7 @@ pub(crate) enum Role {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct ColumnOf {
+pub(crate) struct ColumnDefinition {
     pub(crate) name: Name,
     pub(crate) of: TypeName,
     pub(crate) role: Role,
@@ -243,7 +243,7 @@ pub(crate) struct Create {
 #[derive(Clone, Debug)]
 pub(crate) enum Assert {
     Values { name: Name, columns: Vec<Name>, values: Vec<Expression> },
-    Source { name: Name, is_table: bool, columns: Vec<ColumnOf>, settings: Vec<Setting> },
+    Source { name: Name, is_table: bool, columns: Vec<ColumnDefinition>, settings: Vec<Setting> },
     Topic { name: Name },
 }
 
@@ -260,7 +260,7 @@ pub enum Steer {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Statement {
-    CreateSource(Create, Vec<ColumnOf>),
+    CreateSource(Create, Vec<ColumnDefinition>),
     CreateAs(Create, Box<Select>),
     InsertSelect(Name, Box<Select>),
     InsertValues {
@@ -277,7 +277,7 @@ pub(crate) enum Statement {
     Alter {
         name: Name,
         is_table: bool,
-        columns: Vec<ColumnOf>,
+        columns: Vec<ColumnDefinition>,
     },
     CreateType {
         name: Name,

@@ -38,10 +38,10 @@ pub(crate) struct Column {
 }
 
 /// User-defined types, by name.
-pub(crate) type OwnTypes = BTreeMap<String, Type>;
+pub(crate) type UserDefinedTypes = BTreeMap<String, Type>;
 
 /// A hook for calls with context-dependent meaning: aggregates and table functions.
-pub(crate) trait Calls {
+pub(crate) trait CallResolver {
     /// Compiles an expression, or returns `None` to leave it to the compiler.
     fn take(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>>;
 }
@@ -49,8 +49,8 @@ pub(crate) trait Calls {
 /// The context in which expressions are compiled.
 pub(crate) struct Compiler<'a> {
     pub(crate) columns: &'a [Column],
-    pub(crate) types: &'a OwnTypes,
-    pub(crate) calls: Option<&'a mut dyn Calls>,
+    pub(crate) types: &'a UserDefinedTypes,
+    pub(crate) calls: Option<&'a mut dyn CallResolver>,
     pub(crate) clock: Clock,
     /// Whether table functions are allowed here.
     pub(crate) makes_rows: bool,
@@ -60,7 +60,7 @@ pub(crate) struct Compiler<'a> {
 }
 
 impl<'a> Compiler<'a> {
-    pub(crate) fn new(columns: &'a [Column], types: &'a OwnTypes, clock: Clock) -> Compiler<'a> {
+    pub(crate) fn new(columns: &'a [Column], types: &'a UserDefinedTypes, clock: Clock) -> Compiler<'a> {
         Compiler { columns, types, calls: None, clock, makes_rows: false, locals: Vec::new(), size: 0 }
     }
 
@@ -125,7 +125,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Returns `None` unless [`Calls`] handles the expression.
+    /// Returns `None` unless [`CallResolver`] handles the expression.
     fn compile_special_call(&mut self, written: &Expression) -> Result<Option<Expr>> {
         let Some(calls) = self.calls.take() else { return Ok(None) };
         let taken = calls.take(self, written);

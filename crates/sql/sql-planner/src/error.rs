@@ -36,18 +36,18 @@ impl Refused {
 
     /// Formats the error with the line that it points at. `text` is the rejected statement.
     #[must_use]
-    pub fn in_text<'a>(&'a self, text: &'a str) -> InText<'a> {
-        InText { refused: self, text }
+    pub fn in_text<'a>(&'a self, text: &'a str) -> ErrorWithSource<'a> {
+        ErrorWithSource { refused: self, text }
     }
 }
 
 /// An error with its statement text. Displays the line, the column and a caret.
-pub struct InText<'a> {
+pub struct ErrorWithSource<'a> {
     refused: &'a Refused,
     text: &'a str,
 }
 
-impl fmt::Display for InText<'_> {
+impl fmt::Display for ErrorWithSource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut at = self.refused.at.min(self.text.len());
         while !self.text.is_char_boundary(at) {

@@ -333,7 +333,7 @@ impl Expr {
             },
             Kind::Json(a) => {
                 let mut text = String::new();
-                crate::json::write(&a.eval(scope), &a.of, crate::json::Times::Text, &mut text);
+                crate::json::write(&a.eval(scope), &a.of, crate::json::TimeFormat::Text, &mut text);
                 text.into()
             }
             Kind::Walk(walk, values, lambdas) => crate::expr::lambda::walk(*walk, &all(values, scope), lambdas, scope),

@@ -125,7 +125,7 @@ fn type_of(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
     if first == b'[' {
         let mut of = Type::Null;
         let read = reader.array(|reader| {
-            let item = type_of(reader, depth + 1).ok_or(crate::json::Wrong)?;
+            let item = type_of(reader, depth + 1).ok_or(crate::json::InvalidJson)?;
             of = of.common(&item).unwrap_or(Type::String);
             Ok(())
         });
@@ -133,7 +133,7 @@ fn type_of(reader: &mut Reader<'_>, depth: u32) -> Option<Type> {
     }
     let mut fields: Vec<(String, Type)> = Vec::new();
     let read = reader.object(|name, reader| {
-        let of = known(type_of(reader, depth + 1).ok_or(crate::json::Wrong)?);
+        let of = known(type_of(reader, depth + 1).ok_or(crate::json::InvalidJson)?);
         let name = name.to_uppercase();
         if !fields.iter().any(|(known, _)| *known == name) {
             fields.push((name, of));

@@ -14,9 +14,9 @@ pub(crate) struct Reader<'a> {
 
 /// Error for input that is not valid JSON or not of the expected type.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Wrong;
+pub(crate) struct InvalidJson;
 
-type Result<T> = std::result::Result<T, Wrong>;
+type Result<T> = std::result::Result<T, InvalidJson>;
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(text: &'a str) -> Reader<'a> {
@@ -72,7 +72,7 @@ impl<'a> Reader<'a> {
                         .take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte))
                         .count();
                     if length == 0 {
-                        return Err(Wrong);
+                        return Err(InvalidJson);
                     }
                     self.at += length;
                 }
@@ -95,17 +95,17 @@ impl<'a> Reader<'a> {
                     at += 2;
                 }
                 Some(_) => at += 1,
-                None => return Err(Wrong),
+                None => return Err(InvalidJson),
             }
         }
         self.at = at + 1;
-        self.text.get(start..at).map(|inner| (inner, has_escapes)).ok_or(Wrong)
+        self.text.get(start..at).map(|inner| (inner, has_escapes)).ok_or(InvalidJson)
     }
 
     /// Reads and unescapes a quoted string.
     pub(crate) fn string(&mut self) -> Result<Cow<'a, str>> {
         if self.peek() != b'"' {
-            return Err(Wrong);
+            return Err(InvalidJson);
         }
         match self.skip_text()? {
             (inner, false) => Ok(Cow::Borrowed(inner)),
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
     /// Calls `each` with every field name of an object. The callback must consume the value.
     pub(crate) fn object(&mut self, mut each: impl FnMut(&str, &mut Reader<'a>) -> Result<()>) -> Result<()> {
         if !self.eat(b'{') {
-            return Err(Wrong);
+            return Err(InvalidJson);
         }
         if self.eat(b'}') {
             return Ok(());
@@ -124,13 +124,13 @@ impl<'a> Reader<'a> {
         loop {
             let name = self.string()?;
             if !self.eat(b':') {
-                return Err(Wrong);
+                return Err(InvalidJson);
             }
             each(&name, self)?;
             match () {
                 () if self.eat(b',') => {}
                 () if self.eat(b'}') => return Ok(()),
-                () => return Err(Wrong),
+                () => return Err(InvalidJson),
             }
         }
     }
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
     /// Calls `each` for every element of an array. The callback must consume the element.
     pub(crate) fn array(&mut self, mut each: impl FnMut(&mut Reader<'a>) -> Result<()>) -> Result<()> {
         if !self.eat(b'[') {
-            return Err(Wrong);
+            return Err(InvalidJson);
         }
         if self.eat(b']') {
             return Ok(());
@@ -148,7 +148,7 @@ impl<'a> Reader<'a> {
             match () {
                 () if self.eat(b',') => {}
                 () if self.eat(b']') => return Ok(()),
-                () => return Err(Wrong),
+                () => return Err(InvalidJson),
             }
         }
     }
@@ -157,7 +157,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn value(&mut self, of: &Type) -> Result<Value> {
         let first = self.peek();
         if first == b'n' {
-            return if self.skip()? == "null" { Ok(Value::Null) } else { Err(Wrong) };
+            return if self.skip()? == "null" { Ok(Value::Null) } else { Err(InvalidJson) };
         }
         Ok(match of {
             Type::String if first == b'"' => Value::Text(self.string()?.into()),
@@ -168,9 +168,9 @@ impl<'a> Reader<'a> {
             Type::Boolean => match self.skip()? {
                 "true" => Value::Boolean(true),
                 "false" => Value::Boolean(false),
-                raw => Value::Boolean(crate::cast::read_boolean(raw.trim_matches('"')).ok_or(Wrong)?),
+                raw => Value::Boolean(crate::cast::read_boolean(raw.trim_matches('"')).ok_or(InvalidJson)?),
             },
-            Type::Bytes => Value::Bytes(read_base64(&self.string()?).ok_or(Wrong)?.into()),
+            Type::Bytes => Value::Bytes(read_base64(&self.string()?).ok_or(InvalidJson)?.into()),
             Type::Array(of) => {
                 let mut items = Vec::new();
                 self.array(|reader| {
@@ -183,7 +183,7 @@ impl<'a> Reader<'a> {
             Type::Map(key_of, value_of) => {
                 let mut pairs = Vec::new();
                 self.object(|name, reader| {
-                    pairs.push((crate::cast::read(name, key_of).ok_or(Wrong)?, reader.value(value_of)?));
+                    pairs.push((crate::cast::read(name, key_of).ok_or(InvalidJson)?, reader.value(value_of)?));
                     Ok(())
                 })?;
                 Value::map(pairs)
@@ -201,7 +201,7 @@ impl<'a> Reader<'a> {
                 self.skip()?;
                 Value::Null
             }
-            _ => number(self.skip()?, of).ok_or(Wrong)?,
+            _ => number(self.skip()?, of).ok_or(InvalidJson)?,
         })
     }
 
@@ -213,7 +213,7 @@ impl<'a> Reader<'a> {
                 pairs.push((pair[0].clone(), pair[1].clone()));
                 Ok(())
             }
-            _ => Err(Wrong),
+            _ => Err(InvalidJson),
         })?;
         Ok(Value::map(pairs))
     }
@@ -260,7 +260,7 @@ fn unescape(inner: &str) -> Result<String> {
         }
         let unit = |letters: &mut std::str::Chars<'_>| {
             let digits = letters.as_str().get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok());
-            let digits = digits.ok_or(Wrong);
+            let digits = digits.ok_or(InvalidJson);
             letters.nth(3);
             digits
         };
@@ -283,7 +283,7 @@ fn unescape(inner: &str) -> Result<String> {
                 char::decode_utf16(units).next().and_then(|letter| letter.ok()).unwrap_or('\u{fffd}')
             }
             Some(other) => other,
-            None => return Err(Wrong),
+            None => return Err(InvalidJson),
         });
     }
     Ok(text)
@@ -325,7 +325,7 @@ pub(crate) fn write_text(text: &str, to: &mut String) {
 
 /// Output format for dates and times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Times {
+pub(crate) enum TimeFormat {
     /// As numbers, the encoding used in topics.
     Numbers,
     /// As human-readable text.
@@ -333,11 +333,11 @@ pub(crate) enum Times {
 }
 
 /// Writes a value of type `of` as JSON.
-pub(crate) fn write(value: &Value, of: &Type, times: Times, to: &mut String) {
+pub(crate) fn write(value: &Value, of: &Type, times: TimeFormat, to: &mut String) {
     match (value, of) {
         (Value::Null, _) => to.push_str("null"),
         (Value::Boolean(value), _) => to.push_str(if *value { "true" } else { "false" }),
-        (Value::Date(_) | Value::Time(_) | Value::Timestamp(_), _) if times == Times::Text => {
+        (Value::Date(_) | Value::Time(_) | Value::Timestamp(_), _) if times == TimeFormat::Text => {
             write_text(&text_of(value, of), to);
         }
         (Value::Int(number) | Value::Date(number) | Value::Time(number), _) => to.push_str(&number.to_string()),
@@ -375,7 +375,7 @@ pub(crate) fn write(value: &Value, of: &Type, times: Times, to: &mut String) {
 /// Writes an object of named values.
 pub(crate) fn write_object<'a>(
     fields: impl Iterator<Item = ((&'a str, &'a Type), &'a Value)>,
-    times: Times,
+    times: TimeFormat,
     to: &mut String,
 ) {
     to.push('{');
@@ -390,14 +390,14 @@ pub(crate) fn write_object<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Reader, Times, Wrong, compact, write};
+    use super::{InvalidJson, Reader, TimeFormat, compact, write};
     use crate::types::Type;
 
     fn read(text: &str, of: &Type) -> Option<String> {
         let mut reader = Reader::new(text);
         let value = reader.value(of).ok().filter(|_| reader.is_at_end())?;
         let mut written = String::new();
-        write(&value, of, Times::Numbers, &mut written);
+        write(&value, of, TimeFormat::Numbers, &mut written);
         Some(written)
     }
 
@@ -417,7 +417,7 @@ mod tests {
             let of = if text.starts_with('"') { Type::String } else { Type::Struct(vec![].into()) };
             assert_eq!(read(text, &of), None, "{text}");
         }
-        assert_eq!(Reader::new("}").skip(), Err(Wrong));
+        assert_eq!(Reader::new("}").skip(), Err(InvalidJson));
         assert_eq!(compact("{ \"a b\" : 1 }"), "{\"a b\":1}");
     }
 }

@@ -46,11 +46,11 @@ mod value;
 
 pub use ast::Steer;
 pub use error::FormatError;
-pub use error::{InText, Refused};
-pub use formats::{Format, Schemas, TestRegistry, WrittenSchema};
+pub use error::{ErrorWithSource, Refused};
+pub use formats::{Format, SchemaToRegister, Schemas, TestRegistry};
 pub use infer::Sample;
 pub use needed::Needed;
-pub use planner::catalog::{About, Catalog, Inserted, Outcome, is_change, statements};
+pub use planner::catalog::{About, Catalog, InsertedRecord, Outcome, is_change, statements};
 pub use planner::local::{Event, Local};
 pub use planner::query::{Answer, Found, Persistent};
 pub use source::{Source, TopicSettings, Windowing};
@@ -62,7 +62,7 @@ pub use value::{Row, Value};
 #[must_use]
 pub fn to_json(value: &Value, of: &Type) -> String {
     let mut text = String::new();
-    json::write(value, of, json::Times::Numbers, &mut text);
+    json::write(value, of, json::TimeFormat::Numbers, &mut text);
     text
 }
 
@@ -70,7 +70,7 @@ pub fn to_json(value: &Value, of: &Type) -> String {
 #[must_use]
 pub fn to_readable_json(value: &Value, of: &Type) -> String {
     let mut text = String::new();
-    json::write(value, of, json::Times::Text, &mut text);
+    json::write(value, of, json::TimeFormat::Text, &mut text);
     text
 }
 

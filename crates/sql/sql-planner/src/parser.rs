@@ -1,6 +1,6 @@
 //! SQL parser: shared helpers, and all statements except queries and expressions.
 
-use crate::ast::{Assert, ColumnOf, Create, Role, Select, Setting, Statement, Steer};
+use crate::ast::{Assert, ColumnDefinition, Create, Role, Select, Setting, Statement, Steer};
 use crate::error::{Refused, Result, refuse};
 use crate::lexer::{Kind, Token, tokens};
 use crate::names::{Name, TypeName};
@@ -391,7 +391,7 @@ impl Parser {
         })
     }
 
-    fn column(&mut self) -> Result<ColumnOf> {
+    fn column(&mut self) -> Result<ColumnDefinition> {
         let (name, of) = (self.name("a column name")?, self.type_name()?);
         let role = match () {
             () if self.words(&["PRIMARY", "KEY"]) => Role::PrimaryKey,
@@ -405,7 +405,7 @@ impl Parser {
             }
             () => Role::Value,
         };
-        Ok(ColumnOf { name, of, role })
+        Ok(ColumnDefinition { name, of, role })
     }
 
     pub(crate) fn type_name(&mut self) -> Result<TypeName> {

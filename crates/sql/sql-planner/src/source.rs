@@ -1,7 +1,7 @@
 //! Streams and tables: topics with declared columns.
 
-use crate::ast::{ColumnOf, Create, Role, Setting};
-use crate::compile::{Column, OwnTypes, Part};
+use crate::ast::{ColumnDefinition, Create, Role, Setting};
+use crate::compile::{Column, Part, UserDefinedTypes};
 use crate::error::{Result, refuse};
 use crate::formats::{Format, Layout, Registry, Side};
 use crate::time::Pattern;
@@ -168,7 +168,7 @@ impl Source {
     }
 
     /// Returns the writer schemas for keys and values, where the format needs one.
-    pub fn written_schemas(&self) -> impl Iterator<Item = &crate::WrittenSchema> {
+    pub fn written_schemas(&self) -> impl Iterator<Item = &crate::SchemaToRegister> {
         self.key.schema().into_iter().chain(self.value.schema())
     }
 
@@ -428,7 +428,7 @@ impl Options {
 
 /// Default formats, used where the `WITH` clause specifies none.
 #[derive(Clone, Debug)]
-pub(crate) struct Defaults {
+pub(crate) struct FormatDefaults {
     pub(crate) key: Format,
     pub(crate) value: Option<Format>,
     pub(crate) is_wrapped: bool,
@@ -437,7 +437,7 @@ pub(crate) struct Defaults {
     pub(crate) is_restored: bool,
 }
 
-impl Defaults {
+impl FormatDefaults {
     /// Returns a topic's key and value layouts. Fails if the formats cannot represent the columns.
     pub(crate) fn layouts(
         &self,
@@ -465,9 +465,13 @@ impl Defaults {
 }
 
 /// Resolves and validates declared columns, and orders key columns first.
-pub(crate) fn declared(columns: &[ColumnOf], is_table: bool, types: &OwnTypes) -> Result<Vec<Declared>> {
+pub(crate) fn declared(
+    columns: &[ColumnDefinition],
+    is_table: bool,
+    types: &UserDefinedTypes,
+) -> Result<Vec<Declared>> {
     let mut found: Vec<Declared> = Vec::new();
-    for ColumnOf { name, of, role } in columns {
+    for ColumnDefinition { name, of, role } in columns {
         let of = Type::resolve(of, types)?;
         crate::limits::check_type(name.at, &of)?;
         if found.iter().any(|known| known.name == name.text) {
@@ -511,7 +515,12 @@ pub(crate) fn of_role(columns: &[Declared], role: &Role) -> Vec<(String, Type)> 
 }
 
 /// Builds the source for `CREATE STREAM` or `CREATE TABLE` over an existing or new topic.
-pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, defaults: Defaults) -> Result<Source> {
+pub(crate) fn create(
+    create: &Create,
+    columns: &[ColumnDefinition],
+    types: &UserDefinedTypes,
+    defaults: FormatDefaults,
+) -> Result<Source> {
     let name = &create.name;
     let options = Options::new(name.at, &create.settings)?;
     let Some(topic) = options.text("KAFKA_TOPIC") else {

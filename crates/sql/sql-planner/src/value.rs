@@ -3,7 +3,7 @@
 use crate::decimal::Decimal;
 use std::cmp::Ordering;
 use std::sync::Arc;
-use streams_dsl::{Datum, Undecodable};
+use streams_dsl::{Datum, DeserializationError};
 
 /// A SQL value. Clones share strings, bytes and nested values.
 #[derive(Clone, Debug, Default)]
@@ -204,9 +204,9 @@ impl Datum for Row {
         self.0.iter().for_each(|value| write(value, bytes));
     }
 
-    fn decode(mut bytes: &[u8]) -> Result<Row, Undecodable> {
+    fn decode(mut bytes: &[u8]) -> Result<Row, DeserializationError> {
         let row = read_all(&mut bytes, read).filter(|_| bytes.is_empty());
-        row.map(Row).ok_or_else(|| Undecodable("these bytes are no row of a query's".to_owned()))
+        row.map(Row).ok_or_else(|| DeserializationError("these bytes are no row of a query's".to_owned()))
     }
 }
 

@@ -14,21 +14,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
-use thalweg_sql_planner::{Answer, Catalog, Outcome, Persistent, TestRegistry, Windowing, WrittenSchema};
+use thalweg_sql_planner::{Answer, Catalog, Outcome, Persistent, SchemaToRegister, TestRegistry, Windowing};
 
 /// A record in a test case: topic, key, value and timestamp.
 #[derive(Clone, Debug, PartialEq)]
-struct Line(String, String, String, i64);
+struct CaseRecord(String, String, String, i64);
 
-impl Line {
-    fn read(text: &str) -> Line {
+impl CaseRecord {
+    fn read(text: &str) -> CaseRecord {
         let (text, time) = match text.rsplit_once(" @") {
             Some((text, time)) => (text, time.parse().expect("a time is a number")),
             None => (text, 0),
         };
         let mut parts = text.trim().splitn(3, ' ');
         let mut part = || parts.next().expect("a record has a topic, a key and a value").trim().to_owned();
-        Line(part(), part(), part(), time)
+        CaseRecord(part(), part(), part(), time)
     }
 }
 
@@ -36,8 +36,8 @@ impl Line {
 struct Case {
     queries: Vec<Arc<Persistent>>,
     answer: Option<Arc<Answer>>,
-    input: Vec<Line>,
-    wanted: Vec<Line>,
+    input: Vec<CaseRecord>,
+    wanted: Vec<CaseRecord>,
     rows: Vec<String>,
 }
 
@@ -49,7 +49,7 @@ fn register(registry: &TestRegistry, line: &str) {
     let mut parts = line.splitn(3, ' ').map(str::to_owned);
     let mut part = || parts.next().expect("a schema has a subject, a format and a text");
     let (subject, kind) = (part(), schema_formats::SchemaType::from_name(&part()).expect("a format"));
-    registry.register(&WrittenSchema { subject, kind, text: part() }, None).expect("a valid schema");
+    registry.register(&SchemaToRegister { subject, kind, text: part() }, None).expect("a valid schema");
 }
 
 impl Case {
@@ -60,8 +60,8 @@ impl Case {
         let (mut case, mut statement, mut refusal) = (Case::default(), String::new(), None::<String>);
         for line in text.lines().chain([""]) {
             match line.split_at_checked(2) {
-                Some(("< ", rest)) => case.input.push(Line::read(rest)),
-                Some(("> ", rest)) => case.wanted.push(Line::read(rest)),
+                Some(("< ", rest)) => case.input.push(CaseRecord::read(rest)),
+                Some(("> ", rest)) => case.wanted.push(CaseRecord::read(rest)),
                 Some(("? ", rest)) => case.rows.push(rest.to_owned()),
                 Some(("= ", rest)) => register(&registry, rest),
                 Some((": ", rest)) => {
@@ -106,7 +106,7 @@ impl Case {
             let found = catalog.sources().find(|source| source.topic == topic);
             found.unwrap_or_else(|| panic!("{name}: there is no source of {topic}"))
         };
-        let record = |Line(topic, key, value, time): &Line| TestRecord {
+        let record = |CaseRecord(topic, key, value, time): &CaseRecord| TestRecord {
             key: source(topic).key_from_json(key).filter(|_| key != "null"),
             value: source(topic).value_from_json(value).filter(|_| value != "null"),
             timestamp: types::Timestamp(*time),
@@ -115,7 +115,7 @@ impl Case {
         // Each query also reads the output of the preceding queries.
         let mut topics: Vec<(String, TestRecord)> =
             self.input.iter().map(|line| (line.0.clone(), record(line))).collect();
-        let mut written: BTreeMap<String, Vec<Line>> = BTreeMap::new();
+        let mut written: BTreeMap<String, Vec<CaseRecord>> = BTreeMap::new();
         for query in &self.queries {
             let (into, mut made) = (&query.into, Vec::new());
             let mut driver = TestDriver::new(&query.topology("case").expect("a query can be built"));
@@ -133,12 +133,12 @@ impl Case {
                 let key = record.key.as_deref().map(|key| &key[..key.len() - window]);
                 let key = json(key.and_then(|key| into.key_to_json(key)));
                 let value = json(record.value.as_deref().and_then(|value| into.value_to_json(value)));
-                let line = Line(into.topic.clone(), key, value, record.timestamp.0);
+                let line = CaseRecord(into.topic.clone(), key, value, record.timestamp.0);
                 written.entry(into.topic.clone()).or_default().push(line);
                 topics.push((into.topic.clone(), record));
             }
         }
-        let mut wanted: BTreeMap<String, Vec<Line>> = BTreeMap::new();
+        let mut wanted: BTreeMap<String, Vec<CaseRecord>> = BTreeMap::new();
         self.wanted.into_iter().for_each(|line| wanted.entry(line.0.clone()).or_default().push(line));
         written.retain(|topic, _| wanted.contains_key(topic));
         assert_eq!(written, wanted, "{name}");

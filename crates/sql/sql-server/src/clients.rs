@@ -11,11 +11,11 @@ mod words;
 use crate::error::Error;
 use crate::permissions::User;
 use crate::session::Session;
-use auth::Accounts;
+use auth::CredentialStore;
 use http_server::{Busy, Limits, Listener, Rejected, Stream};
-use login::Opened;
+use login::HandshakeOutcome;
 use network::TlsServer;
-use pgwire::{Catalog, Column, Connection, Datum, Demand, Key, Kind};
+use pgwire::{Catalog, Column, Connection, Datum, FrontendRequest, Key, Kind};
 use sql_planner::Outcome;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use std::time::Duration;
 use tables::{Declared, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
-use words::Words;
+use words::StatementWords;
 
 /// The maximum number of sessions, as `max_connections` defaults to in PostgreSQL.
 const SESSIONS_MAX: usize = 100;
@@ -46,7 +46,7 @@ pub fn postgres_limits(http: &Limits) -> Limits {
 /// The state that all connections share.
 struct Server {
     session: Session,
-    accounts: Option<Arc<dyn Accounts + Send + Sync>>,
+    accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
     /// The sessions by their cancellation keys.
     sessions: RefCell<BTreeMap<Key, OpenSession>>,
@@ -63,7 +63,7 @@ struct OpenSession {
 pub async fn answer_postgres(
     listener: Listener,
     session: Session,
-    accounts: Option<Arc<dyn Accounts + Send + Sync>>,
+    accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> io::Error {
     let server = Rc::new(Server { session, accounts, tls, sessions: RefCell::default() });
@@ -87,9 +87,9 @@ impl Server {
         // The first half is shown as a process ID, which clients expect to be positive.
         let [id, secret] = [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
         let key = (id & i32::MAX, secret);
-        let accounts = self.accounts.as_deref().map(|accounts| accounts as &dyn Accounts);
+        let accounts = self.accounts.as_deref().map(|accounts| accounts as &dyn CredentialStore);
         match login::open(stream, key, accounts, self.tls.clone()).await? {
-            Opened::Session(mut stream, mut connection) => {
+            HandshakeOutcome::Session(mut stream, mut connection) => {
                 let _busy = match self.admit(&stream, connection.user()) {
                     Ok(busy) => busy,
                     Err(rejected) => {
@@ -106,13 +106,13 @@ impl Server {
                 let client = Client { session: self.session.clone().for_user(user), catalog: None, timeout: None };
                 client.serve(stream, *connection, &cancelled).await
             }
-            Opened::Cancel(key) => {
+            HandshakeOutcome::Cancel(key) => {
                 if let Some(cancelled) = self.sessions.borrow().get(&key).and_then(|session| session.cancel.upgrade()) {
                     cancelled.notify_waiters();
                 }
                 Ok(())
             }
-            Opened::Closed => Ok(()),
+            HandshakeOutcome::Closed => Ok(()),
         }
     }
 }
@@ -127,7 +127,7 @@ struct Client {
 }
 
 /// The result of a statement.
-enum Answered {
+enum StatementResult {
     Rows(Table),
     /// No rows, only the command tag.
     Done(&'static str),
@@ -149,7 +149,7 @@ impl Client {
         let (mut bytes, mut pipelined) = (vec![0; 16 * 1024], Vec::new());
         loop {
             while let Some(demand) = connection.next_demand().map_err(io::Error::other)? {
-                let is_script = matches!(demand, Demand::Script(_));
+                let is_script = matches!(demand, FrontendRequest::Script(_));
                 let is_cancelled = tokio::select! {
                     biased;
                     () = self.meet(demand, &mut connection) => false,
@@ -177,9 +177,9 @@ impl Client {
         }
     }
 
-    async fn meet(&mut self, demand: Demand, connection: &mut Connection) {
+    async fn meet(&mut self, demand: FrontendRequest, connection: &mut Connection) {
         match demand {
-            Demand::Script(text) => {
+            FrontendRequest::Script(text) => {
                 let statements = sql_planner::statements(&text);
                 if statements.is_empty() {
                     connection.complete_nothing();
@@ -196,19 +196,19 @@ impl Client {
                 }
                 connection.ready();
             }
-            Demand::Run(text) => {
+            FrontendRequest::Run(text) => {
                 if sql_planner::statements(&text).is_empty() {
                     connection.complete_nothing();
                 } else {
                     self.answer(&text, false, connection).await;
                 }
             }
-            Demand::Parameters(text, kinds) => {
+            FrontendRequest::Parameters(text, kinds) => {
                 let kinds = self.parameters(&text, &kinds).await;
                 let text = connection.parameters(&kinds);
-                Box::pin(self.meet(Demand::Describe(text), connection)).await;
+                Box::pin(self.meet(FrontendRequest::Describe(text), connection)).await;
             }
-            Demand::Describe(text) => match self.describe(&text, connection).await {
+            FrontendRequest::Describe(text) => match self.describe(&text, connection).await {
                 Ok(Some(columns)) => connection.columns(&columns),
                 Ok(None) => connection.no_columns(),
                 Err(refused) => refuse(connection, &refused, &text),
@@ -218,7 +218,7 @@ impl Client {
 
     /// Runs a statement and sends its result. Returns false if it failed.
     async fn answer(&mut self, text: &str, mut with_columns: bool, connection: &mut Connection) -> bool {
-        if with_columns && Words::new(text).slept().is_some() {
+        if with_columns && StatementWords::new(text).slept().is_some() {
             // Send the row description first, so that clients that cancel the sleep have already received it.
             connection.columns(&[Column { name: "pg_sleep".to_owned(), kind: Kind::VOID }]);
             with_columns = false;
@@ -232,7 +232,7 @@ impl Client {
             None => work.await,
         };
         match answered {
-            Ok(Answered::Rows(Table { columns, rows, tag })) => {
+            Ok(StatementResult::Rows(Table { columns, rows, tag })) => {
                 if with_columns {
                     connection.columns(&columns);
                 }
@@ -241,8 +241,10 @@ impl Client {
                 }
                 connection.complete(&format!("{tag} {}", rows.len()));
             }
-            Ok(Answered::Done(tag)) => connection.complete(tag),
-            Ok(Answered::Copied(Table { columns, rows, .. }, format)) => connection.copy(&columns, &rows, format),
+            Ok(StatementResult::Done(tag)) => connection.complete(tag),
+            Ok(StatementResult::Copied(Table { columns, rows, .. }, format)) => {
+                connection.copy(&columns, &rows, format)
+            }
             Err(refused) => {
                 refuse(connection, &refused, text);
                 return false;
@@ -251,8 +253,8 @@ impl Client {
         true
     }
 
-    async fn run(&mut self, text: &str, connection: &mut Connection) -> Result<Answered, Refused> {
-        let words = Words::new(text);
+    async fn run(&mut self, text: &str, connection: &mut Connection) -> Result<StatementResult, Refused> {
+        let words = StatementWords::new(text);
         if let Some(tag) = words.courtesy() {
             match tag {
                 "BEGIN" | "START TRANSACTION" => connection.set_transaction(true),
@@ -272,34 +274,34 @@ impl Client {
                 }
                 _ => {}
             }
-            return Ok(Answered::Done(tag));
+            return Ok(StatementResult::Done(tag));
         }
         if let Some((name, query)) = words.declared() {
             let Table { columns, rows, .. } = self.table(query).await?;
             connection.declare(&name, columns, rows)?;
-            return Ok(Answered::Done("DECLARE CURSOR"));
+            return Ok(StatementResult::Done("DECLARE CURSOR"));
         }
         if let Some((name, count)) = words.fetched() {
             let Some(columns) = connection.cursor_columns(&name) else { return no_cursor(&name) };
             let rows = connection.fetch(&name, count);
-            return Ok(Answered::Rows(Table { columns, rows, tag: "FETCH" }));
+            return Ok(StatementResult::Rows(Table { columns, rows, tag: "FETCH" }));
         }
         if let Some(name) = words.closed() {
             connection.close(name.as_deref());
-            return Ok(Answered::Done(if name.is_some() { "CLOSE CURSOR" } else { "CLOSE CURSOR ALL" }));
+            return Ok(StatementResult::Done(if name.is_some() { "CLOSE CURSOR" } else { "CLOSE CURSOR ALL" }));
         }
         if let Some((query, format)) = words.copied() {
-            return Ok(Answered::Copied(self.table(query).await?, format));
+            return Ok(StatementResult::Copied(self.table(query).await?, format));
         }
         if let Some(time) = words.slept() {
             tokio::time::sleep(time).await;
         }
         if let Some((name, value)) = words.shown() {
             let columns = vec![Column { name, kind: Kind::TEXT }];
-            return Ok(Answered::Rows(Table { columns, rows: vec![vec![Datum::text(value)]], tag: "SHOW" }));
+            return Ok(StatementResult::Rows(Table { columns, rows: vec![vec![Datum::text(value)]], tag: "SHOW" }));
         }
         if words.is_query() {
-            return self.table(text).await.map(Answered::Rows);
+            return self.table(text).await.map(StatementResult::Rows);
         }
         let read_only = || Error::said("the Postgres port is read-only; run this statement with `thalweg sql`").into();
         if sql_planner::is_change(&self.session.catalog.substitute(text).map_err(Error::from)?) {
@@ -310,16 +312,16 @@ impl Client {
                 let columns =
                     columns.iter().map(|name| Column { name: name.to_lowercase(), kind: Kind::TEXT }).collect();
                 let rows = rows.iter().map(|row| row.iter().map(|cell| Datum::text(cell.as_str())).collect()).collect();
-                Ok(Answered::Rows(Table { columns, rows, tag: "SELECT" }))
+                Ok(StatementResult::Rows(Table { columns, rows, tag: "SELECT" }))
             }
-            Outcome::Done(_) => Ok(Answered::Done("SET")),
+            Outcome::Done(_) => Ok(StatementResult::Done("SET")),
             _ => Err(read_only()),
         }
     }
 
     /// Returns a statement's result columns, or `None` if it returns no rows.
     async fn describe(&mut self, text: &str, connection: &Connection) -> Result<Option<Vec<Column>>, Refused> {
-        let words = Words::new(text);
+        let words = StatementWords::new(text);
         let is_silent = words.courtesy().is_some()
             || words.declared().is_some()
             || words.closed().is_some()

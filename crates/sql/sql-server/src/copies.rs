@@ -10,37 +10,41 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
-use streams::{Home, TableCopy};
+use streams::{Home, TableReplica};
 use tokio::sync::watch;
 
 /// Maximum number of materialized tables. Further tables are read from their topics.
 const COPIES_MAX: usize = 100;
 const RETRY: Duration = Duration::from_secs(1);
 
-type Made = Option<Result<Arc<TableCopy>, Error>>;
+type MaterializeResult = Option<Result<Arc<TableReplica>, Error>>;
 
 /// The materialized tables of this process, keyed by table declaration.
-pub(crate) struct Copies {
+pub(crate) struct MaterializedTables {
     home: Home,
     spawner: Spawner,
     /// A copy stops updating once its last receiver is dropped.
-    known: Mutex<BTreeMap<String, watch::Receiver<Made>>>,
+    known: Mutex<BTreeMap<String, watch::Receiver<MaterializeResult>>>,
     stopped: watch::Receiver<bool>,
 }
 
 /// Subdirectory of the state directory that stores the copies.
 const FOLDER: &str = "copies";
 
-impl Copies {
+impl MaterializedTables {
     /// Creates an empty set and deletes any copies left by an earlier process.
-    pub(crate) fn new(home: Home, spawner: Spawner, stopped: watch::Receiver<bool>) -> Result<Copies, Error> {
+    pub(crate) fn new(
+        home: Home,
+        spawner: Spawner,
+        stopped: watch::Receiver<bool>,
+    ) -> Result<MaterializedTables, Error> {
         home.forget(FOLDER)?;
-        Ok(Copies { home, spawner, known: Mutex::default(), stopped })
+        Ok(MaterializedTables { home, spawner, known: Mutex::default(), stopped })
     }
 
     /// Returns the copy of a table, once it contains everything that the table had at the first lookup. Returns `None`
     /// if the table must be read from its topic.
-    pub(crate) async fn of(&self, table: &Arc<Source>) -> Result<Option<Arc<TableCopy>>, Error> {
+    pub(crate) async fn of(&self, table: &Arc<Source>) -> Result<Option<Arc<TableReplica>>, Error> {
         let name = table.declaration();
         let (made, begins) = {
             let mut known = self.known.lock();
@@ -85,13 +89,13 @@ async fn keep(
     home: Home,
     table: Arc<Source>,
     client: Client,
-    made: watch::Sender<Made>,
+    made: watch::Sender<MaterializeResult>,
     mut stopped: watch::Receiver<bool>,
 ) {
     let mut hasher = DefaultHasher::new();
     table.declaration().hash(&mut hasher);
     let (name, form) = (format!("{FOLDER}/{:016x}", hasher.finish()), Arc::clone(&table));
-    let copy = TableCopy::new(&home, &name, &client, &table.topic, move |key| form.plain_key(key)).await;
+    let copy = TableReplica::new(&home, &name, &client, &table.topic, move |key| form.plain_key(key)).await;
     let copy = match copy {
         Ok(copy) => Arc::new(copy),
         Err(error) => {

@@ -1,16 +1,16 @@
 //! The SQL engine of a node: runs the cluster's persistent queries and materializes tables for key lookups.
 
-use crate::copies::Copies;
+use crate::copies::MaterializedTables;
 use crate::error::Error;
 use crate::feed::Patience;
-use crate::kept::KeptQuery;
+use crate::kept::StoredQuery;
 use crate::permissions::Authorizer;
 use crate::registered::Registered;
 use crate::running::Queries;
-use crate::session::{OfEngine, Session};
-use crate::shared::{Ask, Shared};
-use crate::statements::Statements;
-use crate::threads::Threads;
+use crate::session::{EngineLink, Session};
+use crate::shared::{EngineRequest, Shared};
+use crate::statements::CommandTopic;
+use crate::threads::QueryThreadPool;
 use crate::time::now_millis;
 use client::Client;
 use parking_lot::Mutex;
@@ -32,16 +32,16 @@ const PATIENCE: Patience = Patience { silence_max: Duration::from_secs(30), foll
 /// A running SQL engine. Dropping it stops the engine.
 pub struct Engine {
     shared: Arc<Shared>,
-    asks: mpsc::Sender<Ask>,
+    asks: mpsc::Sender<EngineRequest>,
     /// The worker threads, which are joined on drop.
-    _threads: Threads,
+    _threads: QueryThreadPool,
 }
 
 /// A handle for creating engine sessions on any thread.
 #[derive(Clone)]
 pub struct Entry {
     shared: Arc<Shared>,
-    asks: mpsc::Sender<Ask>,
+    asks: mpsc::Sender<EngineRequest>,
 }
 
 impl Engine {
@@ -54,13 +54,13 @@ impl Engine {
     pub fn start(cluster: Cluster, folder: &Path, authorizer: Option<Arc<dyn Authorizer>>) -> Result<Engine, Error> {
         let home = Home::open(folder)?;
         let count = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = Threads::start(count, &cluster).map_err(Error::said)?;
+        let threads = QueryThreadPool::start(count, &cluster).map_err(Error::said)?;
         let mut options = Options::at(&cluster.bootstrap);
         options.client.channel.security = cluster.security.clone();
         options.home = Some(home.clone());
         let queries = Queries::of_engine(threads.spawner(), options);
         let shared = Arc::new(Shared {
-            copies: Copies::new(home, threads.spawner(), threads.stopped())?,
+            copies: MaterializedTables::new(home, threads.spawner(), threads.stopped())?,
             registered: Arc::new(Registered::new(cluster.clone())),
             authorizer,
             cluster,
@@ -86,7 +86,7 @@ impl Entry {
     pub fn session(&self, client: Client) -> Session {
         let catalog = Catalog::new(now_millis).with_schemas(self.shared.schemas());
         let (shared, asks) = (Arc::clone(&self.shared), self.asks.clone());
-        Session::of_engine(client, catalog, PATIENCE, OfEngine { shared, asks, known: None, version: 0 })
+        Session::of_engine(client, catalog, PATIENCE, EngineLink { shared, asks, known: None, version: 0 })
     }
 
     /// Returns whether the command topic has been loaded.
@@ -107,10 +107,10 @@ async fn keep(
     client: Client,
     shared: Arc<Shared>,
     mut queries: Queries,
-    mut asks: mpsc::Receiver<Ask>,
+    mut asks: mpsc::Receiver<EngineRequest>,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let statements = Statements::new(client, Arc::clone(&shared));
+    let statements = CommandTopic::new(client, Arc::clone(&shared));
     let mut positions = statements.positions();
     let mut running = BTreeMap::new();
     let work = async {
@@ -146,7 +146,7 @@ async fn keep(
 
 /// Starts, pauses, resumes and terminates queries to match the stored ones. `running` holds the definitions that were
 /// last applied.
-async fn adjust(shared: &Shared, queries: &mut Queries, running: &mut BTreeMap<String, Arc<KeptQuery>>) {
+async fn adjust(shared: &Shared, queries: &mut Queries, running: &mut BTreeMap<String, Arc<StoredQuery>>) {
     let kept = shared.kept().await;
     let gone: Vec<String> = running.keys().filter(|id| !kept.queries.contains_key(*id)).cloned().collect();
     for id in gone {

@@ -48,7 +48,7 @@ pub struct Patience {
 }
 
 /// Read state of one partition.
-struct Place {
+struct PartitionReadState {
     /// The topic's index in the query.
     topic: usize,
     partition: i32,
@@ -66,12 +66,12 @@ struct Owned {
     headers: Headers,
 }
 
-pub(crate) struct Feed<'a> {
+pub(crate) struct TransientQueryFeed<'a> {
     answer: &'a Arc<Answer>,
     consumer: Consumer,
     local: Local,
     numbers: BTreeMap<(Arc<str>, i32), usize>,
-    places: Vec<Place>,
+    places: Vec<PartitionReadState>,
     group: PartitionGroup<usize, Owned>,
     is_merged: bool,
     found: Vec<Found>,
@@ -115,9 +115,13 @@ pub(crate) async fn newest(
     Ok(samples)
 }
 
-impl<'a> Feed<'a> {
+impl<'a> TransientQueryFeed<'a> {
     /// Looks up the start and end offsets of the query's topics and assigns their partitions.
-    pub(crate) async fn new(client: &Client, answer: &'a Arc<Answer>, starts_late: bool) -> Result<Feed<'a>, Error> {
+    pub(crate) async fn new(
+        client: &Client,
+        answer: &'a Arc<Answer>,
+        starts_late: bool,
+    ) -> Result<TransientQueryFeed<'a>, Error> {
         let local = Local::new(answer).map_err(Error::said)?;
         // Persistent queries write transactionally, and aborted records must not be visible.
         let isolation = Isolation::ReadCommitted;
@@ -138,12 +142,12 @@ impl<'a> Feed<'a> {
                 if start < end || answer.follows {
                     consumer.assign(name, partition, Start::Offset(start)).await?;
                     numbers.insert((Arc::from(name.as_str()), partition), places.len());
-                    places.push(Place { topic, partition, end, is_at_end: start >= end, waiting: 0 });
+                    places.push(PartitionReadState { topic, partition, end, is_at_end: start >= end, waiting: 0 });
                 }
             }
         }
         let (group, is_merged) = (PartitionGroup::default(), topics.len() > 1);
-        Ok(Feed { answer, consumer, local, numbers, places, group, is_merged, found: Vec::new() })
+        Ok(TransientQueryFeed { answer, consumer, local, numbers, places, group, is_merged, found: Vec::new() })
     }
 
     /// Reads to the end offsets, or indefinitely for a push query, and passes the results to `rows`.
@@ -182,7 +186,7 @@ impl<'a> Feed<'a> {
 
     fn take(&mut self, records: &PartitionRecords) -> Result<(), Error> {
         let Some(&number) = self.numbers.get(&(records.topic.clone(), records.partition)) else { return Ok(()) };
-        let Feed { local, places, group, found, is_merged, answer, .. } = self;
+        let TransientQueryFeed { local, places, group, found, is_merged, answer, .. } = self;
         let place = &mut places[number];
         let (mut next, mut failed) = (records.next_offset(), None);
         let (no_headers, mut headers) = (Headers::default(), Headers::default());

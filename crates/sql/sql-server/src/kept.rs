@@ -27,7 +27,7 @@ pub(crate) type Record = (String, Option<String>);
 
 /// The stored definition of a persistent query, which runs until it is terminated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptQuery {
+pub struct StoredQuery {
     /// The query ID, such as `CTAS_SPENT_12`.
     pub id: String,
     /// The statement that started the query.
@@ -55,21 +55,21 @@ pub struct KeptQuery {
 }
 
 /// The ID, application ID and author of a new query.
-pub(crate) struct Beginning {
+pub(crate) struct NewQueryIdentity {
     pub(crate) id: String,
     pub(crate) application: String,
     pub(crate) author: Option<User>,
 }
 
-impl KeptQuery {
+impl StoredQuery {
     /// Creates the definition of a new query. `catalog` is the catalog in which the statement was planned.
     pub(crate) fn new(
-        beginning: Beginning,
+        beginning: NewQueryIdentity,
         statement: &str,
         query: &Persistent,
         catalog: &Catalog,
-    ) -> Result<KeptQuery, Error> {
-        let Beginning { id, application, author } = beginning;
+    ) -> Result<StoredQuery, Error> {
+        let NewQueryIdentity { id, application, author } = beginning;
         let sources = query.sources();
         let mut declarations = catalog.types_in(statement);
         declarations.extend(sources.iter().map(|source| source.declaration()));
@@ -77,7 +77,7 @@ impl KeptQuery {
         if query.kind == "INSERTQUERY" && !sources.iter().any(|source| source.name == query.into.name) {
             declarations.push(query.into.declaration());
         }
-        Ok(KeptQuery {
+        Ok(StoredQuery {
             id,
             statement: statement.to_owned(),
             into: query.into.name.clone(),
@@ -118,8 +118,8 @@ impl KeptQuery {
     }
 
     /// Returns a copy with the paused flag set to `is_paused`.
-    pub(crate) fn paused(&self, is_paused: bool) -> KeptQuery {
-        KeptQuery { is_paused, ..self.clone() }
+    pub(crate) fn paused(&self, is_paused: bool) -> StoredQuery {
+        StoredQuery { is_paused, ..self.clone() }
     }
 
     /// Returns a description of the query's topology and state stores.
@@ -144,7 +144,7 @@ impl KeptQuery {
 #[derive(Clone)]
 pub(crate) struct Kept {
     pub(crate) catalog: Catalog,
-    pub(crate) queries: BTreeMap<String, Arc<KeptQuery>>,
+    pub(crate) queries: BTreeMap<String, Arc<StoredQuery>>,
     /// The principals that created sources and types, by record key.
     pub(crate) owners: BTreeMap<String, String>,
     /// The size of each record in bytes, by its key.
@@ -222,7 +222,7 @@ impl Kept {
                 self.catalog.forget_type(name);
                 self.declare(value)
             }
-            Some(("query", id)) => match value.map(serde_json::from_str::<KeptQuery>).transpose() {
+            Some(("query", id)) => match value.map(serde_json::from_str::<StoredQuery>).transpose() {
                 Ok(Some(query)) => {
                     self.queries.insert(id.to_owned(), Arc::new(query));
                     Ok(())
@@ -267,7 +267,7 @@ pub(crate) fn changes(before: &Catalog, after: &Catalog) -> Vec<Record> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Beginning, Kept, KeptQuery, changes};
+    use super::{Kept, NewQueryIdentity, StoredQuery, changes};
     use crate::time::now_millis;
     use sql_planner::{Catalog, Outcome, Schemas, TestRegistry};
     use std::sync::Arc;
@@ -290,8 +290,9 @@ mod tests {
             "CREATE TABLE busy AS SELECT city, COUNT(*) AS n, MAX(CAST(at AS p)->x) AS x FROM rides GROUP BY city";
         let (made, outcome) = run(&mut catalog, statement);
         let Outcome::Persistent(query) = outcome else { panic!("it writes a topic") };
-        let beginning = Beginning { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
-        let kept = KeptQuery::new(beginning, statement, &query, &catalog).expect("a query");
+        let beginning =
+            NewQueryIdentity { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
+        let kept = StoredQuery::new(beginning, statement, &query, &catalog).expect("a query");
         records.extend(made.into_iter().chain([kept.record()]));
         records.extend(run(&mut catalog, "ALTER STREAM rides ADD COLUMN more INT").0);
         records.extend(run(&mut catalog, "DROP TYPE p").0);
@@ -302,7 +303,7 @@ mod tests {
         assert_eq!(state.catalog.sources().count(), 2);
         let again = state.queries["CTAS_BUSY_1"].plan(&schemas).expect("the same plan");
         assert_eq!(again.layout().expect("a topology"), query.layout().expect("a topology"));
-        let other = KeptQuery { layout: String::new(), ..kept };
+        let other = StoredQuery { layout: String::new(), ..kept };
         assert!(other.plan(&schemas).expect_err("another layout").to_string().contains("would not find the state"));
     }
 }

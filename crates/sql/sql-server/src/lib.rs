@@ -27,7 +27,7 @@ pub use clients::{answer_postgres, postgres_limits};
 pub use engine::{Engine, Entry};
 pub use error::Error;
 pub use feed::{Patience, Sink};
-pub use kept::{KeptQuery, TOPIC};
+pub use kept::{StoredQuery, TOPIC};
 pub use permissions::{Authorizer, User};
 pub use registered::{Registered, RemoteRegistry};
 pub use rest::serve;

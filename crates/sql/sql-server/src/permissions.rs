@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use schema_formats::Schema;
 use schema_formats::rest::{Needed, Of};
 use serde::{Deserialize, Serialize};
-use sql_planner::{Catalog, FormatError, Persistent, Schemas, WrittenSchema};
+use sql_planner::{Catalog, FormatError, Persistent, SchemaToRegister, Schemas};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -132,7 +132,7 @@ impl Schemas for UserSchemas {
         self.permissions.schemas.latest_id(subject)
     }
 
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError> {
+    fn id_of(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError> {
         self.require_subject(&schema.subject)?;
         self.permissions.schemas.id_of(schema)
     }

@@ -7,9 +7,9 @@ use client::Client;
 use parking_lot::Mutex;
 pub use remote::RemoteRegistry;
 use schema_formats::Schema;
-use schema_formats::registry::{Change, NewSchema, State, WhichVersion};
+use schema_formats::registry::{Change, NewSchema, State, VersionSelector};
 use schema_registry::{Cluster, Follower};
-use sql_planner::{FormatError, Schemas, WrittenSchema};
+use sql_planner::{FormatError, SchemaToRegister, Schemas};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub struct Registered {
 #[derive(Default)]
 struct Cache {
     parsed: BTreeMap<i32, Arc<Schema>>,
-    unknown: Unknown,
+    unknown: MissingSchemaIds,
 }
 
 impl Cache {
@@ -61,24 +61,24 @@ impl Cache {
 
 /// Schema IDs that were recently looked up and not found.
 #[derive(Default)]
-struct Unknown {
+struct MissingSchemaIds {
     ids: BTreeSet<i32>,
     since: Option<Instant>,
 }
 
-impl Unknown {
+impl MissingSchemaIds {
     /// Returns whether to query the registry for `id`. Each ID is throttled separately; otherwise a record whose schema
     /// was registered just after another would be skipped.
     fn is_due(&mut self, id: i32, now: Instant) -> bool {
         if self.since.is_none_or(|since| now - since >= UNKNOWN_HOLDS) {
-            *self = Unknown { ids: BTreeSet::new(), since: Some(now) };
+            *self = MissingSchemaIds { ids: BTreeSet::new(), since: Some(now) };
         }
         self.ids.len() < UNKNOWN_MAX && self.ids.insert(id)
     }
 }
 
 /// Builds the request that registers a schema or finds its existing ID.
-fn registration(schema: &WrittenSchema) -> Change {
+fn registration(schema: &SchemaToRegister) -> Change {
     let new = NewSchema {
         text: schema.text.clone(),
         kind: Some(schema.kind.name().to_owned()),
@@ -99,7 +99,7 @@ pub(crate) enum Registrar<'a> {
 }
 
 impl Registrar<'_> {
-    pub(crate) async fn register(self, schema: &WrittenSchema) -> Result<(), Error> {
+    pub(crate) async fn register(self, schema: &SchemaToRegister) -> Result<(), Error> {
         let registered = match self {
             Registrar::Cluster(client) => {
                 let changed = schema_registry::Schemas::open(client.clone()).change(registration(schema)).await;
@@ -112,7 +112,7 @@ impl Registrar<'_> {
     }
 
     /// Registers the schema unless the subject already has one, in which case that one is used for writing.
-    pub(crate) async fn register_if_absent(self, schema: &WrittenSchema) -> Result<(), Error> {
+    pub(crate) async fn register_if_absent(self, schema: &SchemaToRegister) -> Result<(), Error> {
         let latest = match self {
             Registrar::Cluster(client) => {
                 let state = schema_registry::Schemas::open(client.clone()).read().await;
@@ -126,7 +126,7 @@ impl Registrar<'_> {
 
 fn latest_id(state: &State, subject: &str) -> Option<i32> {
     // The only possible error is that the subject has no version.
-    state.version(subject, WhichVersion::Latest, false).ok().map(|version| version.id)
+    state.version(subject, VersionSelector::Latest, false).ok().map(|version| version.id)
 }
 
 fn unreadable(why: &str) -> String {
@@ -159,7 +159,7 @@ impl Schemas for Registered {
         Ok(latest_id(&self.state()?, subject))
     }
 
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError> {
+    fn id_of(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError> {
         let state = self.state()?;
         // If registering would fail or write a record, the schema is not registered yet.
         let known = state.decide(&registration(schema)).ok().filter(|decision| decision.records.is_empty());
@@ -169,13 +169,13 @@ impl Schemas for Registered {
 
 #[cfg(test)]
 mod tests {
-    use super::{Instant, UNKNOWN_HOLDS, UNKNOWN_MAX, Unknown};
+    use super::{Instant, MissingSchemaIds, UNKNOWN_HOLDS, UNKNOWN_MAX};
 
     /// Regression test: with one lookup per second shared by all IDs, records with the second of two new schemas were
     /// lost.
     #[test]
     fn each_new_schema_id_is_looked_up_immediately() {
-        let (mut unknown, now) = (Unknown::default(), Instant::now());
+        let (mut unknown, now) = (MissingSchemaIds::default(), Instant::now());
         assert_eq!([1, 2, 1].map(|id| unknown.is_due(id, now)), [true, true, false]);
         assert_eq!((3..1000).filter(|id| unknown.is_due(*id, now)).count(), UNKNOWN_MAX - 2);
         assert!(unknown.is_due(1, now + UNKNOWN_HOLDS));

@@ -11,7 +11,7 @@ use crate::feed::Sink;
 use crate::session::Session;
 use client::Client;
 use http_server::{Body, Listener, Request, Response};
-use rows::{Form, Rows};
+use rows::{RowOutputFormat, Rows};
 use schema_registry::{AuthConfig, User, Users};
 use serde_json::{Value as Json, json};
 use sql_planner::{Answer, Outcome};
@@ -37,11 +37,11 @@ pub async fn serve(listener: Listener, entry: Entry, auth_config: AuthConfig) ->
     const SERVICE: &str = "thalweg-sql";
     let users = Users::new(SERVICE, "Sql", auth_config, listener.is_public());
     let client = schema_registry::connect(entry.cluster().clone(), SERVICE).await;
-    let rest = Rc::new(Rest { users, client, entry, following: RefCell::default(), queries: Cell::new(0) });
+    let rest = Rc::new(SqlRestServer { users, client, entry, following: RefCell::default(), queries: Cell::new(0) });
     http_server::serve(listener, move |request| answer(Rc::clone(&rest), request)).await
 }
 
-struct Rest {
+struct SqlRestServer {
     users: Users,
     client: Client,
     entry: Entry,
@@ -52,7 +52,7 @@ struct Rest {
 }
 
 /// The user and client address of a request.
-type Asker = (Rc<User>, IpAddr);
+type RestCaller = (Rc<User>, IpAddr);
 
 /// An error response.
 struct Refusal {
@@ -94,7 +94,7 @@ fn reply(status: u16, body: &Json) -> Response {
     Response { status, content_type: Some(JSON.to_owned()), body: Body::from(body.to_string()) }
 }
 
-async fn answer(rest: Rc<Rest>, mut request: Request) -> Response {
+async fn answer(rest: Rc<SqlRestServer>, mut request: Request) -> Response {
     let user = match schema_registry::user_of(&rest.users, &mut request).await {
         Ok(user) => user,
         Err(response) => return response,
@@ -108,10 +108,10 @@ async fn answer(rest: Rc<Rest>, mut request: Request) -> Response {
         ("GET", "" | "/info") => Ok(reply(200, &rest.info())),
         ("GET", "/healthcheck") => Ok(rest.health().await),
         ("POST", "/ksql") => rest.statements(&asker, &body).await,
-        ("POST", "/query") => Rc::clone(&rest).query(asker, &body, Form::Objects).await,
+        ("POST", "/query") => Rc::clone(&rest).query(asker, &body, RowOutputFormat::Objects).await,
         ("POST", "/query-stream") => {
             let is_json = request.accept().is_some_and(|accept| accept.contains(JSON));
-            let form = if is_json { Form::Array } else { Form::Lines };
+            let form = if is_json { RowOutputFormat::Array } else { RowOutputFormat::Lines };
             Rc::clone(&rest).query(asker, &body, form).await
         }
         ("POST", "/close-query") => rest.close(&asker, &body),
@@ -124,20 +124,20 @@ async fn answer(rest: Rc<Rest>, mut request: Request) -> Response {
 }
 
 /// The body of a request.
-struct Asked {
+struct StatementRequestBody {
     statement: String,
     settings: Json,
     variables: Json,
 }
 
-impl Asked {
-    fn read(body: &[u8]) -> Result<Asked, Refusal> {
+impl StatementRequestBody {
+    fn read(body: &[u8]) -> Result<StatementRequestBody, Refusal> {
         let wrong = |why: &str| Refusal::new(400, BAD_REQUEST, why);
         let body: Json = serde_json::from_slice(body)
             .map_err(|error| wrong(&format!("the request body is not valid JSON: {error}")))?;
         let first = |names: &[&str]| names.iter().map(|name| &body[*name]).find(|value| !value.is_null()).cloned();
         let statement = first(&["ksql", "sql"]).and_then(|text| text.as_str().map(str::to_owned));
-        Ok(Asked {
+        Ok(StatementRequestBody {
             statement: statement
                 .ok_or_else(|| wrong("the request body must contain a statement: {\"ksql\": \"SHOW STREAMS;\"}"))?,
             settings: first(&["streamsProperties", "properties"]).unwrap_or_default(),
@@ -156,7 +156,7 @@ impl Asked {
     }
 }
 
-impl Rest {
+impl SqlRestServer {
     fn info(&self) -> Json {
         let cluster = self.client.metadata().cluster_id.clone().unwrap_or_default();
         json!({ "KsqlServerInfo": {
@@ -183,14 +183,14 @@ impl Rest {
         reply(if is_healthy { 200 } else { 503 }, &body)
     }
 
-    fn session(&self, (user, host): &Asker) -> Session {
+    fn session(&self, (user, host): &RestCaller) -> Session {
         let session = self.entry.session(user.client().unwrap_or(&self.client).clone());
         session.for_user(crate::User { principal: user.to_string(), host: *host })
     }
 
     /// Handles `POST /ksql`: executes statements in order until one fails.
-    async fn statements(&self, asker: &Asker, body: &[u8]) -> Result<Response, Refusal> {
-        let asked = Asked::read(body)?;
+    async fn statements(&self, asker: &RestCaller, body: &[u8]) -> Result<Response, Refusal> {
+        let asked = StatementRequestBody::read(body)?;
         let mut session = self.session(asker);
         asked.set(&mut session);
         let mut done = Vec::new();
@@ -205,8 +205,8 @@ impl Rest {
     }
 
     /// Handles `POST /query` and `POST /query-stream`: streams the rows of one query.
-    async fn query(self: Rc<Self>, asker: Asker, body: &[u8], form: Form) -> Result<Response, Refusal> {
-        let asked = Asked::read(body)?;
+    async fn query(self: Rc<Self>, asker: RestCaller, body: &[u8], form: RowOutputFormat) -> Result<Response, Refusal> {
+        let asked = StatementRequestBody::read(body)?;
         let mut session = self.session(&asker);
         asked.set(&mut session);
         let refused = |error: &Error| Refusal::of_statement(error, &asked.statement, Vec::new());
@@ -232,10 +232,10 @@ impl Rest {
     /// Streams rows until the query ends or the client disconnects. Returns the response as soon as it has started.
     async fn follow(
         self: Rc<Self>,
-        (user, _): &Asker,
+        (user, _): &RestCaller,
         session: Session,
         answer: Arc<Answer>,
-        form: Form,
+        form: RowOutputFormat,
     ) -> Result<Response, Error> {
         session.authorize(&answer)?;
         let principal = user.to_string();
@@ -274,7 +274,7 @@ impl Rest {
     }
 
     /// Handles `POST /close-query`: terminates a push query.
-    fn close(&self, (user, _): &Asker, body: &[u8]) -> Result<Response, Refusal> {
+    fn close(&self, (user, _): &RestCaller, body: &[u8]) -> Result<Response, Refusal> {
         let id = serde_json::from_slice::<Json>(body).ok().and_then(|body| body["queryId"].as_str().map(str::to_owned));
         let id = id.ok_or_else(|| {
             Refusal::new(400, BAD_REQUEST, "the request body must specify a query: {\"queryId\": \"..\"}")

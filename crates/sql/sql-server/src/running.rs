@@ -3,7 +3,7 @@
 
 use crate::error::Error;
 use crate::permissions::{Permissions, RECHECK_INTERVAL};
-use crate::threads::{Spawner, Threads};
+use crate::threads::{QueryThreadPool, Spawner};
 use client::{Admin, Client};
 use schema_registry::Cluster;
 use sql_planner::{Persistent, Steer};
@@ -59,7 +59,7 @@ pub struct Listed {
 
 /// The requested state of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wish {
+enum DesiredQueryState {
     Run,
     Pause,
     Stop,
@@ -67,22 +67,22 @@ enum Wish {
     Forget,
 }
 
-impl Wish {
+impl DesiredQueryState {
     fn ends(self) -> bool {
-        matches!(self, Wish::Stop | Wish::Forget)
+        matches!(self, DesiredQueryState::Stop | DesiredQueryState::Forget)
     }
 }
 
 struct Running {
     query: Arc<Persistent>,
     application: String,
-    wish: watch::Sender<Wish>,
+    wish: watch::Sender<DesiredQueryState>,
     /// The query's state. The channel closes once the query has been asked to stop and has stopped.
     state: watch::Receiver<State>,
 }
 
 /// Callback invoked with the query ID and the error when a query fails.
-type Report = Arc<dyn Fn(&str, &Error) + Send + Sync>;
+type QueryFailureCallback = Arc<dyn Fn(&str, &Error) + Send + Sync>;
 
 /// The persistent queries of this process.
 pub struct Queries {
@@ -90,12 +90,12 @@ pub struct Queries {
     /// Queries that could not be started, each with its application ID and error.
     refused: BTreeMap<String, (String, watch::Receiver<State>)>,
     options: Options,
-    report: Report,
+    report: QueryFailureCallback,
     /// Whether failed queries are restarted automatically.
     retries: bool,
     spawner: Spawner,
     /// The worker threads, unless an engine owns them. Dropped last, because the queries run on them.
-    _threads: Option<Threads>,
+    _threads: Option<QueryThreadPool>,
 }
 
 impl Queries {
@@ -110,7 +110,7 @@ impl Queries {
         options: Options,
         report: impl Fn(&str, &Error) + Send + Sync + 'static,
     ) -> Result<Queries, Error> {
-        let threads = Threads::start(1, cluster).map_err(Error::said)?;
+        let threads = QueryThreadPool::start(1, cluster).map_err(Error::said)?;
         let (running, refused, spawner) = (BTreeMap::new(), BTreeMap::new(), threads.spawner());
         let (report, retries, _threads) = (Arc::new(report), false, Some(threads));
         Ok(Queries { running, refused, options, report, retries, spawner, _threads })
@@ -139,9 +139,9 @@ impl Queries {
     ) {
         let mut options = self.options.clone();
         options.replication_factor = query.into.topic_settings.replicas.or(options.replication_factor);
-        let wish = watch::Sender::new(if is_paused { Wish::Pause } else { Wish::Run });
+        let wish = watch::Sender::new(if is_paused { DesiredQueryState::Pause } else { DesiredQueryState::Run });
         let (state, states) = watch::channel(if is_paused { State::Paused } else { State::Running });
-        let work = Work {
+        let work = PersistentQueryTask {
             id: id.to_owned(),
             application: application.to_owned(),
             query: Arc::clone(&query),
@@ -176,8 +176,8 @@ impl Queries {
         }
         for id in &ids {
             let wish = match what {
-                Steer::Pause => Wish::Pause,
-                Steer::Resume => Wish::Run,
+                Steer::Pause => DesiredQueryState::Pause,
+                Steer::Resume => DesiredQueryState::Run,
                 Steer::Terminate => {
                     self.forget(id).await;
                     continue;
@@ -198,7 +198,7 @@ impl Queries {
     /// Terminates a query permanently and deletes its state.
     pub(crate) async fn forget(&mut self, id: &str) {
         if let Some(running) = self.running.remove(id) {
-            running.wish.send_replace(Wish::Forget);
+            running.wish.send_replace(DesiredQueryState::Forget);
         }
         if let Some((application, _)) = self.refused.remove(id) {
             let options = self.options.clone();
@@ -210,7 +210,7 @@ impl Queries {
     pub(crate) async fn stop(&mut self, id: &str) {
         self.refused.remove(id);
         if let Some(mut running) = self.running.remove(id) {
-            running.wish.send_replace(Wish::Stop);
+            running.wish.send_replace(DesiredQueryState::Stop);
             while running.state.changed().await.is_ok() {}
         }
     }
@@ -263,7 +263,7 @@ impl Queries {
     /// Fails if any query was in the failed state.
     pub async fn end(&mut self) -> Result<(), Error> {
         for running in self.running.values() {
-            running.wish.send_replace(Wish::Stop);
+            running.wish.send_replace(DesiredQueryState::Stop);
         }
         for running in self.running.values_mut() {
             while running.state.changed().await.is_ok() {}
@@ -281,19 +281,19 @@ pub(crate) fn no_query(id: &str) -> Error {
 }
 
 /// The task that runs one query on its worker thread.
-struct Work {
+struct PersistentQueryTask {
     id: String,
     application: String,
     query: Arc<Persistent>,
     options: Options,
     author: Option<Permissions>,
-    report: Report,
+    report: QueryFailureCallback,
     retries: bool,
-    wish: watch::Receiver<Wish>,
+    wish: watch::Receiver<DesiredQueryState>,
     state: watch::Sender<State>,
 }
 
-impl Work {
+impl PersistentQueryTask {
     async fn run(self, client: Client) {
         let (mut pause, mut wish) = (PAUSE, self.wish.clone());
         loop {
@@ -317,7 +317,7 @@ impl Work {
             }
             pause = (pause * 2).min(PAUSE_MAX);
         }
-        if *self.wish.borrow() == Wish::Forget {
+        if *self.wish.borrow() == DesiredQueryState::Forget {
             Box::pin(forget(client, &self.application, &self.options)).await;
         }
     }
@@ -356,15 +356,15 @@ impl Work {
         let mut wish = self.wish.clone();
         loop {
             let state = match *wish.borrow_and_update() {
-                Wish::Run => {
+                DesiredQueryState::Run => {
                     handle.resume();
                     State::Running
                 }
-                Wish::Pause => {
+                DesiredQueryState::Pause => {
                     handle.pause();
                     State::Paused
                 }
-                Wish::Stop | Wish::Forget => return,
+                DesiredQueryState::Stop | DesiredQueryState::Forget => return,
             };
             // A query that fails on every start must not be reported as running between attempts.
             let tell = async {

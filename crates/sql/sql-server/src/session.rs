@@ -1,24 +1,24 @@
 //! SQL sessions: execute one user's statements in order and run transient queries.
 
-use crate::copies::Copies;
+use crate::copies::MaterializedTables;
 use crate::error::Error;
-use crate::feed::{self, Feed, Patience, Sink};
-use crate::kept::{Kept, KeptQuery};
+use crate::feed::{self, Patience, Sink, TransientQueryFeed};
+use crate::kept::{Kept, StoredQuery};
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
 use crate::registered::{Registrar, RemoteRegistry};
 use crate::running::State;
-use crate::shared::{Ask, Changed, Shared};
+use crate::shared::{Changed, EngineRequest, Shared};
 use crate::time::now_millis;
 use crate::topics::Topics;
 use authorizer::{Operation, Resource};
-use client::{Admin, Client, Producer, ProducerOptions, ToSend, TopicMetadata};
+use client::{Admin, Client, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
 use sql_planner::{
-    Answer, Catalog, Event, Headers, Inserted, Local, Needed, Outcome, Persistent, Source, TopicSettings, Value,
+    Answer, Catalog, Event, Headers, InsertedRecord, Local, Needed, Outcome, Persistent, Source, TopicSettings, Value,
 };
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use streams::{Copied, TableCopy};
+use streams::{Copied, TableReplica};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -34,7 +34,7 @@ pub struct Session {
     pub client: Client,
     /// Timeouts for transient queries.
     pub patience: Patience,
-    engine: Option<OfEngine>,
+    engine: Option<EngineLink>,
     /// `None` if `client` alone limits what the user can do.
     permissions: Option<Permissions>,
     /// The remote schema registry, or `None` to use the cluster's built-in one.
@@ -46,9 +46,9 @@ const INNER_ROWS_MAX: usize = 1_000_000;
 
 /// A session's link to its engine.
 #[derive(Clone)]
-pub(crate) struct OfEngine {
+pub(crate) struct EngineLink {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) asks: mpsc::Sender<Ask>,
+    pub(crate) asks: mpsc::Sender<EngineRequest>,
     /// The state that the session's catalog was built from, and when it was built.
     pub(crate) known: Option<(Arc<Kept>, Instant)>,
     /// Incremented whenever the session's declarations are refreshed.
@@ -74,12 +74,12 @@ impl Session {
         Topics { client: &self.client, registrar, permissions: self.permissions.as_ref() }
     }
 
-    pub(crate) fn of_engine(client: Client, catalog: Catalog, patience: Patience, engine: OfEngine) -> Session {
+    pub(crate) fn of_engine(client: Client, catalog: Catalog, patience: Patience, engine: EngineLink) -> Session {
         Session { catalog, client, patience, engine: Some(engine), permissions: None, registry: None }
     }
 
     /// Returns the cluster's persistent queries that the user may see, with their states.
-    pub(crate) async fn queries(&self) -> Vec<(Arc<KeptQuery>, State)> {
+    pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, State)> {
         let Some(engine) = &self.engine else { return Vec::new() };
         let mut queries = engine.shared.queries().await;
         if let Some(permissions) = &self.permissions {
@@ -151,7 +151,7 @@ impl Session {
         let engine = self.engine.as_ref().ok_or_else(|| Error::said("only a SQL engine can persist statements"))?;
         let (reply, answer) = oneshot::channel();
         let (session, permissions) = (self.catalog.clone(), self.permissions.clone());
-        let ask = Ask { statement: statement.to_owned(), session, permissions, reply };
+        let ask = EngineRequest { statement: statement.to_owned(), session, permissions, reply };
         engine.asks.send(ask).await.map_err(|_| stopping())?;
         answer.await.map_err(|_| stopping())?
     }
@@ -174,7 +174,7 @@ impl Session {
             }
             let mut known = Vec::new();
             for inner in answer.inner() {
-                let mut rows = Collected(Vec::new());
+                let mut rows = SubqueryRows(Vec::new());
                 self.answer_closed(&self.close(inner).await?, &mut rows).await?;
                 known.push(rows.0);
             }
@@ -187,20 +187,20 @@ impl Session {
             look_up(answer, &needed, &copy, rows)?;
         } else {
             let starts_late = self.catalog.setting("auto.offset.reset") == Some("latest") && answer.follows;
-            Feed::new(&self.client, answer, starts_late).await?.run(rows, self.patience).await?;
+            TransientQueryFeed::new(&self.client, answer, starts_late).await?.run(rows, self.patience).await?;
         }
         rows.flush().await
     }
 
     /// Returns the materialized table that can serve the query, if it is a key lookup.
-    async fn copy_for(&self, answer: &Answer) -> Result<Option<(Arc<TableCopy>, Needed)>, Error> {
+    async fn copy_for(&self, answer: &Answer) -> Result<Option<(Arc<TableReplica>, Needed)>, Error> {
         let Some(engine) = self.engine.as_ref().filter(|_| !answer.follows) else { return Ok(None) };
         let [needed] = &answer.needs()[..] else { return Ok(None) };
         let table = &needed.source;
         if needed.keys.is_none() || !table.is_table || table.has_headers() {
             return Ok(None);
         }
-        let copies: &Copies = &engine.shared.copies;
+        let copies: &MaterializedTables = &engine.shared.copies;
         Ok(copies.of(table).await?.map(|copy| (copy, needed.clone())))
     }
 
@@ -237,12 +237,13 @@ impl Session {
     /// # Errors
     ///
     /// Fails if the cluster rejects the record.
-    pub async fn insert(&self, record: Inserted) -> Result<(), Error> {
-        let Inserted { topic, key, value, timestamp } = record;
+    pub async fn insert(&self, record: InsertedRecord) -> Result<(), Error> {
+        let InsertedRecord { topic, key, value, timestamp } = record;
         let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
         let producer = Producer::new(self.client.clone(), options).await?;
         let (partition, timestamp_ms) = (None, timestamp.unwrap_or_else(now_millis));
-        let record = ToSend { partition, key: key.as_deref(), value: value.as_deref(), headers: &[], timestamp_ms };
+        let record =
+            ProducerRecord { partition, key: key.as_deref(), value: value.as_deref(), headers: &[], timestamp_ms };
         let sent = producer.send(&topic, &record).await?;
         producer.flush().await?;
         sent.wait().await?;
@@ -272,9 +273,9 @@ impl Session {
 }
 
 /// Collects the rows of a subquery.
-struct Collected(Vec<Vec<Value>>);
+struct SubqueryRows(Vec<Vec<Value>>);
 
-impl Sink for Collected {
+impl Sink for SubqueryRows {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         if self.0.len() == INNER_ROWS_MAX {
             return Err(Error::said(format!(
@@ -328,7 +329,7 @@ pub(crate) async fn guess(
 }
 
 /// Serves a key lookup from a materialized table.
-fn look_up(answer: &Arc<Answer>, needed: &Needed, copy: &TableCopy, rows: &mut impl Sink) -> Result<(), Error> {
+fn look_up(answer: &Arc<Answer>, needed: &Needed, copy: &TableReplica, rows: &mut impl Sink) -> Result<(), Error> {
     let mut local = Local::new(answer).map_err(Error::said)?;
     let topic = local.topic(&needed.source.topic).expect("the query reads this topic");
     let (mut found, headers) = (Vec::new(), Headers::default());

@@ -1,8 +1,8 @@
 //! The state that the threads of an engine share, and the requests to change it.
 
-use crate::copies::Copies;
+use crate::copies::MaterializedTables;
 use crate::error::Error;
-use crate::kept::{Kept, KeptQuery};
+use crate::kept::{Kept, StoredQuery};
 use crate::permissions::{Authorizer, Permissions, User};
 use crate::registered::Registered;
 use crate::running::State;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 
 /// A statement submitted to the engine, with the channel for its response.
-pub(crate) struct Ask {
+pub(crate) struct EngineRequest {
     pub(crate) statement: String,
     /// The submitting session's catalog, which supplies its settings.
     pub(crate) session: Catalog,
@@ -38,7 +38,7 @@ pub struct Changed {
 /// Engine state shared by all threads.
 pub(crate) struct Shared {
     pub(crate) cluster: Cluster,
-    pub(crate) copies: Copies,
+    pub(crate) copies: MaterializedTables,
     pub(crate) registered: Arc<Registered>,
     pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
     /// The replayed command topic. `None` until it has been loaded.
@@ -69,10 +69,10 @@ impl Shared {
     }
 
     /// Returns the persistent queries, each with its state in this process.
-    pub(crate) async fn queries(&self) -> Vec<(Arc<KeptQuery>, State)> {
+    pub(crate) async fn queries(&self) -> Vec<(Arc<StoredQuery>, State)> {
         let kept = self.kept().await;
         let states = self.states.lock();
-        let state = |query: &Arc<KeptQuery>| {
+        let state = |query: &Arc<StoredQuery>| {
             let own = if query.is_paused { State::Paused } else { State::Running };
             states.get(&query.id).map_or(own, |state| state.borrow().clone())
         };

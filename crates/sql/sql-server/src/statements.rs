@@ -7,13 +7,14 @@
 mod decide;
 
 use crate::error::Error;
-use crate::kept::{Kept, KeptQuery, Record, TOPIC};
-use crate::shared::{Ask, Changed, Shared};
+use crate::kept::{Kept, Record, StoredQuery, TOPIC};
+use crate::shared::{Changed, EngineRequest, Shared};
 use crate::time::now_millis;
 use client::{
-    Admin, Client, Fold, PartitionRecords, Producer, ProducerOptions, StateTopic, ToSend, Transactional, read_state,
+    Admin, Client, Fold, PartitionRecords, Producer, ProducerOptions, ProducerRecord, StateTopic, TransactionOptions,
+    read_state,
 };
-use decide::Decision;
+use decide::PlannedChange;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -43,7 +44,7 @@ impl<E: Into<Error>> From<E> for Failed {
     }
 }
 
-pub(crate) struct Statements {
+pub(crate) struct CommandTopic {
     log: StateTopic,
     shared: Arc<Shared>,
     state: RefCell<Kept>,
@@ -51,9 +52,9 @@ pub(crate) struct Statements {
     producer: RefCell<Option<Rc<Producer>>>,
 }
 
-impl Statements {
-    pub(crate) fn new(client: Client, shared: Arc<Shared>) -> Rc<Statements> {
-        Rc::new(Statements {
+impl CommandTopic {
+    pub(crate) fn new(client: Client, shared: Arc<Shared>) -> Rc<CommandTopic> {
+        Rc::new(CommandTopic {
             state: RefCell::new(Kept::new(shared.schemas())),
             log: StateTopic::new(client, TOPIC),
             shared,
@@ -77,7 +78,7 @@ impl Statements {
     }
 
     /// Applies a statement, retrying until the timeout if it is interrupted.
-    pub(crate) async fn change(&self, ask: &Ask) -> Result<Changed, Error> {
+    pub(crate) async fn change(&self, ask: &EngineRequest) -> Result<Changed, Error> {
         let deadline = Instant::now() + PATIENCE;
         let mut unsure = None;
         loop {
@@ -95,7 +96,7 @@ impl Statements {
 
     /// Makes one attempt to apply a statement. `unsure` holds the offset and response of an earlier write whose commit
     /// was not acknowledged.
-    async fn attempt(&self, ask: &Ask, unsure: &mut Option<(i64, Changed)>) -> Result<Changed, Failed> {
+    async fn attempt(&self, ask: &EngineRequest, unsure: &mut Option<(i64, Changed)>) -> Result<Changed, Failed> {
         self.wait_for(0).await?;
         let producer = self.take_over().await.map_err(|error| Failed::Interrupted(error.into()))?;
         let end = self.log.end().await.map_err(|error| Failed::Interrupted(error.into()))?;
@@ -106,7 +107,7 @@ impl Statements {
             return Ok(changed);
         }
         let kept = self.state.borrow().clone();
-        let Decision { records, changed, topic_gone } = self.decide(&kept, ask, end).await?;
+        let PlannedChange { records, changed, topic_gone } = self.decide(&kept, ask, end).await?;
         if !records.is_empty() {
             let written = write(&producer, &records, |offset| *unsure = Some((offset, changed.clone()))).await;
             let last = written.map_err(|error| Failed::Interrupted(error.into()))?;
@@ -122,7 +123,7 @@ impl Statements {
         if let Some(producer) = &*self.producer.borrow() {
             return Ok(Rc::clone(producer));
         }
-        let transactional = Transactional { id: TRANSACTIONAL_ID.to_owned(), timeout: PATIENCE };
+        let transactional = TransactionOptions { id: TRANSACTIONAL_ID.to_owned(), timeout: PATIENCE };
         let options = ProducerOptions {
             linger: Duration::ZERO,
             delivery_timeout: PATIENCE,
@@ -135,7 +136,7 @@ impl Statements {
     }
 }
 
-impl Fold for Statements {
+impl Fold for CommandTopic {
     fn begin_anew(&self) {
         *self.state.borrow_mut() = Kept::new(self.shared.schemas());
     }
@@ -163,12 +164,12 @@ async fn write(producer: &Producer, records: &[Record], sent: impl FnOnce(i64)) 
     producer.begin()?;
     let mut last = None;
     for (key, value) in records {
-        let record = ToSend {
+        let record = ProducerRecord {
             partition: Some(0),
             key: Some(key.as_bytes()),
             value: value.as_deref().map(str::as_bytes),
             timestamp_ms: now_millis(),
-            ..ToSend::default()
+            ..ProducerRecord::default()
         };
         last = Some(producer.send(TOPIC, &record).await?);
     }
@@ -184,12 +185,12 @@ async fn write(producer: &Producer, records: &[Record], sent: impl FnOnce(i64)) 
 /// # Errors
 ///
 /// Fails if the topic cannot be read.
-pub async fn kept_queries(client: &Client) -> Result<Vec<KeptQuery>, client::Error> {
+pub async fn kept_queries(client: &Client) -> Result<Vec<StoredQuery>, client::Error> {
     let mut queries = BTreeMap::new();
     let mut take = |records: &PartitionRecords| {
         records.for_each(&mut |record| {
             if let Some(key) = record.key.filter(|key| key.starts_with(b"query/")) {
-                match record.value.and_then(|value| serde_json::from_slice::<KeptQuery>(value).ok()) {
+                match record.value.and_then(|value| serde_json::from_slice::<StoredQuery>(value).ok()) {
                     Some(query) => drop(queries.insert(key.to_vec(), query)),
                     None => drop(queries.remove(key)),
                 }

@@ -73,14 +73,14 @@ impl Drop for Done {
 }
 
 /// The thread pool. Dropping it stops and joins the threads.
-pub(crate) struct Threads {
+pub(crate) struct QueryThreadPool {
     spawner: Spawner,
     stop: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Threads {
-    pub(crate) fn start(count: usize, cluster: &Cluster) -> std::io::Result<Threads> {
+impl QueryThreadPool {
+    pub(crate) fn start(count: usize, cluster: &Cluster) -> std::io::Result<QueryThreadPool> {
         let stop = watch::Sender::new(false);
         let (mut queues, mut threads) = (Vec::new(), Vec::new());
         for _ in 0..count.max(1) {
@@ -91,7 +91,7 @@ impl Threads {
             let work = move || LocalSet::new().block_on(&runtime, run(cluster, waiting, stopped));
             threads.push(std::thread::Builder::new().name("queries".to_owned()).spawn(work)?);
         }
-        Ok(Threads { spawner: Spawner(Arc::new(queues)), stop, threads })
+        Ok(QueryThreadPool { spawner: Spawner(Arc::new(queues)), stop, threads })
     }
 
     pub(crate) fn spawner(&self) -> Spawner {
@@ -104,7 +104,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for QueryThreadPool {
     fn drop(&mut self) {
         self.stop.send_replace(true);
         for thread in self.threads.drain(..) {

@@ -5,7 +5,7 @@
 //! the log tail that other consumers read. A range that has not been sent yet is never evicted. Each connection has at
 //! most one range in flight, so the queue is bounded by the number of connections.
 
-use network::{SendFile, Warming};
+use network::{PrefetchFuture, SendFile};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -20,7 +20,7 @@ const BROUGHT_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of prefetched ranges tracked, regardless of their size, because each keeps its file open.
 const BROUGHT_RANGES_MAX: usize = 256;
 
-struct Range {
+struct PrefetchRange {
     file: Arc<dyn SendFile>,
     position: u64,
     len: usize,
@@ -30,14 +30,14 @@ struct Range {
 
 #[derive(Default)]
 struct Queue {
-    ranges: VecDeque<Range>,
+    ranges: VecDeque<PrefetchRange>,
     closed: bool,
 }
 
 /// Prefetched ranges, oldest first.
 #[derive(Default)]
-struct Brought {
-    ranges: VecDeque<Range>,
+struct PrefetchedRanges {
+    ranges: VecDeque<PrefetchRange>,
     bytes: usize,
 }
 
@@ -46,16 +46,16 @@ struct Brought {
 pub struct ColdReads {
     queue: Mutex<Queue>,
     woken: Condvar,
-    brought: Mutex<Brought>,
+    brought: Mutex<PrefetchedRanges>,
 }
 
 /// Future that completes when its range has been read. The range is not evicted while this exists.
-struct Wait {
+struct RangeReadFuture {
     notified: Pin<Box<dyn Future<Output = ()>>>,
     _keeps: Arc<Notify>,
 }
 
-impl Future for Wait {
+impl Future for RangeReadFuture {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -66,9 +66,9 @@ impl Future for Wait {
 impl ColdReads {
     /// Queues a range and returns a future that completes when it has been read. Returns `None` during shutdown, in
     /// which case the connection reads the range itself.
-    pub fn bring(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
+    pub fn bring(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
         let done = Arc::new(Notify::new());
-        let range = Range { file: Arc::clone(file), position, len, done: Arc::clone(&done) };
+        let range = PrefetchRange { file: Arc::clone(file), position, len, done: Arc::clone(&done) };
         let mut queue = self.queue.lock();
         if queue.closed {
             return None;
@@ -77,7 +77,7 @@ impl ColdReads {
         drop(queue);
         self.woken.notify_one();
         let keeps = Arc::clone(&done);
-        Some(Box::pin(Wait { notified: Box::pin(async move { done.notified().await }), _keeps: keeps }))
+        Some(Box::pin(RangeReadFuture { notified: Box::pin(async move { done.notified().await }), _keeps: keeps }))
     }
 
     /// Reads ranges until [`ColdReads::close`] is called. This is the main loop of a reader thread.
@@ -94,7 +94,7 @@ impl ColdReads {
         true
     }
 
-    fn read(&self, range: Range) {
+    fn read(&self, range: PrefetchRange) {
         range.file.read_ahead(range.position, range.len);
         range.done.notify_one();
         let mut brought = self.brought.lock();
@@ -103,7 +103,7 @@ impl ColdReads {
         let least = brought.ranges.len().saturating_sub(BROUGHT_RANGES_MAX);
         let behind = brought.take(BROUGHT_BYTES_MAX, least);
         drop(brought);
-        behind.iter().for_each(Range::drop_behind);
+        behind.iter().for_each(PrefetchRange::drop_behind);
     }
 
     /// Evicts every range that is not waiting to be sent, which releases the files that those ranges keep open.
@@ -112,10 +112,10 @@ impl ColdReads {
         let all = brought.ranges.len();
         let behind = brought.take(0, all);
         drop(brought);
-        behind.iter().for_each(Range::drop_behind);
+        behind.iter().for_each(PrefetchRange::drop_behind);
     }
 
-    fn next(&self) -> Option<Range> {
+    fn next(&self) -> Option<PrefetchRange> {
         let mut queue = self.queue.lock();
         loop {
             if let Some(range) = queue.ranges.pop_front() {
@@ -135,7 +135,7 @@ impl ColdReads {
     }
 }
 
-impl Range {
+impl PrefetchRange {
     fn is_to_be_sent(&self) -> bool {
         Arc::strong_count(&self.done) > 1
     }
@@ -145,10 +145,10 @@ impl Range {
     }
 }
 
-impl Brought {
+impl PrefetchedRanges {
     /// Removes the oldest ranges until at most `bytes_max` bytes remain and at least `least` ranges have been examined.
     /// Ranges that are waiting to be sent move to the back of the queue instead.
-    fn take(&mut self, bytes_max: usize, least: usize) -> Vec<Range> {
+    fn take(&mut self, bytes_max: usize, least: usize) -> Vec<PrefetchRange> {
         let mut taken = Vec::new();
         for looked_at in 0..self.ranges.len() {
             if self.bytes <= bytes_max && looked_at >= least {
@@ -178,12 +178,12 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     #[derive(Debug, Default)]
-    struct Cold {
+    struct UncachedFile {
         read_to: AtomicU64,
         dropped: Mutex<Vec<u64>>,
     }
 
-    impl SendFile for Cold {
+    impl SendFile for UncachedFile {
         fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
             None
         }
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn range_is_read_before_wait_completes() {
-        let (reads, file) = (ColdReads::default(), Arc::new(Cold::default()));
+        let (reads, file) = (ColdReads::default(), Arc::new(UncachedFile::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let mut waits: Vec<_> = (0..3).map(|at| reads.bring(&sent, at * 100, 100).unwrap()).collect();
         let mut cx = Context::from_waker(Waker::noop());
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn oldest_ranges_are_evicted_unless_waiting_to_be_sent() {
-        let (reads, file) = (ColdReads::default(), Arc::new(Cold::default()));
+        let (reads, file) = (ColdReads::default(), Arc::new(UncachedFile::default()));
         let sent: Arc<dyn SendFile> = Arc::clone(&file) as Arc<dyn SendFile>;
         let range = BROUGHT_BYTES_MAX / 4;
         let bring = |at: usize| {

@@ -9,7 +9,7 @@
 //! nothing about logs; it works through the [`Commit`] trait.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use partition_log::{DiskError, SyncTicket};
+use partition_log::{DiskError, PendingLogSync};
 use std::sync::Arc;
 use std::time::Duration;
 use types::{Clock, Monotonic};
@@ -28,9 +28,9 @@ const QUICK_ROUND: Duration = Duration::from_millis(2);
 /// so that the partition can ignore the committer of its previous directory.
 pub trait Commit: Send + Sync {
     /// Clears the "queued" flag and returns what must be synced, or `None` if there is nothing.
-    fn ticket(&self, of: &Committer) -> Result<Option<SyncTicket>, DiskError>;
+    fn ticket(&self, of: &Committer) -> Result<Option<PendingLogSync>, DiskError>;
     /// Called when everything up to the ticket's end is durable.
-    fn synced(self: Arc<Self>, ticket: &SyncTicket);
+    fn synced(self: Arc<Self>, ticket: &PendingLogSync);
     /// Called when the disk has failed. The replica must be treated as having lost everything since the last successful
     /// sync.
     fn failed(&self, of: &Committer, error: &DiskError);
@@ -66,7 +66,7 @@ pub struct Round {
     members: Vec<Arc<dyn Commit>>,
     /// Indexes of the members that have data to sync, parallel to `tickets`.
     dirty: Vec<usize>,
-    tickets: Vec<SyncTicket>,
+    tickets: Vec<PendingLogSync>,
     /// The disk error that prevents any further sync.
     error: Option<DiskError>,
     began: Monotonic,
@@ -93,7 +93,7 @@ impl Round {
     }
 
     /// Syncs all tickets, unless an error has already occurred.
-    pub fn sync(&mut self, sync: &dyn Fn(&[SyncTicket]) -> Result<(), DiskError>) {
+    pub fn sync(&mut self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>) {
         if self.error.is_none() {
             self.error = sync(&self.tickets).err();
         }
@@ -197,7 +197,7 @@ impl Committer {
     pub fn commit_here(
         &self,
         members: Vec<Arc<dyn Commit>>,
-        sync: &dyn Fn(&[SyncTicket]) -> Result<(), DiskError>,
+        sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>,
         lost: &dyn Fn(&DiskError),
     ) {
         let mut queue = self.queue.lock();
@@ -255,13 +255,13 @@ impl Committer {
     ///
     /// The first disk error is reported to `lost`, and every member fails from then on. A failed sync is never retried,
     /// because the retry would succeed even though the data is lost.
-    pub fn run(&self, sync: &dyn Fn(&[SyncTicket]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
+    pub fn run(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
         while self.wait() {
             self.commit(sync, lost);
         }
     }
 
-    fn commit(&self, sync: &dyn Fn(&[SyncTicket]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
+    fn commit(&self, sync: &dyn Fn(&[PendingLogSync]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
         if let Some(mut round) = self.begin() {
             round.sync(sync);
             self.finish(round, lost);

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use types::{Clock, Monotonic};
 
 /// The pending deletions of one log directory.
-pub struct Deletions {
+pub struct PendingDeletions {
     clock: Arc<dyn Clock>,
     /// Pending deletions, each with its due time.
     waiting: Mutex<Vec<(Monotonic, Deletion)>>,
 }
 
-impl Deletions {
+impl PendingDeletions {
     /// Creates an empty queue.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self { clock, waiting: Mutex::default() }
@@ -35,7 +35,7 @@ impl Deletions {
     /// Removes the due deletions from `dir`.
     ///
     /// While the disk is full, also removes everything that no consumer is reading, because producers are rejected
-    /// until space is freed and are told to delete data. Does not block [`Deletions::add`]. If `goes_on` returns false,
+    /// until space is freed and are told to delete data. Does not block [`PendingDeletions::add`]. If `goes_on` returns false,
     /// the remaining deletions are left for the next start.
     pub fn remove_due(&self, dir: &LogDir, has_room: bool, goes_on: &dyn Fn() -> bool) {
         let now = self.clock.monotonic();

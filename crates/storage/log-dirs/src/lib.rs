@@ -15,9 +15,9 @@ mod send_file;
 
 pub use cold_reads::ColdReads;
 pub use committer::{Commit, Committer, LAG_MS_MAX, Round};
-pub use deletions::Deletions;
+pub use deletions::PendingDeletions;
 pub use flusher::{Flusher, Wanted};
 pub use log_dir::LogDirHandle;
 pub use recovery::RecoveryProgress;
-pub use room::Room;
+pub use room::DiskSpaceBudget;
 pub use send_file::SegmentFile;

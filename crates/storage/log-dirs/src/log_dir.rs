@@ -1,8 +1,10 @@
 //! A log directory together with its committer, flusher, write-ahead file and free space tracker.
 
-use crate::{Committer, Deletions, Flusher, Room};
+use crate::{Committer, DiskSpaceBudget, Flusher, PendingDeletions};
 use parking_lot::Mutex;
-use partition_log::{DiskError, LogDir, LogError, OffsetCheckpoint, Space, WriteAhead, WriteAheadKey, checkpoint_name};
+use partition_log::{
+    DiskError, DiskSpace, LogDir, LogError, OffsetCheckpoint, WriteAhead, WriteAheadKey, checkpoint_name,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -22,9 +24,9 @@ pub struct LogDirHandle {
     /// The flusher, which syncs segments in the background.
     pub flusher: Arc<Flusher>,
     /// Deleted segments and partitions awaiting removal.
-    pub deletions: Deletions,
+    pub deletions: PendingDeletions,
     /// Free space tracker for the directory's disk.
-    pub room: Arc<Room>,
+    pub room: Arc<DiskSpaceBudget>,
     offline: AtomicBool,
     /// Called when the directory goes offline. Set once the directory has partitions.
     on_offline: OnceLock<OnOffline>,
@@ -48,10 +50,10 @@ impl LogDirHandle {
     /// producers.
     pub fn new(dir: LogDir, clock: Arc<dyn Clock>, write_ahead: WriteAhead, reserve_bytes: i64) -> Self {
         Self {
-            room: Arc::new(Room::new(reserve_bytes)),
+            room: Arc::new(DiskSpaceBudget::new(reserve_bytes)),
             write_ahead: Arc::new(write_ahead),
             flusher: Arc::default(),
-            deletions: Deletions::new(Arc::clone(&clock)),
+            deletions: PendingDeletions::new(Arc::clone(&clock)),
             dir,
             committer: Arc::new(Committer::new(clock)),
             offline: AtomicBool::new(false),
@@ -184,7 +186,7 @@ impl LogDirHandle {
     }
 
     /// Returns the disk's total and usable space, or `None` if it cannot be determined.
-    pub fn space(&self) -> Option<Space> {
+    pub fn space(&self) -> Option<DiskSpace> {
         self.dir.disk().space(self.dir.path()).ok()
     }
 }

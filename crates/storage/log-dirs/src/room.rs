@@ -10,7 +10,7 @@ use types::{ErrorCode, Refusal};
 
 /// Counts the bytes that producers may still write to a log dir before its reserve is touched.
 #[derive(Debug)]
-pub struct Room {
+pub struct DiskSpaceBudget {
     /// Bytes withheld from producers. 0 disables the reserve.
     reserve_bytes: i64,
     /// Bytes that producers may still write, counted down from the last measurement. If negative, all batches are
@@ -20,7 +20,7 @@ pub struct Room {
     has_refused: AtomicBool,
 }
 
-impl Room {
+impl DiskSpaceBudget {
     /// Creates a tracker that accepts all writes until the first measurement.
     pub fn new(reserve_bytes: i64) -> Self {
         Self { reserve_bytes, left: AtomicI64::new(i64::MAX), has_refused: AtomicBool::new(false) }
@@ -67,12 +67,12 @@ impl Room {
 
 #[cfg(test)]
 mod tests {
-    use super::Room;
+    use super::DiskSpaceBudget;
     use types::ErrorCode;
 
     #[test]
     fn reserve_is_enforced_until_space_is_freed() {
-        let room = Room::new(1_000);
+        let room = DiskSpaceBudget::new(1_000);
         assert!(room.take(1 << 40).is_ok(), "not measured yet");
         assert!(!room.measure(1_500));
         assert!(room.take(400).is_ok());
@@ -89,7 +89,7 @@ mod tests {
     /// of sequence.
     #[test]
     fn later_batch_does_not_overtake_rejected_batch() {
-        let room = Room::new(1_000);
+        let room = DiskSpaceBudget::new(1_000);
         room.measure(1_500);
         assert!(room.take(501).is_err());
         assert!(room.take(100).is_err(), "it would fit");
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn nothing_is_rejected_without_reserve() {
-        let room = Room::new(0);
+        let room = DiskSpaceBudget::new(0);
         assert!(!room.measure(0));
         assert!(room.take(1 << 30).is_ok());
     }

@@ -48,7 +48,7 @@ impl OffsetCheckpoint {
     ///
     /// Fails on a disk error.
     pub fn store(&self, disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
-        let mut lines = Lines::new(0);
+        let mut lines = CheckpointBuilder::new(0);
         for (tp, offset) in &self.0 {
             lines.add(format_args!("{} {} {offset}", tp.topic, tp.partition));
         }
@@ -57,13 +57,13 @@ impl OffsetCheckpoint {
 }
 
 /// Builder for the text of a checkpoint file.
-pub(crate) struct Lines {
+pub(crate) struct CheckpointBuilder {
     version: u32,
     count: usize,
     body: String,
 }
 
-impl Lines {
+impl CheckpointBuilder {
     pub(crate) fn new(version: u32) -> Self {
         Self { version, count: 0, body: String::new() }
     }

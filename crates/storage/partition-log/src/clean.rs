@@ -22,14 +22,14 @@ use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, ReadError};
 use crate::folder::Folder;
 use crate::{LogConfig, TxnEntry};
-use key_map::{KeyMap, NewestOffsets, Sought};
+use key_map::{KeyLookup, KeyMap, NewestOffsets};
 use record::control::ControlType;
-use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Horizon, Judge, Left, RecordView, Scratch};
+use record::{BATCH_OVERHEAD, BatchHeader, BatchView, DeleteHorizon, Judge, Left, RecordView, Scratch};
 use segment::NewSegment;
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-use transactions::Transactions;
+use transactions::CleanerTxnState;
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Read size in bytes.
@@ -54,7 +54,7 @@ pub trait Pace {
 
 /// An input segment of a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Source {
+pub(crate) struct SourceSegment {
     pub(crate) base: Offset,
     /// Base offset of the next segment.
     pub(crate) end: Offset,
@@ -65,7 +65,7 @@ pub(crate) struct Source {
 
 /// The last write of a producer that the broker still tracks. `records_end` is `None` if that write was a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LastOf {
+pub(crate) struct LastProducerWrite {
     pub(crate) epoch: ProducerEpoch,
     pub(crate) records_end: Option<Offset>,
 }
@@ -76,10 +76,10 @@ pub struct CleaningPlan {
     pub(crate) folder: Folder,
     pub(crate) config: Arc<LogConfig>,
     pub(crate) now: Timestamp,
-    pub(crate) sources: Vec<Source>,
+    pub(crate) sources: Vec<SourceSegment>,
     /// The first dirty offset.
     pub(crate) dirty_from: Offset,
-    pub(crate) producers: BTreeMap<ProducerId, LastOf>,
+    pub(crate) producers: BTreeMap<ProducerId, LastProducerWrite>,
     pub(crate) aborted: Vec<TxnEntry>,
     /// The log's truncation count at planning time.
     pub(crate) cuts: u64,
@@ -112,7 +112,7 @@ pub struct CleanedSegment {
 
 /// I/O statistics of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CleaningTally {
+pub struct CleaningStats {
     /// Bytes read from input segments.
     pub read_bytes: u64,
     /// Bytes written to new segments.
@@ -120,7 +120,7 @@ pub struct CleaningTally {
 }
 
 /// A compaction in progress.
-pub struct Cleaning<'a> {
+pub struct CompactionRun<'a> {
     disk: Arc<dyn Disk>,
     pace: &'a dyn Pace,
     plan: CleaningPlan,
@@ -129,14 +129,14 @@ pub struct Cleaning<'a> {
     newest: Option<NewestOffsets>,
     /// Exclusive offset up to which the key map is complete.
     known_to: Offset,
-    transactions: Transactions,
+    transactions: CleanerTxnState,
     /// Indexes of the input segments that remain to be rewritten.
     left: Range<usize>,
     scratch: Scratch,
-    tally: CleaningTally,
+    tally: CleaningStats,
 }
 
-impl<'a> Cleaning<'a> {
+impl<'a> CompactionRun<'a> {
     /// Starts a compaction by scanning the dirty range for the latest offset of each key.
     ///
     /// # Errors
@@ -147,16 +147,16 @@ impl<'a> Cleaning<'a> {
         plan: CleaningPlan,
         limits: CleanLimits,
         pace: &'a dyn Pace,
-    ) -> Result<Cleaning<'a>, ReadError> {
+    ) -> Result<CompactionRun<'a>, ReadError> {
         let dirty = plan.aborted.iter().filter(|entry| entry.last_offset >= plan.dirty_from).copied().collect();
-        let mut cleaning = Cleaning {
+        let mut cleaning = CompactionRun {
             keys: KeyMap::new(plan.dirty_from, limits.map_bytes_max, limits.secret),
             newest: None,
             known_to: plan.dirty_from,
-            transactions: Transactions::new(dirty),
+            transactions: CleanerTxnState::new(dirty),
             left: 0..0,
             scratch: Scratch::default(),
-            tally: CleaningTally::default(),
+            tally: CleaningStats::default(),
             plan,
             disk,
             pace,
@@ -166,7 +166,7 @@ impl<'a> Cleaning<'a> {
         // Segments are rewritten whole, including the one in which the map filled up.
         let known = cleaning.plan.sources.partition_point(|source| source.base < cleaning.known_to);
         cleaning.left = 0..known;
-        cleaning.transactions = Transactions::new(cleaning.plan.aborted.clone());
+        cleaning.transactions = CleanerTxnState::new(cleaning.plan.aborted.clone());
         Ok(cleaning)
     }
 
@@ -174,7 +174,7 @@ impl<'a> Cleaning<'a> {
         let from = self.plan.dirty_from;
         for source in self.plan.sources.clone().into_iter().filter(|source| source.end > from) {
             let mut is_full = false;
-            let mut batches = Source::open(&source, self.disk.as_ref(), &self.plan.folder, self.pace)?;
+            let mut batches = SourceSegment::open(&source, self.disk.as_ref(), &self.plan.folder, self.pace)?;
             while let Some(batch) = batches.next()? {
                 is_full = !self.note_batch(&batch)?;
                 if is_full {
@@ -229,12 +229,12 @@ impl<'a> Cleaning<'a> {
         written.map(Some)
     }
 
-    fn write_anew(&mut self, group: &[Source], first: Source) -> Result<CleanedSegment, ReadError> {
+    fn write_anew(&mut self, group: &[SourceSegment], first: SourceSegment) -> Result<CleanedSegment, ReadError> {
         let end = group.last().map_or(first.end, |last| last.end);
         let interval = self.plan.config.index_interval_bytes;
         let mut new = NewSegment::create(self.disk.as_ref(), &self.plan.folder, first.base, interval, self.pace)?;
         for source in group {
-            let mut batches = Source::open(source, self.disk.as_ref(), &self.plan.folder, self.pace)?;
+            let mut batches = SourceSegment::open(source, self.disk.as_ref(), &self.plan.folder, self.pace)?;
             while let Some(batch) = batches.next()? {
                 self.rewrite(&batch, &mut new)?;
             }
@@ -253,12 +253,12 @@ impl<'a> Cleaning<'a> {
 
     /// Returns the I/O statistics so far.
     #[must_use]
-    pub fn tally(&self) -> CleaningTally {
+    pub fn tally(&self) -> CleaningStats {
         self.tally
     }
 
     /// Takes the next run of adjacent segments whose sizes before compaction fit in one segment.
-    fn next_group(&mut self) -> Vec<Source> {
+    fn next_group(&mut self) -> Vec<SourceSegment> {
         let sources = &self.plan.sources[self.left.clone()];
         let Some(first) = sources.first() else { return Vec::new() };
         let config = &self.plan.config;
@@ -291,7 +291,8 @@ impl<'a> Cleaning<'a> {
             is_idle_marker = is_idle;
             is_void = is_idle && header.has_delete_horizon() && header.base_timestamp <= now;
         }
-        let horizon = Horizon { at: now.plus_millis(self.plan.config.delete_retention_ms), always: is_idle_marker };
+        let horizon =
+            DeleteHorizon { at: now.plus_millis(self.plan.config.delete_retention_ms), always: is_idle_marker };
         let mut newest = Newest {
             keys: &self.keys,
             newest: self.newest.as_ref(),
@@ -324,7 +325,7 @@ struct Newest<'a> {
     is_void: bool,
     kept: Vec<bool>,
     /// Records that need a key map lookup, each with its index in `kept`.
-    sought: Vec<(usize, Sought)>,
+    sought: Vec<(usize, KeyLookup)>,
 }
 
 impl Judge for Newest<'_> {
@@ -343,7 +344,7 @@ impl Judge for Newest<'_> {
     }
 
     fn verdicts(&mut self) -> Vec<bool> {
-        let (places, sought): (Vec<usize>, Vec<Sought>) = self.sought.drain(..).unzip();
+        let (places, sought): (Vec<usize>, Vec<KeyLookup>) = self.sought.drain(..).unzip();
         for (at, is_newest) in places.into_iter().zip(self.keys.are_newest(&sought)) {
             self.kept[at] = is_newest;
         }
@@ -358,7 +359,7 @@ fn is_over(header: &BatchHeader, record: &RecordView<'_>, now: Timestamp) -> boo
 
 /// Returns whether the batch is its producer's last, which carries the sequence number or epoch that the next batch is
 /// validated against.
-fn is_last_of_producer(producers: &BTreeMap<ProducerId, LastOf>, header: &BatchHeader) -> bool {
+fn is_last_of_producer(producers: &BTreeMap<ProducerId, LastProducerWrite>, header: &BatchHeader) -> bool {
     let last = producers.get(&header.producer_id).filter(|_| header.has_producer_id());
     last.is_some_and(|last| match last.records_end {
         Some(end) => header.last_offset() == end,
@@ -389,7 +390,7 @@ struct SourceBatches<'a> {
     at: usize,
 }
 
-impl Source {
+impl SourceSegment {
     fn open<'a>(&self, disk: &dyn Disk, folder: &Folder, pace: &'a dyn Pace) -> Result<SourceBatches<'a>, DiskError> {
         let path = folder.file(self.base, "log");
         pace.at_disk();

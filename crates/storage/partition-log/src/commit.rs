@@ -3,7 +3,7 @@
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
-use crate::ticket::{FlushTicket, SyncTicket};
+use crate::ticket::{PendingLogFlush, PendingLogSync};
 use crate::write_ahead::{WriteAhead, end_of_slice};
 use std::path::{Path, PathBuf};
 
@@ -45,7 +45,7 @@ pub fn commit(
     disk: &dyn Disk,
     root: &Path,
     write_ahead: Option<&WriteAhead>,
-    tickets: &[SyncTicket],
+    tickets: &[PendingLogSync],
 ) -> Result<Committed, DiskError> {
     let round = || make_durable(disk, root, write_ahead, tickets);
     match write_ahead {
@@ -58,7 +58,7 @@ fn make_durable(
     disk: &dyn Disk,
     root: &Path,
     write_ahead: Option<&WriteAhead>,
-    tickets: &[SyncTicket],
+    tickets: &[PendingLogSync],
 ) -> Result<Committed, DiskError> {
     let dirs: Vec<&PathBuf> = distinct(tickets.iter().flat_map(|ticket| &ticket.dirs));
     let writes: usize = tickets.iter().map(|ticket| ticket.writes.len()).sum();
@@ -85,7 +85,7 @@ fn make_durable(
     Ok(how)
 }
 
-fn is_worth_it(write_ahead: &WriteAhead, tickets: &[SyncTicket]) -> bool {
+fn is_worth_it(write_ahead: &WriteAhead, tickets: &[PendingLogSync]) -> bool {
     let (mut files, mut bytes) = (0, 0);
     for write in tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes) {
         files += 1;
@@ -106,7 +106,11 @@ fn distinct<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {
     dirs
 }
 
-fn sync_each<'a>(disk: &dyn Disk, root: &Path, tickets: impl Iterator<Item = &'a SyncTicket>) -> Result<(), DiskError> {
+fn sync_each<'a>(
+    disk: &dyn Disk,
+    root: &Path,
+    tickets: impl Iterator<Item = &'a PendingLogSync>,
+) -> Result<(), DiskError> {
     for ticket in tickets {
         for write in &ticket.writes {
             if let Some(file) = write.file(disk, root, ticket.key.as_ref())? {
@@ -151,7 +155,7 @@ fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<Committed, DiskError>
 /// # Errors
 ///
 /// Returns the first disk error. A failed sync must not be retried.
-pub fn flush_files(disk: &dyn Disk, root: &Path, tickets: &[FlushTicket]) -> Result<(), DiskError> {
+pub fn flush_files(disk: &dyn Disk, root: &Path, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
     let files: Vec<&PathBuf> = tickets.iter().flat_map(|ticket| &ticket.files).collect();
     sync_named(disk, root, &files)
 }
@@ -186,7 +190,7 @@ fn sync_named(disk: &dyn Disk, root: &Path, files: &[&PathBuf]) -> Result<(), Di
 /// # Errors
 ///
 /// Returns the first disk error. A failed sync must not be retried.
-pub fn flush_names(disk: &dyn Disk, root: &Path, tickets: &[FlushTicket]) -> Result<(), DiskError> {
+pub fn flush_names(disk: &dyn Disk, root: &Path, tickets: &[PendingLogFlush]) -> Result<(), DiskError> {
     let dirs = distinct(tickets.iter().flat_map(|ticket| &ticket.dirs));
     if dirs.len() > SYNCS_MAX {
         return sync_filesystem(disk, root).map(drop);

@@ -4,7 +4,7 @@ use crate::checkpoint::{OffsetCheckpoint, checkpoint_name};
 use crate::disk::{Disk, DiskLock};
 use crate::error::{DiskError, LogError};
 use crate::folder::Folder;
-use crate::write_ahead::{Replayed, replay};
+use crate::write_ahead::{WalReplayStats, replay};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use types::{TopicPartition, Uuid};
@@ -237,7 +237,7 @@ impl LogDir {
     /// # Errors
     ///
     /// Fails on a disk error or if the write-ahead file is corrupt.
-    pub fn recover(&self) -> Result<Replayed, LogError> {
+    pub fn recover(&self) -> Result<WalReplayStats, LogError> {
         replay(self.disk.as_ref(), &self.path)
     }
 

@@ -40,7 +40,7 @@ pub struct Entry {
 
 /// Disk space, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskSpace {
     /// Total capacity.
     pub total_bytes: u64,
     /// Free space available to this process.
@@ -240,7 +240,7 @@ pub trait Disk: Send + Sync + Debug {
     /// # Errors
     ///
     /// Returns any I/O error.
-    fn space(&self, path: &Path) -> io::Result<Space>;
+    fn space(&self, path: &Path) -> io::Result<DiskSpace>;
     /// Locks a file for this process. Returns `None` if it is already locked.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! The leader epoch cache (KIP-101): the start offset of each leader epoch in a log, stored in
 //! `leader-epoch-checkpoint`.
 
-use crate::checkpoint::{self, Lines};
+use crate::checkpoint::{self, CheckpointBuilder};
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ impl LeaderEpochs {
     }
 
     pub(crate) fn to_text(&self) -> String {
-        let mut lines = Lines::new(0);
+        let mut lines = CheckpointBuilder::new(0);
         for entry in &self.entries {
             lines.add(format_args!("{} {}", entry.epoch, entry.start));
         }

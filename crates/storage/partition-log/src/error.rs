@@ -95,7 +95,7 @@ pub enum AppendError {
     Offline(DiskError),
     /// The batch failed producer validation, for example because its producer epoch is stale (KIP-98).
     #[error(transparent)]
-    Producer(#[from] crate::ProducerRefusal),
+    Producer(#[from] crate::ProducerStateError),
     /// Earlier batches that are needed to validate this one are corrupt.
     #[error("the producer's earlier batches in the log are corrupt: {0}")]
     Damaged(record::BatchError),

@@ -168,7 +168,7 @@ struct Page<E> {
 }
 
 /// Result of searching one page for the last entry that satisfies a condition.
-enum InPage<E> {
+enum PageSearchResult<E> {
     /// The entry is in the page.
     Found(E),
     /// The entry is before the page, if it exists.
@@ -316,17 +316,17 @@ impl<E: IndexEntry> Index<E> {
             return Ok(None);
         }
         match self.in_page(&holds) {
-            InPage::Found(entry) => return Ok(Some(entry)),
-            InPage::Before if self.page.as_ref().is_some_and(|page| page.from == 0) => return Ok(None),
-            InPage::Before | InPage::After => {}
+            PageSearchResult::Found(entry) => return Ok(Some(entry)),
+            PageSearchResult::Before if self.page.as_ref().is_some_and(|page| page.from == 0) => return Ok(None),
+            PageSearchResult::Before | PageSearchResult::After => {}
         }
         let path = &path();
         let file = disk.open(path, OpenMode::Read).map_err(DiskError::on("open", path))?;
         // Most lookups that miss the cached page continue on the next one.
-        if let (InPage::After, Some(page)) = (self.in_page(&holds), &self.page) {
+        if let (PageSearchResult::After, Some(page)) = (self.in_page(&holds), &self.page) {
             let next = page.from + page.entries.len() - 1;
             self.load_page(file.as_ref(), path, next)?;
-            if let InPage::Found(entry) = self.in_page(&holds) {
+            if let PageSearchResult::Found(entry) = self.in_page(&holds) {
                 return Ok(Some(entry));
             }
         }
@@ -353,14 +353,14 @@ impl<E: IndexEntry> Index<E> {
         })
     }
 
-    fn in_page(&self, holds: &impl Fn(E) -> bool) -> InPage<E> {
-        let Some(page) = &self.page else { return InPage::Before };
+    fn in_page(&self, holds: &impl Fn(E) -> bool) -> PageSearchResult<E> {
+        let Some(page) = &self.page else { return PageSearchResult::Before };
         let Page { from, entries } = page.as_ref();
         let found = entries.partition_point(|entry| holds(*entry));
         match found.checked_sub(1) {
-            None => InPage::Before,
-            Some(at) if found < entries.len() || from + found == self.on_disk => InPage::Found(entries[at]),
-            Some(_) => InPage::After,
+            None => PageSearchResult::Before,
+            Some(at) if found < entries.len() || from + found == self.on_disk => PageSearchResult::Found(entries[at]),
+            Some(_) => PageSearchResult::After,
         }
     }
 

@@ -32,13 +32,13 @@ mod topic_id;
 mod write_ahead;
 
 pub use checkpoint::{OffsetCheckpoint, checkpoint_name};
-pub use clean::{CleanLimits, CleanedSegment, Cleaning, CleaningPlan, CleaningTally, Pace};
+pub use clean::{CleanLimits, CleanedSegment, CleaningPlan, CleaningStats, CompactionRun, Pace};
 pub use commit::{Committed, commit, flush_files, flush_names, sync_files};
 pub use deletion::{Deletion, GivenUp};
 pub use dir::{CleanShutdown, LogDir, LogDirState, MetaProperties, PartitionDir, is_blank, parse_partition_dir};
 pub use disk::{
-    Disk, DiskFile, DiskFileWrapper, DiskLock, DiskWrapper, Entry, OpenFile, OpenMode, RealDisk, SegmentReader, Space,
-    segments_open_max,
+    Disk, DiskFile, DiskFileWrapper, DiskLock, DiskSpace, DiskWrapper, Entry, OpenFile, OpenMode, RealDisk,
+    SegmentReader, segments_open_max,
 };
 pub use epochs::{EpochEntry, LeaderEpochs};
 pub use error::{AppendError, DiskError, LogError, ReadError};
@@ -52,7 +52,7 @@ pub use log::{
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::BoundedDisk;
-pub use producers::{NewTransaction, ProducerBatch, ProducerEntry, ProducerRefusal, ProducerStates};
-pub use ticket::{FlushTicket, SyncTicket, UnsyncedWrite, WriteAheadKey};
+pub use producers::{ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard};
+pub use ticket::{PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
 pub use topic_id::{Owner, owner, topic_id};
-pub use write_ahead::{AREA_BYTES, PASSED_BY_FILE, Replayed, WRITE_AHEAD_FILE, WriteAhead, replay};
+pub use write_ahead::{AREA_BYTES, PASSED_BY_FILE, WRITE_AHEAD_FILE, WalReplayStats, WriteAhead, replay};

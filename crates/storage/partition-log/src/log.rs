@@ -122,7 +122,7 @@ pub struct Log {
     /// with.
     write_ahead: Option<(Arc<WriteAhead>, Uuid)>,
     /// Cached search for the maximum timestamp since the log start offset moved; see `newest`.
-    walked: Option<Box<newest::Walked>>,
+    walked: Option<Box<newest::StartSegmentScan>>,
     /// The error that took the log offline.
     offline: Option<Box<DiskError>>,
 }
@@ -366,10 +366,10 @@ impl Log {
         (!commits).then_some(aborted)
     }
 
-    fn active(&mut self) -> Active<'_> {
+    fn active(&mut self) -> ActiveSegment<'_> {
         let folder = &self.folder;
         let segment = self.segments.last_mut().expect("a log has a segment");
-        Active { segment, folder }
+        ActiveSegment { segment, folder }
     }
 
     fn must_roll(&mut self, now: Timestamp, header: &BatchHeader) -> Result<bool, DiskError> {
@@ -419,7 +419,7 @@ impl Log {
     fn roll_at(&mut self, base: Offset) -> Result<(), DiskError> {
         self.touched = true;
         let (disk, may_have_holes) = (Arc::clone(&self.disk), self.may_lack_records_before(base));
-        let Active { segment, folder } = self.active();
+        let ActiveSegment { segment, folder } = self.active();
         segment.flush_indexes(disk.as_ref(), folder, true)?;
         let rolled = segment.base;
         if may_have_holes {
@@ -493,7 +493,7 @@ impl Log {
 }
 
 /// The active segment and its partition directory.
-struct Active<'l> {
+struct ActiveSegment<'l> {
     segment: &'l mut Segment,
     folder: &'l Folder,
 }

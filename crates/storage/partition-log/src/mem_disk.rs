@@ -8,9 +8,9 @@
 mod file;
 mod names;
 
-use crate::disk::{Disk, DiskFile, DiskLock, Entry, OpenMode, Space};
+use crate::disk::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode};
 use file::File;
-use names::{Names, Node, missing};
+use names::{DirectoryTree, Node, missing};
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -44,7 +44,7 @@ pub enum DiskFault {
 struct Shared {
     rng: SeededRng,
     files: Vec<File>,
-    names: Names,
+    names: DirectoryTree,
     locked: BTreeSet<PathBuf>,
     /// Number of operations left before every write and sync fails. `None` means never.
     fails_after: Option<u64>,
@@ -100,7 +100,7 @@ impl Shared {
         Shared {
             rng: SeededRng::new(seed),
             files: Vec::new(),
-            names: Names::new(),
+            names: DirectoryTree::new(),
             locked: BTreeSet::new(),
             fails_after: None,
             faults: Vec::new(),
@@ -428,8 +428,8 @@ impl Disk for FaultyMemDisk {
         Ok(())
     }
 
-    fn space(&self, _path: &Path) -> io::Result<Space> {
-        Ok(Space { total_bytes: ROOM * 2, usable_bytes: hold(&self.shared).room })
+    fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
+        Ok(DiskSpace { total_bytes: ROOM * 2, usable_bytes: hold(&self.shared).room })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {

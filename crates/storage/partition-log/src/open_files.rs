@@ -21,12 +21,12 @@ fn hold<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 #[derive(Debug, Default)]
-struct Clock {
+struct ClockEvictionRing {
     files: Vec<Weak<OpenFile>>,
     hand: usize,
 }
 
-impl Clock {
+impl ClockEvictionRing {
     /// Returns whether the file at the clock hand can be evicted or is already closed.
     fn is_spare(&self) -> bool {
         self.files[self.hand].upgrade().is_none_or(|file| file.is_closed() || !file.take_use())
@@ -38,7 +38,7 @@ impl Clock {
 pub struct BoundedDisk {
     disk: Arc<dyn Disk>,
     files_max: usize,
-    clock: Mutex<Clock>,
+    clock: Mutex<ClockEvictionRing>,
 }
 
 impl BoundedDisk {

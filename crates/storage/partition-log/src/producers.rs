@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 
 pub(crate) use snapshot::SUFFIX as SNAPSHOT;
-pub use transactions::NewTransaction;
+pub use transactions::TxnVerificationGuard;
 
 /// Number of batches retained per producer, which is the maximum allowed `max.in.flight.requests.per.connection`.
 const BATCHES_MAX: usize = 5;
@@ -93,7 +93,7 @@ impl ProducerEntry {
 
 /// The reason why a producer's batch is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProducerRefusal {
+pub enum ProducerStateError {
     /// The producer is fenced: a newer producer epoch has written to the log.
     #[error("epoch {got} of producer {id} is older than {current}, which has written since")]
     Fenced {
@@ -138,15 +138,15 @@ pub enum ProducerRefusal {
     },
 }
 
-impl From<ProducerRefusal> for Refusal {
-    fn from(refusal: ProducerRefusal) -> Self {
+impl From<ProducerStateError> for Refusal {
+    fn from(refusal: ProducerStateError) -> Self {
         let code = match refusal {
-            ProducerRefusal::Fenced { .. } => ErrorCode::InvalidProducerEpoch,
-            ProducerRefusal::OutOfOrder { .. } => ErrorCode::OutOfOrderSequenceNumber,
-            ProducerRefusal::NoTransaction { .. } | ProducerRefusal::NotTransactional { .. } => {
+            ProducerStateError::Fenced { .. } => ErrorCode::InvalidProducerEpoch,
+            ProducerStateError::OutOfOrder { .. } => ErrorCode::OutOfOrderSequenceNumber,
+            ProducerStateError::NoTransaction { .. } | ProducerStateError::NotTransactional { .. } => {
                 ErrorCode::InvalidTxnState
             }
-            ProducerRefusal::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
+            ProducerStateError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         };
         Refusal::new(code, refusal.to_string())
     }
@@ -182,8 +182,8 @@ impl ProducerStates {
     ///
     /// # Errors
     ///
-    /// See [`ProducerRefusal`]. A duplicate is not an error: the original batch is returned.
-    pub fn check(&self, header: &BatchHeader) -> Result<Option<ProducerBatch>, ProducerRefusal> {
+    /// See [`ProducerStateError`]. A duplicate is not an error: the original batch is returned.
+    pub fn check(&self, header: &BatchHeader) -> Result<Option<ProducerBatch>, ProducerStateError> {
         // Records that a coordinator writes on behalf of a producer have no sequence number and are already validated.
         if !header.has_producer_id() || header.base_sequence < 0 {
             return Ok(None);
@@ -191,15 +191,15 @@ impl ProducerStates {
         let Some(entry) = self.producers.get(&header.producer_id) else { return Ok(None) };
         let id = header.producer_id;
         if header.producer_epoch < entry.epoch {
-            return Err(ProducerRefusal::Fenced { id, current: entry.epoch, got: header.producer_epoch });
+            return Err(ProducerStateError::Fenced { id, current: entry.epoch, got: header.producer_epoch });
         }
         if entry.txn_first_offset.is_some() && !header.is_transactional() {
-            return Err(ProducerRefusal::NotTransactional { id });
+            return Err(ProducerStateError::NotTransactional { id });
         }
         let got = header.base_sequence;
         if header.producer_epoch > entry.epoch {
             let starts_anew = got == 0 || entry.epoch.0 < 0;
-            return if starts_anew { Ok(None) } else { Err(ProducerRefusal::OutOfOrder { id, last: -1, got }) };
+            return if starts_anew { Ok(None) } else { Err(ProducerStateError::OutOfOrder { id, last: -1, got }) };
         }
         let last_sequence = header.last_sequence();
         let repeats = |batch: &&ProducerBatch| {
@@ -210,7 +210,7 @@ impl ProducerStates {
         }
         let last = entry.last_sequence();
         let follows = i64::from(got) == i64::from(last) + 1 || (got == 0 && last == i32::MAX);
-        if follows { Ok(None) } else { Err(ProducerRefusal::OutOfOrder { id, last, got }) }
+        if follows { Ok(None) } else { Err(ProducerStateError::OutOfOrder { id, last, got }) }
     }
 
     /// Applies a batch that was appended at `now`. For a transaction marker, `marker` holds the coordinator epoch and

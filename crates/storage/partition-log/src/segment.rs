@@ -42,14 +42,14 @@ pub(crate) enum Write {
 
 /// A batch header and its position in a segment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Located {
+pub(crate) struct LocatedBatch {
     pub(crate) position: u64,
     pub(crate) header: BatchHeader,
 }
 
 /// The segment's last batches, which are not written to its file yet.
 #[derive(Debug, Default)]
-struct Unwritten {
+struct BufferedBatches {
     bytes: Vec<u8>,
     /// The error from writing the batches. A failed write is never retried.
     failure: Option<DiskError>,
@@ -61,7 +61,7 @@ pub(crate) struct Segment {
     /// Size in bytes of all complete batches, in the `.log` file and in `unwritten`.
     pub(crate) size: u64,
     /// Buffered batches, written before any other use of the file. Boxed because few segments have any.
-    unwritten: Option<Box<Unwritten>>,
+    unwritten: Option<Box<BufferedBatches>>,
     pub(crate) offsets: Index<OffsetEntry>,
     pub(crate) times: Index<TimeEntry>,
     bytes_since_index: u64,
@@ -364,7 +364,7 @@ impl Segment {
         folder: &Folder,
         from: u64,
         wanted: impl FnMut(&BatchHeader) -> bool,
-    ) -> Result<Option<Located>, ReadError> {
+    ) -> Result<Option<LocatedBatch>, ReadError> {
         self.scan_through(&mut [0; SCAN], disk, folder, from, wanted)
     }
 
@@ -376,7 +376,7 @@ impl Segment {
         folder: &Folder,
         from: u64,
         mut wanted: impl FnMut(&BatchHeader) -> bool,
-    ) -> Result<Option<Located>, ReadError> {
+    ) -> Result<Option<LocatedBatch>, ReadError> {
         let mut position = from;
         let (mut start, mut len) = (position, 0_usize);
         loop {
@@ -400,7 +400,7 @@ impl Segment {
                 return Err(ReadError::Corrupt(BatchError::Record { index: 0, what: "more records than offsets" }));
             }
             if wanted(&header) {
-                return Ok(Some(Located { position, header }));
+                return Ok(Some(LocatedBatch { position, header }));
             }
             position += header.size as u64;
         }
@@ -412,7 +412,7 @@ impl Segment {
         disk: &dyn Disk,
         folder: &Folder,
         offset: Offset,
-    ) -> Result<Option<Located>, ReadError> {
+    ) -> Result<Option<LocatedBatch>, ReadError> {
         if let Some(found) = self.locate_large(disk, folder, offset)? {
             return Ok(Some(found));
         }
@@ -421,7 +421,12 @@ impl Segment {
 
     /// Fast path for large batches, where each index entry covers one batch, so the preceding batch need not be read.
     /// Trusts the index entry only if it points to exactly that batch.
-    fn locate_large(&mut self, disk: &dyn Disk, folder: &Folder, offset: Offset) -> Result<Option<Located>, ReadError> {
+    fn locate_large(
+        &mut self,
+        disk: &dyn Disk,
+        folder: &Folder,
+        offset: Offset,
+    ) -> Result<Option<LocatedBatch>, ReadError> {
         let Some((before, entry)) = self.offsets.known_around(offset.0 - self.base.0) else { return Ok(None) };
         let (Ok(from), Ok(position)) = (u64::try_from(before.position), u64::try_from(entry.position)) else {
             return Ok(None);
@@ -449,7 +454,7 @@ impl Segment {
         folder: &Folder,
         offset: Offset,
         wanted: impl Fn(&BatchHeader) -> bool,
-    ) -> Result<Option<Located>, ReadError> {
+    ) -> Result<Option<LocatedBatch>, ReadError> {
         let from = self.position_before(disk, folder, offset)?;
         let mut first = None;
         let found = self.scan(disk, folder, from, |header| {
@@ -541,7 +546,7 @@ impl Segment {
         disk: &dyn Disk,
         folder: &Folder,
         time: Timestamp,
-    ) -> Result<Option<Located>, ReadError> {
+    ) -> Result<Option<LocatedBatch>, ReadError> {
         // An entry with a timestamp of at most `time - 1` guarantees that everything up to it is older than `time`.
         let base = self.base;
         let entry = self.times.floor(disk, || folder.file(base, "timeindex"), time.0.saturating_sub(1))?;

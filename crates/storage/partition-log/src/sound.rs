@@ -17,12 +17,12 @@ pub(crate) enum BadBatch {
 
 /// Read buffer over the part of a file that is being scanned.
 #[derive(Default)]
-pub(crate) struct Window {
+pub(crate) struct ScanBuffer {
     bytes: Vec<u8>,
     start: u64,
 }
 
-impl Window {
+impl ScanBuffer {
     /// Returns at least `len` bytes from `position`, or fewer if the file ends earlier. `left` is the expected number
     /// of bytes remaining in the file.
     fn at(&mut self, file: &dyn DiskFile, position: u64, len: usize, left: usize) -> std::io::Result<&[u8]> {

@@ -54,7 +54,7 @@ impl UnsyncedWrite {
 
 /// The writes and directories that must be synced to make a log's records durable up to an offset.
 #[derive(Clone, Debug)]
-pub struct SyncTicket {
+pub struct PendingLogSync {
     /// The unsynced byte ranges, one per segment.
     pub writes: Vec<UnsyncedWrite>,
     /// Directories with unsynced entries.
@@ -74,7 +74,7 @@ pub struct SyncTicket {
     pub gives_way: bool,
 }
 
-impl SyncTicket {
+impl PendingLogSync {
     /// Advises the kernel to drop the ticket's synced data from the page cache. Applies only to low-priority tickets,
     /// whose gigabytes of old records would otherwise evict the recent records of other partitions.
     pub fn drop_behind(&self) {
@@ -89,7 +89,7 @@ impl SyncTicket {
 /// The files that must be synced to advance a log's recovery point: segments, indexes, producer snapshots and the
 /// leader epoch checkpoint.
 #[derive(Clone, Debug)]
-pub struct FlushTicket {
+pub struct PendingLogFlush {
     /// Files with unsynced data. Listed by path, because ten thousand logs can be flushed at once and descriptors are
     /// limited.
     pub files: Vec<PathBuf>,

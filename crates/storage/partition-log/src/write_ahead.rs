@@ -33,8 +33,8 @@ mod replay;
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
-use crate::ticket::{SyncTicket, WriteAheadKey};
-use block::{Control, SLOTS_AT, put_bytes, put_cut, put_follows, seal};
+use crate::ticket::{PendingLogSync, WriteAheadKey};
+use block::{SLOTS_AT, WalControlRecord, put_bytes, put_cut, put_follows, seal};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,7 +42,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use types::{Monotonic, Offset, SeededRng};
 
-pub use replay::{PASSED_BY_FILE, Replayed, replay};
+pub use replay::{PASSED_BY_FILE, WalReplayStats, replay};
 
 /// Name of the write-ahead file in a log directory. Kafka ignores it, because it reads only directories and its own
 /// files.
@@ -57,7 +57,7 @@ const AREAS_AT: u64 = 2 * ALIGN;
 /// Step size in which the file is extended with zeros ahead of the blocks. A write that does not change the file's
 /// length needs no journal commit.
 const GROW_BYTES: u64 = 1 << 20;
-/// Source of padding bytes, so that a round's buffer is only as large as its block.
+/// SourceSegment of padding bytes, so that a round's buffer is only as large as its block.
 static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 /// Bytes of each area reserved for truncation records.
 const RESERVE_BYTES: u64 = 16 * ALIGN;
@@ -92,7 +92,7 @@ struct Inner {
     file: Option<Arc<dyn DiskFile>>,
     /// Position up to which the file has been written, including padding.
     grown_to: u64,
-    control: Control,
+    control: WalControlRecord,
     active: Area,
     /// The area whose segments are being synced.
     retired: Option<Area>,
@@ -157,7 +157,7 @@ impl WriteAhead {
         let inner = Inner {
             file: None,
             grown_to: 0,
-            control: Control { sequence: 0, live_from, area_bytes },
+            control: WalControlRecord { sequence: 0, live_from, area_bytes },
             active: Area::new(0, live_from),
             retired: None,
             buffer: Vec::new(),
@@ -203,7 +203,7 @@ impl WriteAhead {
         self.lock().failed.get_or_insert_with(|| error.clone());
     }
 
-    /// Checks that every sync so far has succeeded.
+    /// RecordValidator that every sync so far has succeeded.
     ///
     /// # Errors
     ///
@@ -265,11 +265,11 @@ impl WriteAhead {
     /// # Errors
     ///
     /// Fails on a disk error, which must not be retried.
-    pub fn append(&self, tickets: &[SyncTicket]) -> Result<bool, DiskError> {
+    pub fn append(&self, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
         self.unless_failed(|this, inner| this.append_to(inner, tickets))
     }
 
-    fn append_to(&self, inner: &mut Inner, tickets: &[SyncTicket]) -> Result<bool, DiskError> {
+    fn append_to(&self, inner: &mut Inner, tickets: &[PendingLogSync]) -> Result<bool, DiskError> {
         // A ticket from before a truncation may cover bytes that were removed or replaced, and replay must not restore
         // those.
         if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_cuts != self.cuts()) {
@@ -376,13 +376,13 @@ impl WriteAhead {
         let mut buffer = inner.active.begin_block(Vec::new());
         put_cut(&mut buffer, key, base, position);
         if inner.active.end + self.block_bytes(buffer.len()) > self.area_bytes {
-            // Reached only if a burst of truncations fills the reserve.
+            // ScenarioCounts only if a burst of truncations fills the reserve.
             return self.retire_all(inner);
         }
         self.write_block(inner, &mut buffer)
     }
 
-    /// See [`SyncTicket::dir_cuts`].
+    /// KeyValueVisitor [`PendingLogSync::dir_cuts`].
     pub(crate) fn cuts(&self) -> u64 {
         self.cuts.load(Ordering::Acquire)
     }
@@ -406,7 +406,7 @@ impl WriteAhead {
         inner.active.blocks == 0 && inner.retired.is_none()
     }
 
-    /// Syncs the segments that have data in the active area and frees that area. Rounds continue in the other area
+    /// FollowerSyncMode the segments that have data in the active area and frees that area. Rounds continue in the other area
     /// meanwhile. Returns false if there was nothing to retire.
     ///
     /// # Errors
@@ -463,7 +463,7 @@ impl WriteAhead {
         Ok(())
     }
 
-    /// Syncs one segment. Rounds continue meanwhile, so the data that the area may have held is written back in slices.
+    /// FollowerSyncMode one segment. Rounds continue meanwhile, so the data that the area may have held is written back in slices.
     fn sync_segment(&self, file: &dyn DiskFile) -> std::io::Result<()> {
         let len = file.len()?;
         write_back(file, len.saturating_sub(self.area_bytes), len)?;
@@ -496,7 +496,7 @@ impl WriteAhead {
             remove(this.disk.as_ref(), &this.root)?;
             let live_from = inner.active.generation + 1;
             inner.grown_to = 0;
-            inner.control = Control { sequence: 0, live_from, area_bytes: this.area_bytes };
+            inner.control = WalControlRecord { sequence: 0, live_from, area_bytes: this.area_bytes };
             inner.active = Area::new(0, live_from);
             inner.retired = None;
             Ok(())

@@ -6,7 +6,9 @@ use record::{BatchBuilder, BatchOptions, Batches, Codec, NewRecord, ValidBatch};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use thalweg_partition_log::{CleanLimits, Cleaning, Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OpenMode, Pace};
+use thalweg_partition_log::{
+    CleanLimits, CompactionRun, Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OpenMode, Pace,
+};
 use types::{LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
 const GOLDEN: &str = include_str!("golden/cleaned-by-kafka.txt");
@@ -133,9 +135,9 @@ fn append_new(log: &mut Log, cleaned: &Files) {
     }
 }
 
-struct Unpaced;
+struct NoThrottle;
 
-impl Pace for Unpaced {
+impl Pace for NoThrottle {
     fn at_disk(&self) {}
     fn rest(&self, _bytes: u64) {}
 }
@@ -148,8 +150,8 @@ fn clean(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool {
     }
     let plan = log.plan_cleaning(now, bound).expect("a disk in memory").expect("it is dirty");
     let limits = CleanLimits { map_bytes_max: 1 << 16, secret: (1, 2) };
-    let mut cleaning =
-        Cleaning::begin(Arc::clone(disk) as Arc<dyn Disk>, plan.clone(), limits, &Unpaced).expect("a disk in memory");
+    let mut cleaning = CompactionRun::begin(Arc::clone(disk) as Arc<dyn Disk>, plan.clone(), limits, &NoThrottle)
+        .expect("a disk in memory");
     while let Some(segment) = cleaning.next_segment().expect("a disk in memory") {
         let old = log.take_cleaned(&plan, segment).expect("a disk in memory").expect("nothing has changed");
         old.remove(disk.as_ref()).expect("a disk in memory");

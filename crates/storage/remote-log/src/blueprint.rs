@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// A topic's partition count, replication factor and configs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Blueprint {
+pub struct TopicDefinition {
     /// The number of partitions.
     pub partitions: i32,
     /// The replication factor.
@@ -16,7 +16,7 @@ pub struct Blueprint {
     pub configs: BTreeMap<String, String>,
 }
 
-impl Blueprint {
+impl TopicDefinition {
     /// The record header key.
     pub const HEADER: &str = "topic";
 
@@ -28,7 +28,7 @@ impl Blueprint {
 
     /// Parses a header value. Returns `None` if it is malformed.
     #[must_use]
-    pub fn from_json(text: &[u8]) -> Option<Blueprint> {
+    pub fn from_json(text: &[u8]) -> Option<TopicDefinition> {
         serde_json::from_slice(text).ok()
     }
 }

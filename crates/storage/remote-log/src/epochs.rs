@@ -5,13 +5,13 @@ use types::{LeaderEpoch, Offset};
 
 /// The start offset of each leader epoch of a log, oldest first. Epochs before the first entry are unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lineage(Vec<(LeaderEpoch, Offset)>);
+pub struct LeaderEpochHistory(Vec<(LeaderEpoch, Offset)>);
 
-impl Lineage {
+impl LeaderEpochHistory {
     /// Creates a history from entries with ascending epochs and offsets.
     #[must_use]
-    pub fn new(entries: Vec<(LeaderEpoch, Offset)>) -> Lineage {
-        Lineage(entries)
+    pub fn new(entries: Vec<(LeaderEpoch, Offset)>) -> LeaderEpochHistory {
+        LeaderEpochHistory(entries)
     }
 
     /// Returns all entries.
@@ -44,7 +44,7 @@ impl Lineage {
         if from > segment.last {
             return false;
         }
-        let of_segment = Lineage(segment.epochs.clone()).between(from, segment.last);
+        let of_segment = LeaderEpochHistory(segment.epochs.clone()).between(from, segment.last);
         of_segment == self.between(from, segment.last)
     }
 }

@@ -9,7 +9,7 @@ mod indexes;
 mod manifest;
 mod names;
 
-pub use chunks::{Chunks, open_chunk, seal_chunk};
+pub use chunks::{ChunkIndex, open_chunk, seal_chunk};
 pub use indexes::{IndexKind, Indexes};
 pub use manifest::{Encryption, Manifest};
 pub use names::{object_key, reference};
@@ -25,7 +25,7 @@ pub const MANIFEST: &str = "rsm-manifest";
 
 /// An error while decoding an object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadObject {
+pub enum ObjectDecodeError {
     /// The manifest is malformed.
     #[error("the manifest is malformed: {0}")]
     Manifest(String),

@@ -19,11 +19,11 @@ mod records;
 mod remote_log;
 mod segment;
 
-pub use blueprint::Blueprint;
+pub use blueprint::TopicDefinition;
 pub use census::Census;
-pub use epochs::Lineage;
-pub use plan::{LocalLog, LocalSegment, Plan, Policy, plan};
-pub use records::{BadRecord, DeletionState, Event, Place, decode, encode, metadata_partition};
+pub use epochs::LeaderEpochHistory;
+pub use plan::{LocalLog, LocalSegment, Plan, TieringPolicy, plan};
+pub use records::{DeletionState, Event, Place, RemoteMetadataError, decode, encode, metadata_partition};
 pub use remote_log::RemoteLog;
 pub use segment::{RemoteSegment, SegmentState};
 

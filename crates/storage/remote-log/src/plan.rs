@@ -5,7 +5,7 @@
 //! below it are deleted. An unfinished or redundant remote segment is deleted only while other segments hold its
 //! records.
 
-use crate::{Lineage, RemoteLog, RemoteSegment, SegmentState};
+use crate::{LeaderEpochHistory, RemoteLog, RemoteSegment, SegmentState};
 use std::collections::BTreeSet;
 use types::{NodeId, Offset, Timestamp, Uuid};
 
@@ -15,7 +15,7 @@ const ABANDONED_MS: i64 = 600_000;
 
 /// A topic's retention and upload settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Policy {
+pub struct TieringPolicy {
     /// Whether `cleanup.policy` contains `delete`.
     pub deletes: bool,
     /// `retention.ms`. -1 means no time limit.
@@ -55,7 +55,7 @@ pub struct LocalLog {
     /// Total size of all local segments in bytes.
     pub bytes: u64,
     /// The leader epoch history from the log start offset onward.
-    pub lineage: Lineage,
+    pub lineage: LeaderEpochHistory,
 }
 
 /// The actions to take, in field order.
@@ -71,7 +71,7 @@ pub struct Plan {
 
 /// Plans the next actions for a partition that node `me` leads and that has no upload in progress.
 #[must_use]
-pub fn plan(now: Timestamp, me: NodeId, policy: &Policy, local: &LocalLog, remote: &RemoteLog) -> Plan {
+pub fn plan(now: Timestamp, me: NodeId, policy: &TieringPolicy, local: &LocalLog, remote: &RemoteLog) -> Plan {
     let cover = remote.cover(local.log_start, &local.lineage);
     let log_start = retained_start(now, policy, local, &cover);
     Plan {
@@ -82,7 +82,7 @@ pub fn plan(now: Timestamp, me: NodeId, policy: &Policy, local: &LocalLog, remot
 }
 
 /// Returns the log start offset after applying retention to the remote and local segments together.
-fn retained_start(now: Timestamp, policy: &Policy, local: &LocalLog, cover: &[&RemoteSegment]) -> Offset {
+fn retained_start(now: Timestamp, policy: &TieringPolicy, local: &LocalLog, cover: &[&RemoteSegment]) -> Offset {
     if !policy.deletes {
         return local.log_start;
     }
@@ -125,7 +125,7 @@ fn deletions(now: Timestamp, me: NodeId, local: &LocalLog, remote: &RemoteLog, c
 /// Returns the first segment missing from remote storage, if its upload is due.
 fn to_copy(
     now: Timestamp,
-    policy: &Policy,
+    policy: &TieringPolicy,
     local: &LocalLog,
     remote: &RemoteLog,
     log_start: Offset,

@@ -71,7 +71,7 @@ pub enum DeletionState {
 
 /// An error while decoding a metadata record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadRecord {
+pub enum RemoteMetadataError {
     /// The bytes are not a valid message.
     #[error("it is malformed: {0}")]
     Malformed(#[from] DecodeError),
@@ -196,8 +196,8 @@ fn segment_record<'a>(place: &'a Place, segment: &'a RemoteSegment) -> metadata:
 ///
 /// # Errors
 ///
-/// See [`BadRecord`].
-pub fn decode(value: &[u8]) -> Result<(Place, Event), BadRecord> {
+/// See [`RemoteMetadataError`].
+pub fn decode(value: &[u8]) -> Result<(Place, Event), RemoteMetadataError> {
     let mut reader = Reader::new(value);
     let (frame, kind, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
     match (frame, kind, version) {
@@ -226,19 +226,20 @@ pub fn decode(value: &[u8]) -> Result<(Place, Event), BadRecord> {
             let place = Place { topic: of.name.to_string(), topic_id: of.id, partition: of.partition };
             let states = [DeletionState::Marked, DeletionState::Started, DeletionState::Finished];
             let code = record.remote_partition_delete_state;
-            let state = states.into_iter().find(|state| *state as i8 == code).ok_or(BadRecord::State(code))?;
+            let state =
+                states.into_iter().find(|state| *state as i8 == code).ok_or(RemoteMetadataError::State(code))?;
             let (broker, at) = (NodeId(record.broker_id), Timestamp(record.event_timestamp_ms));
             Ok((place, Event::Deleted { broker, at, state }))
         }
-        _ => Err(BadRecord::Unknown { frame, kind, version }),
+        _ => Err(RemoteMetadataError::Unknown { frame, kind, version }),
     }
 }
 
-fn state(code: i8) -> Result<SegmentState, BadRecord> {
-    SegmentState::from_code(code).ok_or(BadRecord::State(code))
+fn state(code: i8) -> Result<SegmentState, RemoteMetadataError> {
+    SegmentState::from_code(code).ok_or(RemoteMetadataError::State(code))
 }
 
-fn segment(record: &metadata::RemoteLogSegmentMetadataRecord<'_>) -> Result<RemoteSegment, BadRecord> {
+fn segment(record: &metadata::RemoteLogSegmentMetadataRecord<'_>) -> Result<RemoteSegment, RemoteMetadataError> {
     let epochs = record.segment_leader_epochs.iter();
     Ok(RemoteSegment {
         id: record.remote_log_segment_id.id,

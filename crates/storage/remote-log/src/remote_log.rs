@@ -1,6 +1,6 @@
 //! The remote segments of one partition, built by replaying its metadata records.
 
-use crate::{DeletionState, Event, Lineage, RemoteSegment, SegmentState};
+use crate::{DeletionState, Event, LeaderEpochHistory, RemoteSegment, SegmentState};
 use std::collections::BTreeMap;
 use types::{Offset, Timestamp, Uuid};
 
@@ -81,7 +81,7 @@ impl RemoteLog {
     }
 
     /// Returns the fully uploaded segments that match the log's leader epoch history.
-    fn readable<'a>(&'a self, lineage: &'a Lineage) -> impl Iterator<Item = &'a RemoteSegment> {
+    fn readable<'a>(&'a self, lineage: &'a LeaderEpochHistory) -> impl Iterator<Item = &'a RemoteSegment> {
         self.segments().filter(|segment| segment.state == SegmentState::CopyFinished && lineage.has(segment))
     }
 
@@ -101,7 +101,7 @@ impl RemoteLog {
     /// Returns the remote segment from which to read `offset`. If several qualify, returns the one with the highest
     /// last offset.
     #[must_use]
-    pub fn find(&self, offset: Offset, lineage: &Lineage) -> Option<&RemoteSegment> {
+    pub fn find(&self, offset: Offset, lineage: &LeaderEpochHistory) -> Option<&RemoteSegment> {
         let before = self.by_first.range(..=(offset, Uuid(u128::MAX))).map(|(_, segment)| segment);
         let holding = before.filter(|segment| {
             segment.contains(offset) && segment.state == SegmentState::CopyFinished && lineage.has(segment)
@@ -112,7 +112,7 @@ impl RemoteLog {
     /// Returns the segments that cover the log contiguously from `from`, at each step choosing the one that extends
     /// furthest. All nodes make the same choice.
     #[must_use]
-    pub fn cover<'a>(&'a self, from: Offset, lineage: &'a Lineage) -> Vec<&'a RemoteSegment> {
+    pub fn cover<'a>(&'a self, from: Offset, lineage: &'a LeaderEpochHistory) -> Vec<&'a RemoteSegment> {
         let (mut cover, mut end) = (Vec::new(), from);
         let mut next: Option<&RemoteSegment> = None;
         for segment in self.readable(lineage) {
@@ -134,14 +134,14 @@ impl RemoteLog {
 
     /// Returns the first offset at or after `from` that remote storage does not hold.
     #[must_use]
-    pub fn covered_to(&self, from: Offset, lineage: &Lineage) -> Offset {
+    pub fn covered_to(&self, from: Offset, lineage: &LeaderEpochHistory) -> Offset {
         self.cover(from, lineage).last().map_or(from, |last| last.end())
     }
 
     /// Returns the lowest offset, not below `from`, from which remote storage holds everything before `to`. Returns
     /// `to` if it lacks the record just before `to`.
     #[must_use]
-    pub fn covered_from(&self, from: Offset, to: Offset, lineage: &Lineage) -> Offset {
+    pub fn covered_from(&self, from: Offset, to: Offset, lineage: &LeaderEpochHistory) -> Offset {
         let mut start = from;
         while start < to {
             let end = self.covered_to(start, lineage);

@@ -17,7 +17,7 @@ pub(crate) const KEPT_FROM_BYTES: usize = 256 << 10;
 pub(crate) struct Buffers(Mutex<Vec<Vec<u8>>>);
 
 /// A buffer that returns to the pool when its last slice is dropped.
-struct Lent {
+struct PooledBuffer {
     bytes: Vec<u8>,
     home: Arc<Buffers>,
 }
@@ -39,17 +39,17 @@ impl Buffers {
         if bytes.len() < KEPT_FROM_BYTES {
             return Bytes::from(bytes);
         }
-        Bytes::from_owner(Lent { bytes, home: Arc::clone(self) })
+        Bytes::from_owner(PooledBuffer { bytes, home: Arc::clone(self) })
     }
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let mut spare = self.home.0.lock();
         // Drop the oldest buffer, whose size may never be requested again.

@@ -32,12 +32,12 @@ struct Slot<V> {
     cell: Arc<OnceCell<V>>,
     bytes: usize,
     used: u64,
-    need: Need,
+    need: EvictionPriority,
 }
 
 /// Eviction priority of a value. The least needed values are evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Need {
+pub(crate) enum EvictionPriority {
     /// The last reader is done with the value.
     Spent,
     /// The last reader has reached the end of the value, but may go back a little.
@@ -62,14 +62,14 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         state.uses += 1;
         let used = state.uses;
         if let Some(slot) = state.slots.get_mut(key) {
-            (slot.used, slot.need) = (used, Need::InUse);
+            (slot.used, slot.need) = (used, EvictionPriority::InUse);
             return Arc::clone(&slot.cell);
         }
         self.drop_spent(&mut state, bytes);
         let room = self.bytes_max.saturating_sub(bytes);
         state.evict(room, |slot| used - slot.used > ABANDONED_AFTER);
         state.evict(room, |_| true);
-        state.insert(key, bytes, Need::InUse)
+        state.insert(key, bytes, EvictionPriority::InUse)
     }
 
     /// Returns a cell for a value to prefetch, or `None` if it is already cached or values in use leave no room.
@@ -77,16 +77,16 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         let mut state = self.state.lock();
         let (room, now) = (self.bytes_max.checked_sub(bytes)?, state.uses);
         if let Some(slot) = state.slots.get_mut(key) {
-            (slot.used, slot.need) = (now, slot.need.max(Need::Ahead));
+            (slot.used, slot.need) = (now, slot.need.max(EvictionPriority::Ahead));
             return None;
         }
         self.drop_spent(&mut state, bytes);
         state.evict(room, |slot| now - slot.used > ABANDONED_AFTER);
-        (state.bytes <= room).then(|| state.insert(key, bytes, Need::Ahead))
+        (state.bytes <= room).then(|| state.insert(key, bytes, EvictionPriority::Ahead))
     }
 
     /// Lowers the priority of a value to at most `need`.
-    pub(crate) fn lower(&self, key: &K, need: Need) {
+    pub(crate) fn lower(&self, key: &K, need: EvictionPriority) {
         if let Some(slot) = self.state.lock().slots.get_mut(key) {
             slot.need = slot.need.min(need);
         }
@@ -95,7 +95,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     /// Evicts spent values, which are kept for other readers only while the cache, plus `bytes`, is at most one third
     /// full.
     fn drop_spent(&self, state: &mut State<K, V>, bytes: usize) {
-        state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.need == Need::Spent);
+        state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.need == EvictionPriority::Spent);
     }
 
     /// Returns the total size in bytes of cached and loading values.
@@ -115,7 +115,7 @@ impl<K: Ord + Clone, V> State<K, V> {
         }
     }
 
-    fn insert(&mut self, key: &K, bytes: usize, need: Need) -> Arc<OnceCell<V>> {
+    fn insert(&mut self, key: &K, bytes: usize, need: EvictionPriority) -> Arc<OnceCell<V>> {
         let cell = Arc::new(OnceCell::new());
         self.bytes += bytes;
         self.slots.insert(key.clone(), Slot { cell: Arc::clone(&cell), bytes, used: self.uses, need });
@@ -125,7 +125,7 @@ impl<K: Ord + Clone, V> State<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cache, Need};
+    use super::{Cache, EvictionPriority};
 
     #[test]
     fn oldest_values_are_evicted_first_within_size_limit() {
@@ -156,7 +156,7 @@ mod tests {
                 loads += cells.filter(|cell| cell.set(()).is_ok()).map(|_| 1_u32).sum::<u32>();
                 bytes = bytes.max(cache.bytes());
                 if part == 3 {
-                    cache.lower(&(reader, chunk), Need::Spent);
+                    cache.lower(&(reader, chunk), EvictionPriority::Spent);
                 }
             }
         }

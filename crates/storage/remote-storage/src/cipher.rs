@@ -5,7 +5,7 @@ use crate::cache::Cache;
 use crate::settings::EncryptionSettings;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use remote_log::layout::{BadObject, Encryption};
+use remote_log::layout::{Encryption, ObjectDecodeError};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 use rsa::pkcs8::{DecodePrivateKey, DecodePublicKey};
@@ -28,17 +28,17 @@ const CIPHERS_MAX: usize = 1_000;
 pub(crate) struct Keys {
     /// ID of the key pair for new uploads, or `None` if they are not encrypted.
     active: Option<String>,
-    pairs: BTreeMap<String, Pair>,
+    pairs: BTreeMap<String, RsaKeyPair>,
     ciphers: Cache<String, Arc<Cipher>>,
     random: SystemRandom,
 }
 
-struct Pair {
+struct RsaKeyPair {
     public: PublicKey,
     private: PrivateKey,
 }
 
-impl std::fmt::Debug for Pair {
+impl std::fmt::Debug for RsaKeyPair {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("a key pair")
     }
@@ -63,7 +63,7 @@ impl Keys {
         let mut pairs = BTreeMap::new();
         for files in &settings.pairs {
             let (public, private) = (&files.public, &files.private);
-            let pair = Pair {
+            let pair = RsaKeyPair {
                 public: PublicKey::from_public_key_pem(&read(public)?).map_err(|error| {
                     format!("{} is not a PEM-encoded RSA public key (X.509): {error}", public.display())
                 })?,
@@ -100,16 +100,16 @@ impl Keys {
     ///
     /// # Errors
     ///
-    /// Returns [`BadObject::Encrypted`] if this node lacks the key pair. Also fails if the manifest is corrupt.
-    pub(crate) async fn open(&self, encryption: &Encryption) -> Result<Arc<Cipher>, BadObject> {
+    /// Returns [`ObjectDecodeError::Encrypted`] if this node lacks the key pair. Also fails if the manifest is corrupt.
+    pub(crate) async fn open(&self, encryption: &Encryption) -> Result<Arc<Cipher>, ObjectDecodeError> {
         let cell = self.ciphers.slot(&encryption.data_key, 1);
         cell.get_or_try_init(async || self.unwrap(encryption).map(Arc::new)).await.cloned()
     }
 
-    fn unwrap(&self, encryption: &Encryption) -> Result<Cipher, BadObject> {
-        let wrong = |what: &dyn std::fmt::Display| BadObject::Manifest(format!("its key: {what}"));
+    fn unwrap(&self, encryption: &Encryption) -> Result<Cipher, ObjectDecodeError> {
+        let wrong = |what: &dyn std::fmt::Display| ObjectDecodeError::Manifest(format!("its key: {what}"));
         let (id, wrapped) = encryption.data_key.split_once(':').ok_or_else(|| wrong(&"the key pair id is missing"))?;
-        let pair = self.pairs.get(id).ok_or_else(|| BadObject::Encrypted(id.to_owned()))?;
+        let pair = self.pairs.get(id).ok_or_else(|| ObjectDecodeError::Encrypted(id.to_owned()))?;
         let wrapped = STANDARD.decode(wrapped).map_err(|error| wrong(&error))?;
         let aad = STANDARD.decode(&encryption.aad).map_err(|error| wrong(&error))?;
         let key = pair.private.oaep_decrypt::<Sha3_512>(&wrapped);
@@ -152,11 +152,11 @@ impl Cipher {
     /// # Errors
     ///
     /// Fails if the data does not pass authentication.
-    pub(crate) fn open(&self, sealed: &[u8]) -> Result<Vec<u8>, BadObject> {
+    pub(crate) fn open(&self, sealed: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
         if sealed.is_empty() {
             return Ok(Vec::new());
         }
-        let damaged = || BadObject::Chunk("it is not what was encrypted".to_owned());
+        let damaged = || ObjectDecodeError::Chunk("it is not what was encrypted".to_owned());
         let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
         let mut plain = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);

@@ -38,11 +38,11 @@ pub struct StoreFaults {
 #[derive(Clone, Debug)]
 pub struct FaultyMemStore {
     objects: Arc<InMemory>,
-    chance: Arc<Mutex<Chance>>,
+    chance: Arc<Mutex<StoreFaultInjector>>,
 }
 
 #[derive(Debug)]
-struct Chance {
+struct StoreFaultInjector {
     rng: SeededRng,
     faults: StoreFaults,
     struck: u64,
@@ -71,7 +71,7 @@ impl FaultyMemStore {
     /// Creates an empty store with no faults.
     #[must_use]
     pub fn new(seed: u64) -> FaultyMemStore {
-        let chance = Chance { rng: SeededRng::new(seed), faults: StoreFaults::default(), struck: 0 };
+        let chance = StoreFaultInjector { rng: SeededRng::new(seed), faults: StoreFaults::default(), struck: 0 };
         FaultyMemStore { objects: Arc::default(), chance: Arc::new(Mutex::new(chance)) }
     }
 

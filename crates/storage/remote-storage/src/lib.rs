@@ -17,6 +17,6 @@ mod store;
 
 pub use faulty::{FaultyMemStore, StoreFaults};
 pub use object_store::ObjectStore;
-pub use reader::{Copied, FoundTime, Reader, Records};
+pub use reader::{Copied, Reader, Records, TimestampLookupResult};
 pub use settings::{Backend, EncryptionSettings, GoogleCredentials, KeyFiles, Secret, StoreSettings};
 pub use store::{Fault, Source, Store};

@@ -3,12 +3,12 @@
 //! Chunks and indexes are read through a bounded cache, and the following chunks are prefetched during a read. A load
 //! continues after its reader is gone, so the client's next fetch finds the data cached.
 
-use crate::cache::{Cache, Need};
+use crate::cache::{Cache, EvictionPriority};
 use crate::store::{Fault, Store};
 use bytes::Bytes;
 use partition_log::TxnEntry;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Scratch, TimestampType};
-use remote_log::layout::{self, BadObject, IndexKind, Manifest};
+use remote_log::layout::{self, IndexKind, Manifest, ObjectDecodeError};
 use remote_log::{Place, RemoteSegment};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl Copied {
 
     fn damaged(&self, what: impl std::fmt::Display) -> Fault {
         let key = format!("segment {} of {}-{}", self.segment.id, self.place.topic, self.place.partition);
-        Fault::Damaged { key, source: BadObject::Chunk(what.to_string()) }
+        Fault::Damaged { key, source: ObjectDecodeError::Chunk(what.to_string()) }
     }
 }
 
@@ -85,7 +85,7 @@ impl Records {
 
 /// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FoundTime {
+pub struct TimestampLookupResult {
     /// The record's timestamp.
     pub timestamp: Timestamp,
     /// The record's offset.
@@ -95,7 +95,7 @@ pub struct FoundTime {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Piece {
+enum SegmentPart {
     Index(IndexKind),
     Chunk(u64),
 }
@@ -105,7 +105,7 @@ enum Piece {
 pub struct Reader {
     store: Arc<Store>,
     manifests: Cache<Uuid, Arc<Manifest>>,
-    pieces: Cache<(Uuid, Piece), Bytes>,
+    pieces: Cache<(Uuid, SegmentPart), Bytes>,
 }
 
 impl Reader {
@@ -140,13 +140,14 @@ impl Reader {
         if len > INDEX_BYTES_MAX {
             return Err(copied.damaged(format!("invalid index size: {len} bytes")));
         }
-        let cell =
-            self.pieces.slot(&(copied.segment.id, Piece::Index(kind)), usize::try_from(len).unwrap_or(usize::MAX));
+        let cell = self
+            .pieces
+            .slot(&(copied.segment.id, SegmentPart::Index(kind)), usize::try_from(len).unwrap_or(usize::MAX));
         cell.get_or_try_init(|| self.store.part(copied.of(), &manifest, layout::INDEXES, range)).await.cloned()
     }
 
     async fn chunk(&self, copied: &Copied, manifest: &Manifest, at: u64) -> Result<Bytes, Fault> {
-        let cell = self.pieces.slot(&(copied.segment.id, Piece::Chunk(at)), chunk_len(manifest, at));
+        let cell = self.pieces.slot(&(copied.segment.id, SegmentPart::Chunk(at)), chunk_len(manifest, at));
         cell.get_or_try_init(|| self.load_chunk(copied, manifest, at)).await.cloned()
     }
 
@@ -162,7 +163,7 @@ impl Reader {
     fn read_ahead(self: &Arc<Self>, copied: &Copied, manifest: &Arc<Manifest>, last: u64) {
         let ahead = self.store.settings().read_ahead_bytes.div_ceil(manifest.chunks.chunk_bytes);
         for at in (last + 1..manifest.chunks.count()).take(usize::try_from(ahead).unwrap_or(0)) {
-            let key = (copied.segment.id, Piece::Chunk(at));
+            let key = (copied.segment.id, SegmentPart::Chunk(at));
             let Some(cell) = self.pieces.slot_ahead(&key, chunk_len(manifest, at)) else { continue };
             let (reader, copied, manifest) = (Arc::clone(self), copied.clone(), Arc::clone(manifest));
             tokio::spawn(async move {
@@ -179,7 +180,8 @@ impl Reader {
         let chunks = &manifest.chunks;
         let first = chunks.at(read.start.saturating_sub(read.end - read.start)).saturating_sub(1);
         let end = if read.end == chunks.file_bytes { chunks.count() } else { chunks.at(read.start) };
-        (first..end).for_each(|at| self.pieces.lower(&(copied.segment.id, Piece::Chunk(at)), Need::Spent));
+        (first..end)
+            .for_each(|at| self.pieces.lower(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::Spent));
     }
 
     /// Reads `len` bytes of the segment file, or fewer at its end.
@@ -210,7 +212,7 @@ impl Reader {
             let is_large = piece.len() * 2 > chunk.len();
             pieces.push(if is_large { chunk.slice(piece) } else { Bytes::copy_from_slice(&chunk[piece]) });
             if to == part.end {
-                self.pieces.lower(&(copied.segment.id, Piece::Chunk(at)), Need::Passed);
+                self.pieces.lower(&(copied.segment.id, SegmentPart::Chunk(at)), EvictionPriority::Passed);
             }
             from = to;
         }
@@ -292,7 +294,7 @@ impl Reader {
         time: Timestamp,
         from: Offset,
         record_bytes_max: usize,
-    ) -> Result<Option<FoundTime>, Fault> {
+    ) -> Result<Option<TimestampLookupResult>, Fault> {
         let manifest = self.manifest(copied).await?;
         let times = self.index(copied, IndexKind::Times).await?;
         let (entries, _) = times.as_chunks::<12>();
@@ -355,17 +357,17 @@ fn first_at(
     time: Timestamp,
     from: Offset,
     record_bytes_max: usize,
-) -> Result<Option<FoundTime>, record::BatchError> {
+) -> Result<Option<TimestampLookupResult>, record::BatchError> {
     let (view, _) = BatchView::parse(batch)?;
     let header = &view.header;
     let epoch = header.leader_epoch;
     if header.timestamp_type() == TimestampType::LogAppendTime && header.base_offset >= from {
-        return Ok(Some(FoundTime { timestamp: header.max_timestamp, offset: header.base_offset, epoch }));
+        return Ok(Some(TimestampLookupResult { timestamp: header.max_timestamp, offset: header.base_offset, epoch }));
     }
     let mut found = None;
     view.for_each_time(&mut Scratch::default(), record_bytes_max, |timestamp, offset| {
         if timestamp >= time && offset >= from {
-            found = Some(FoundTime { timestamp, offset, epoch });
+            found = Some(TimestampLookupResult { timestamp, offset, epoch });
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())

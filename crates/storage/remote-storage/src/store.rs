@@ -9,7 +9,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload};
 use record::BatchHeader;
-use remote_log::layout::{self, BadObject, Chunks, Indexes, Manifest, object_key};
+use remote_log::layout::{self, ChunkIndex, Indexes, Manifest, ObjectDecodeError, object_key};
 use remote_log::{Place, RemoteSegment};
 use std::io;
 use std::ops::Range;
@@ -35,7 +35,7 @@ pub enum Fault {
         /// The object key.
         key: String,
         /// The cause.
-        source: BadObject,
+        source: ObjectDecodeError,
     },
     /// The local segment cannot be read.
     #[error("the segment cannot be read: {0}")]
@@ -137,7 +137,7 @@ impl Store {
         file: &dyn Source,
         cipher: Option<&Cipher>,
         pace: u64,
-    ) -> Result<Chunks, Fault> {
+    ) -> Result<ChunkIndex, Fault> {
         let chunk_bytes = self.settings.chunk_bytes;
         let compresses = self.settings.compresses && !(self.settings.only_plain && is_compressed(file)?);
         let (path, mut upload) = (path(key)?, None);
@@ -184,8 +184,8 @@ impl Store {
         }
         rest(sent, pace).await;
         Ok(match compresses {
-            true => Chunks::packed(chunk_bytes, len, &sizes),
-            false => Chunks::even(chunk_bytes, len, if cipher.is_some() { ADDED_BYTES } else { 0 }),
+            true => ChunkIndex::packed(chunk_bytes, len, &sizes),
+            false => ChunkIndex::even(chunk_bytes, len, if cipher.is_some() { ADDED_BYTES } else { 0 }),
         })
     }
 
@@ -226,7 +226,9 @@ impl Store {
         let Some(encryption) = &manifest.encryption else { return Ok(stored) };
         let plain = match &self.keys {
             Some(keys) => keys.open(encryption).await.and_then(|cipher| cipher.open(&stored)),
-            None => Err(BadObject::Encrypted(encryption.data_key.split(':').next().unwrap_or_default().to_owned())),
+            None => {
+                Err(ObjectDecodeError::Encrypted(encryption.data_key.split(':').next().unwrap_or_default().to_owned()))
+            }
         };
         let key = || object_key(&self.settings.prefix, of.0, of.1, suffix);
         plain.map(Bytes::from).map_err(|source| Fault::Damaged { key: key(), source })
@@ -247,7 +249,8 @@ impl Store {
             let found = self.objects.get_opts(&path(&key)?, options).await?;
             // Check before allocating a buffer, because a corrupt manifest can specify any length.
             if found.range != range {
-                let source = BadObject::Chunk(format!("received byte range {:?}, requested {range:?}", found.range));
+                let source =
+                    ObjectDecodeError::Chunk(format!("received byte range {:?}, requested {range:?}", found.range));
                 return Err(Fault::Damaged { key: key.clone(), source });
             }
             fill(Arc::clone(&self.buffers), found).await

@@ -6,6 +6,6 @@
 mod checker;
 mod events;
 
-pub use checker::transactions::{Ending, Transaction, TransactionHistory, Visible, check_transactions};
+pub use checker::transactions::{ObservedTxnOutcome, Transaction, TransactionHistory, Visible, check_transactions};
 pub use checker::{Anomaly, Kind, Verdict, check, check_cluster};
 pub use events::{Acks, Event, FOREIGN, Outcome, Run, Span, Tick, Value};

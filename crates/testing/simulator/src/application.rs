@@ -8,9 +8,9 @@ mod witness;
 
 use crate::controls::Control;
 use crate::machine::FOR_CLIENTS;
-use crate::machine::peers::{Between, OfProcess};
+use crate::machine::peers::{ProcessTransport, SimNetwork};
 use crate::model::Seen;
-use crate::options::{Options, Subject, generator};
+use crate::options::{Options, RngSubsystem, generator};
 use crate::trace::Trace;
 use client::{Client, ClientOptions};
 use std::cell::RefCell;
@@ -26,7 +26,7 @@ use streams::{App, GroupProtocol, Guarantee, Handle, StateOn};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 use types::{SeededRng, Uuid};
-use witness::{COUNTS, STORE, WORDS, Witness};
+use witness::{COUNTS, STORE, WORDS, WordCountVerifier};
 
 const NAME: &str = "counter";
 const INSTANCES: usize = 2;
@@ -52,14 +52,14 @@ struct Process<T> {
 impl<T: 'static> Process<T> {
     /// Connects to the cluster, retrying until it responds, and then runs `program`.
     fn start<F: Future<Output = T> + 'static>(
-        between: &Between,
+        between: &SimNetwork,
         machine: usize,
         program: impl FnOnce(Client, watch::Receiver<bool>) -> F + 'static,
     ) -> Process<T> {
         let (tasks, result, alive) = (LocalSet::new(), Rc::new(RefCell::new(None)), Arc::new(()));
         let mut options = ClientOptions::default();
         options.channel.peers =
-            Some(Arc::new(OfProcess { way: between.program(machine), process: Arc::downgrade(&alive) }));
+            Some(Arc::new(ProcessTransport { way: between.program(machine), process: Arc::downgrade(&alive) }));
         let ((stop, stops), ended) = (watch::channel(false), Rc::clone(&result));
         tasks.spawn_local(async move {
             let client = loop {
@@ -123,8 +123,8 @@ pub(crate) struct Application {
 }
 
 impl Application {
-    pub(crate) fn new(run: &Options, between: &Between) -> Application {
-        let mut rng = generator(run.seed, Subject::Application);
+    pub(crate) fn new(run: &Options, between: &SimNetwork) -> Application {
+        let mut rng = generator(run.seed, RngSubsystem::Application);
         let mut options = streams::Options {
             commit_interval: Duration::from_millis(rng.below(300)),
             cache_entries_max: if rng.below(2) == 0 { 0 } else { 100 },
@@ -141,7 +141,7 @@ impl Application {
             options.guarantee = Guarantee::AtLeastOnce;
         }
         let (handle, (made, has_topics)) = (Rc::default(), watch::channel(false));
-        let witness = Witness {
+        let witness = WordCountVerifier {
             rng: SeededRng::new(rng.next_u64()),
             handle: Rc::clone(&handle),
             has_topics: made,
@@ -159,7 +159,7 @@ impl Application {
     }
 
     /// Polls all processes. Instances that have exited are restarted after a random delay.
-    pub(crate) async fn take_turn(&mut self, between: &mut Between, seen: &mut Seen) -> Result<(), String> {
+    pub(crate) async fn take_turn(&mut self, between: &mut SimNetwork, seen: &mut Seen) -> Result<(), String> {
         if let Some(counted) = self.witness.poll() {
             seen.counted += counted?;
             self.is_verified = true;
@@ -179,7 +179,7 @@ impl Application {
         Ok(())
     }
 
-    fn start(&mut self, at: usize, between: &Between) {
+    fn start(&mut self, at: usize, between: &SimNetwork) {
         let options = streams::Options { state_dir: self.instances[at].folder.clone(), ..self.options.clone() };
         let app = App::new(NAME, count_words, options).expect("the topology is sound");
         self.handle.replace(Some(app.handle()));
@@ -190,13 +190,13 @@ impl Application {
     }
 
     /// Kills an instance. Requests that it has already sent may still arrive.
-    fn kill(&mut self, at: usize, between: &mut Between) {
+    fn kill(&mut self, at: usize, between: &mut SimNetwork) {
         self.instances[at].process = None;
         between.ended(FIRST_MACHINE + at, false);
     }
 
     /// Picks a random instance and stops it gracefully, kills it, or replaces it with one on a new machine.
-    pub(crate) fn end_an_instance(&mut self, between: &mut Between, trace: &mut Trace) {
+    pub(crate) fn end_an_instance(&mut self, between: &mut SimNetwork, trace: &mut Trace) {
         let (at, how) = (self.rng.below(INSTANCES as u64) as usize, self.rng.below(6));
         trace.note("end of an instance", [at as i64, how.cast_signed(), 0, 0]);
         match &self.instances[at].process {

@@ -11,13 +11,13 @@ mod sharer;
 mod teller;
 
 pub(crate) use admin::Admin;
-pub(crate) use auditor::{Auditor, committed, committed_fetch};
+pub(crate) use auditor::{ReadCommittedConsumer, committed, committed_fetch};
 pub(crate) use consumer::{Consumer, plain_fetch, read};
-pub(crate) use member::{Committer, Member, fetch_offsets};
+pub(crate) use member::{Member, SimOffsetCommitter, fetch_offsets};
 pub(crate) use mover::Mover;
 pub(crate) use producer::Producer;
-pub(crate) use sharer::{SHARE_GROUP, Sharer};
-pub(crate) use teller::Teller;
+pub(crate) use sharer::{SHARE_GROUP, SimShareConsumer};
+pub(crate) use teller::SimTxnProducer;
 
 use crate::controls::Control;
 use crate::model::Model;
@@ -38,7 +38,7 @@ pub(crate) const ADMIN: usize = 0;
 const PATIENCE_MS: i64 = 60_000;
 
 /// The parts of the simulation that a client may use while it acts.
-pub(crate) struct Cx<'a> {
+pub(crate) struct SimClientContext<'a> {
     pub(crate) now: Monotonic,
     pub(crate) wall: Timestamp,
     pub(crate) step: u64,
@@ -62,11 +62,11 @@ pub(crate) struct Cx<'a> {
 /// A simulated client.
 pub(crate) trait Client {
     /// Gives the client a chance to send requests.
-    fn act(&mut self, cx: &mut Cx<'_>);
+    fn act(&mut self, cx: &mut SimClientContext<'_>);
     /// Handles the next response. `frame` excludes the size prefix.
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]);
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]);
     /// Handles a closed connection. All pending responses are lost.
-    fn disconnected(&mut self, cx: &mut Cx<'_>);
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>);
     /// Describes what the client is still waiting for, if anything. Called at the end of the run.
     fn waits_for(&self) -> Option<String>;
     /// Returns whether the model stays valid if a request from this client arrives after its connection has closed.
@@ -76,29 +76,35 @@ pub(crate) trait Client {
 }
 
 /// The in-flight requests of a connection, in send order.
-struct Wire<T> {
+struct InFlightRequests<T> {
     name: String,
     correlation: i32,
     waiting: VecDeque<(i32, i16, Monotonic, T)>,
 }
 
-impl<T> Wire<T> {
+impl<T> InFlightRequests<T> {
     fn new(name: String) -> Self {
         Self { name, correlation: 0, waiting: VecDeque::new() }
     }
 
     /// Sends a request. `what` is returned along with its response.
-    fn send<R: Request + Encode>(&mut self, cx: &mut Cx<'_>, version: i16, request: &R, what: T) {
+    fn send<R: Request + Encode>(&mut self, cx: &mut SimClientContext<'_>, version: i16, request: &R, what: T) {
         self.put(cx, version, request, true);
         self.waiting.push_back((self.correlation, version, cx.now, what));
     }
 
     /// Sends a request that has no response.
-    fn send_only<R: Request + Encode>(&mut self, cx: &mut Cx<'_>, version: i16, request: &R) {
+    fn send_only<R: Request + Encode>(&mut self, cx: &mut SimClientContext<'_>, version: i16, request: &R) {
         self.put(cx, version, request, false);
     }
 
-    fn put<R: Request + Encode>(&mut self, cx: &mut Cx<'_>, version: i16, request: &R, is_answered: bool) {
+    fn put<R: Request + Encode>(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        version: i16,
+        request: &R,
+        is_answered: bool,
+    ) {
         self.correlation += 1;
         let frame = frame::encode_request(R::KEY, version, self.correlation, Some(&self.name), request);
         cx.outbox.push((frame.expect("the simulator's requests fit their versions"), is_answered));
@@ -118,7 +124,7 @@ impl<T> Wire<T> {
     }
 
     /// Closes the connection if the oldest request has timed out. This is a violation unless a disk has failed.
-    fn check_patience(&self, cx: &mut Cx<'_>) {
+    fn check_patience(&self, cx: &mut SimClientContext<'_>) {
         if let Some((correlation, _, since, _)) = self.waiting.front()
             && cx.now > since.plus_millis(PATIENCE_MS)
         {
@@ -131,7 +137,7 @@ impl<T> Wire<T> {
 }
 
 /// Returns whether an error only means that another node leads the partition, or that this node's metadata is stale.
-fn is_elsewhere(cx: &Cx<'_>, code: Option<ErrorCode>) -> bool {
+fn is_elsewhere(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -> bool {
     // A replica that was moving to a failed log directory has no leader until the metadata shows that it stays in
     // place. Disk faults are only counted when the machine stops; until then, an offline partition indicates one.
     let seen = &cx.model.seen;

@@ -5,7 +5,7 @@
 //! weaker guarantee than it assumes, or the environment disables a named recovery step. In a cluster, a request loses a
 //! field or a node forgets its vote.
 
-use crate::disk::Lie;
+use crate::disk::FakeSyncMode;
 use network::Outbound;
 use protocol::ApiKey;
 use protocol::messages::fetch_request::FetchRequest;
@@ -127,11 +127,11 @@ impl Control {
     }
 
     /// Returns how the disk fakes syncs under this control.
-    pub(crate) fn lie(self) -> Option<Lie> {
+    pub(crate) fn lie(self) -> Option<FakeSyncMode> {
         match self {
-            Control::SyncLeftOut => Some(Lie::Sync),
-            Control::DirectorySyncLeftOut => Some(Lie::SyncDir),
-            Control::SyncRetried => Some(Lie::Retry),
+            Control::SyncLeftOut => Some(FakeSyncMode::Sync),
+            Control::DirectorySyncLeftOut => Some(FakeSyncMode::SyncDir),
+            Control::SyncRetried => Some(FakeSyncMode::Retry),
             _ => None,
         }
     }

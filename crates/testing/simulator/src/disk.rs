@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// The way in which the disk fakes syncs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lie {
+pub(crate) enum FakeSyncMode {
     /// Files are not synced.
     Sync,
     /// Directories are not synced.
@@ -18,38 +18,38 @@ pub(crate) enum Lie {
 
 /// A disk that fakes syncs.
 #[derive(Debug)]
-pub(crate) struct LyingDisk {
+pub(crate) struct FakeSyncDisk {
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) lie: Lie,
+    pub(crate) lie: FakeSyncMode,
 }
 
 #[derive(Debug)]
-struct LyingFile(Arc<dyn DiskFile>, Lie);
+struct FakeSyncFile(Arc<dyn DiskFile>, FakeSyncMode);
 
-impl DiskFileWrapper for LyingFile {
+impl DiskFileWrapper for FakeSyncFile {
     fn target(&self) -> &dyn DiskFile {
         self.0.as_ref()
     }
     fn sync_data(&self) -> io::Result<()> {
         match self.1 {
-            Lie::Sync => Ok(()),
-            Lie::SyncDir => self.0.sync_data(),
-            Lie::Retry => self.0.sync_data().or_else(|_| self.0.sync_data()),
+            FakeSyncMode::Sync => Ok(()),
+            FakeSyncMode::SyncDir => self.0.sync_data(),
+            FakeSyncMode::Retry => self.0.sync_data().or_else(|_| self.0.sync_data()),
         }
     }
 }
 
-impl DiskWrapper for LyingDisk {
+impl DiskWrapper for FakeSyncDisk {
     fn target(&self) -> &dyn Disk {
         self.disk.as_ref()
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(LyingFile(self.disk.open(path, mode)?, self.lie)))
+        Ok(Arc::new(FakeSyncFile(self.disk.open(path, mode)?, self.lie)))
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        if self.lie == Lie::SyncDir { Ok(()) } else { self.disk.sync_dir(path) }
+        if self.lie == FakeSyncMode::SyncDir { Ok(()) } else { self.disk.sync_dir(path) }
     }
     fn sync_filesystem(&self, path: &Path) -> io::Result<()> {
-        if self.lie == Lie::Sync { Ok(()) } else { self.disk.sync_filesystem(path) }
+        if self.lie == FakeSyncMode::Sync { Ok(()) } else { self.disk.sync_filesystem(path) }
     }
 }

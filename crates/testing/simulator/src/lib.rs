@@ -23,7 +23,7 @@ mod world;
 
 pub use caught::caught_by;
 pub use controls::{CLUSTER_CONTROLS, CONTROLS, Control, STREAMS_CONTROLS, TIER_CONTROLS};
-pub use model::{BRANCHES, Branch, Reached, Seen};
+pub use model::{BRANCHES, RiskyScenario, ScenarioCounts, Seen};
 pub use options::{Faults, Options};
 pub use shrink::shrink;
 pub use world::{Outcome, run};

@@ -6,7 +6,7 @@
 //! Files are read as they are sent.
 
 use crate::trace::Trace;
-use network::{FilePiece, Outgoing, Reply, Undecided, Warming};
+use network::{FileSplice, OutgoingResponse, PrefetchFuture, Reply, Undecided};
 use server::{SteppedConnection, SteppedNode};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-type Pending = Pin<Box<dyn Future<Output = Option<Outgoing>>>>;
+type Pending = Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>;
 
 /// Records that a future was woken. As in a real node, a response that is never woken is never polled again.
 #[derive(Debug, Default)]
-struct Flag(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Wake for Flag {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -40,21 +40,21 @@ struct Sending {
     bytes: Vec<u8>,
     /// The number of bytes of `bytes` already copied to `out`.
     taken: usize,
-    files: VecDeque<FilePiece>,
+    files: VecDeque<FileSplice>,
     out: Vec<u8>,
-    warming: Option<Warming>,
+    warming: Option<PrefetchFuture>,
 }
 
 impl Sending {
-    fn new(outgoing: Outgoing) -> Sending {
+    fn new(outgoing: OutgoingResponse) -> Sending {
         Sending { bytes: outgoing.bytes, taken: 0, files: outgoing.files.into(), out: Vec::new(), warming: None }
     }
 }
 
 /// A simulated connection.
-pub(crate) struct Link {
+pub(crate) struct SimConnection {
     connection: SteppedConnection,
-    woken: Arc<Flag>,
+    woken: Arc<WakeFlag>,
     waker: Waker,
     /// Request frames in flight to the node.
     inbound: VecDeque<Vec<u8>>,
@@ -67,20 +67,20 @@ pub(crate) struct Link {
     closed: bool,
 }
 
-impl Link {
+impl SimConnection {
     /// Opens a client connection.
-    pub(crate) fn new(node: &mut SteppedNode, client: usize) -> Link {
+    pub(crate) fn new(node: &mut SteppedNode, client: usize) -> SimConnection {
         Self::over(node.connect(local(10_000, client)))
     }
 
     /// Opens a connection from another machine's node. Returns `None` if nothing listens on `port`.
-    pub(crate) fn between(node: &mut SteppedNode, port: u16, from: usize) -> Option<Link> {
+    pub(crate) fn between(node: &mut SteppedNode, port: u16, from: usize) -> Option<SimConnection> {
         node.connect_at(port, local(20_000, from)).map(Self::over)
     }
 
-    fn over(connection: SteppedConnection) -> Link {
-        let woken = Arc::new(Flag::default());
-        Link {
+    fn over(connection: SteppedConnection) -> SimConnection {
+        let woken = Arc::new(WakeFlag::default());
+        SimConnection {
             connection,
             waker: Waker::from(Arc::clone(&woken)),
             woken,

@@ -4,15 +4,15 @@ pub(crate) mod peers;
 
 use crate::clock::SimClock;
 use crate::controls::Control;
-use crate::disk::LyingDisk;
-use crate::machine::peers::OfProcess;
+use crate::disk::FakeSyncDisk;
+use crate::machine::peers::ProcessTransport;
 use crate::model::LOCK_MS;
-use crate::options::{Options, Subject, numbered};
+use crate::options::{Options, RngSubsystem, numbered};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use record::control::{Voter, VoterEndpoint, Voters};
-use server::{Environment, Network, PeerConnections, SequentialExecutor, SteppedNode, TiersOutside};
+use server::{Environment, Network, PeerConnections, SequentialExecutor, SteppedNode, TieredStorageDeps};
 use std::path::Path;
 use std::sync::Arc;
 use types::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
@@ -27,7 +27,7 @@ const PORTS: u16 = 10;
 
 /// The stage of a log directory's group commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum GroupCommitStage {
     Idle,
     Begun,
     Synced,
@@ -41,7 +41,7 @@ pub(crate) struct Machine {
     pub(crate) was_wiped: bool,
     pub(crate) node: Option<SteppedNode>,
     /// The group commit stage of each log directory of the running node.
-    pub(crate) stages: Vec<Stage>,
+    pub(crate) stages: Vec<GroupCommitStage>,
     /// The number of disk faults that had occurred when the node started.
     pub(crate) struck_before: u64,
     /// Whether the machine is powered off. It then sends nothing, not even a connection refusal.
@@ -58,7 +58,7 @@ pub(crate) struct Machine {
     pub(crate) is_without_dir: bool,
     absences: SeededRng,
     /// The object store and connections for tiered storage.
-    tiers: Option<TiersOutside>,
+    tiers: Option<TieredStorageDeps>,
     /// A liveness token that is dropped when the process exits.
     process: Arc<()>,
 }
@@ -70,11 +70,11 @@ impl Machine {
         at: usize,
         clock: Arc<SimClock>,
         lanes: PeerConnections,
-        tiers: Option<TiersOutside>,
+        tiers: Option<TieredStorageDeps>,
     ) -> Result<Machine, String> {
         let generator = |subject| numbered(options.seed, subject, at as u64);
-        let disk = FaultyMemDisk::new(generator(Subject::Disk).next_u64());
-        let mut rng = generator(Subject::Configuration);
+        let disk = FaultyMemDisk::new(generator(RngSubsystem::Disk).next_u64());
+        let mut rng = generator(RngSubsystem::Configuration);
         let dirs: &[&str] = if rng.below(3) == 0 { &["/d1", "/d2"] } else { &["/d1"] };
         let is_founder = options.nodes == 1 || (options.is_founded() && at == options.controllers().start);
         let directory = format(&disk, dirs, clock.wall(), at, is_founder, &mut rng)?;
@@ -93,10 +93,10 @@ impl Machine {
             properties,
             lanes,
             clock,
-            seeds: generator(Subject::Node),
+            seeds: generator(RngSubsystem::Node),
             control: options.control,
             is_without_dir: false,
-            absences: generator(Subject::Absences),
+            absences: generator(RngSubsystem::Absences),
             tiers,
             process: Arc::default(),
         })
@@ -124,16 +124,16 @@ impl Machine {
         let startup = NodeConfig::from_properties(&properties).map_err(|errors| errors.join("; "))?;
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let disk: Arc<dyn Disk> = match self.control.and_then(Control::lie) {
-            Some(lie) => Arc::new(LyingDisk { disk, lie }),
+            Some(lie) => Arc::new(FakeSyncDisk { disk, lie }),
             None => disk,
         };
         if self.control == Some(Control::VoteForgotten) {
             forget_vote(&self.disk).map_err(|error| error.to_string())?;
         }
         self.process = Arc::default();
-        let tiers = self.tiers.clone().map(|TiersOutside { objects, peers: way }| {
-            let peers = Arc::new(OfProcess { way, process: Arc::downgrade(&self.process) });
-            TiersOutside { objects, peers }
+        let tiers = self.tiers.clone().map(|TieredStorageDeps { objects, peers: way }| {
+            let peers = Arc::new(ProcessTransport { way, process: Arc::downgrade(&self.process) });
+            TieredStorageDeps { objects, peers }
         });
         let environment = Environment {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
@@ -148,7 +148,7 @@ impl Machine {
             release_memory: |_| {},
         };
         let node = SteppedNode::start(startup.config, &environment).map_err(|error| error.to_string())?;
-        self.stages = vec![Stage::Idle; node.log_dirs()];
+        self.stages = vec![GroupCommitStage::Idle; node.log_dirs()];
         (self.is_dark, self.leaves_until) = (false, None);
         self.node = Some(node);
         Ok(())
@@ -170,19 +170,19 @@ impl Machine {
 
     /// Runs one of the three stages of a log directory's group commit. Returns the new stage, or `None` if there is
     /// nothing to commit.
-    pub(crate) fn commit(&mut self, dir: usize) -> Option<Stage> {
+    pub(crate) fn commit(&mut self, dir: usize) -> Option<GroupCommitStage> {
         let node = self.node.as_mut()?;
         let stage = &mut self.stages[dir];
         *stage = match *stage {
-            Stage::Idle if node.begin_commit(dir) => Stage::Begun,
-            Stage::Idle => return None,
-            Stage::Begun => {
+            GroupCommitStage::Idle if node.begin_commit(dir) => GroupCommitStage::Begun,
+            GroupCommitStage::Idle => return None,
+            GroupCommitStage::Begun => {
                 node.sync_commit(dir);
-                Stage::Synced
+                GroupCommitStage::Synced
             }
-            Stage::Synced => {
+            GroupCommitStage::Synced => {
                 node.finish_commit(dir);
-                Stage::Idle
+                GroupCommitStage::Idle
             }
         };
         Some(*stage)

@@ -13,17 +13,17 @@ mod shares;
 mod topics;
 mod transcript;
 
-pub use branches::{BRANCHES, Branch, Reached};
+pub use branches::{BRANCHES, RiskyScenario, ScenarioCounts};
 
-pub(crate) use branches::Branches;
-pub(crate) use candidates::Candidates;
+pub(crate) use branches::ScenarioDetector;
+pub(crate) use candidates::ReplicationInvariants;
 pub(crate) use committed::Committed;
 pub(crate) use groups::{Groups, Handle};
-pub(crate) use jumps::Jumps;
-pub(crate) use ledger::{Entry, Ledger};
+pub(crate) use jumps::ClockJumps;
+pub(crate) use ledger::{Entry, TransactionModel};
 pub(crate) use log::{Floor, LogModel};
-pub(crate) use replicas::Replicas;
-pub(crate) use shares::{Asked, LOCK_MS, Shares};
+pub(crate) use replicas::ObservedLeaders;
+pub(crate) use shares::{Asked, LOCK_MS, ShareGroupModel};
 pub(crate) use topics::{Change, Topic, Topics};
 
 use crate::topics::LEDGER;
@@ -42,13 +42,13 @@ pub(crate) struct Model {
     pub(crate) logs: BTreeMap<Key, LogModel>,
     pub(crate) topics: Topics,
     pub(crate) groups: Groups,
-    pub(crate) ledger: Ledger,
-    pub(crate) shares: Shares,
-    pub(crate) replicas: Replicas,
+    pub(crate) ledger: TransactionModel,
+    pub(crate) shares: ShareGroupModel,
+    pub(crate) replicas: ObservedLeaders,
     pub(crate) committed: Committed,
-    candidates: Candidates,
+    candidates: ReplicationInvariants,
     /// Coverage of risky scenarios. Only used in a cluster.
-    pub(crate) branches: Branches,
+    pub(crate) branches: ScenarioDetector,
     next_value: u64,
     /// Whether there is corruption that a single replica cannot repair. Requests may then fail, but responses must
     /// never contain wrong data.
@@ -56,20 +56,20 @@ pub(crate) struct Model {
     /// Whether there are several nodes.
     pub(crate) is_replicated: bool,
     /// Periods of low disk space. A producer's batches may be rejected during one, and later batches accepted after it.
-    pub(crate) shortages: Shortages,
-    pub(crate) jumps: Jumps,
+    pub(crate) shortages: LowDiskPeriods,
+    pub(crate) jumps: ClockJumps,
     /// Event counts, used to notice if the simulator stops exercising something.
     pub(crate) seen: Seen,
 }
 
 /// Tracks periods of low disk space.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Shortages {
+pub(crate) struct LowDiskPeriods {
     begun: u64,
     ended: u64,
 }
 
-impl Shortages {
+impl LowDiskPeriods {
     /// Records the start of a shortage.
     pub(crate) fn begin(&mut self) {
         self.begun += 1;
@@ -80,7 +80,7 @@ impl Shortages {
         self.ended = self.begun;
     }
 
-    /// Returns a marker of the current moment for [`Shortages::has_been_since`].
+    /// Returns a marker of the current moment for [`LowDiskPeriods::has_been_since`].
     pub(crate) fn mark(&self) -> u64 {
         self.ended
     }
@@ -169,7 +169,7 @@ pub struct Seen {
     /// Kills and stops of streams application instances.
     pub instance_ends: u64,
     /// Coverage of scenarios that have caused data loss in other systems. Only counted in a cluster.
-    pub reached: Reached,
+    pub reached: ScenarioCounts,
 }
 
 impl Seen {
@@ -327,7 +327,7 @@ impl Model {
         snapshot_end: Offset,
     ) {
         let has_cut = self.committed.look_at_quorum(node, quorum, snapshot_end);
-        self.branches.reached.note_if(has_cut == Ok(true), Branch::MetadataCut);
+        self.branches.reached.note_if(has_cut == Ok(true), RiskyScenario::MetadataCut);
         self.check(has_cut.map(drop));
         for view in views.iter().filter(|view| !view.is_offline) {
             // A replica that has replicated a compacted log does not know the epochs of its gaps.

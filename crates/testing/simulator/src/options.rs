@@ -81,7 +81,7 @@ impl Options {
     /// Returns the options for a single-node run.
     #[must_use]
     pub fn new(seed: u64, steps: u64) -> Options {
-        let faults = Faults::of(&mut generator(seed, Subject::Faults));
+        let faults = Faults::of(&mut generator(seed, RngSubsystem::Faults));
         let clients = clients_of(seed);
         Options {
             seed,
@@ -171,7 +171,7 @@ fn clients_of(seed: u64) -> u32 {
 
 /// The subsystems that have their own random generator.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Subject {
+pub(crate) enum RngSubsystem {
     Faults = 1,
     Configuration,
     Disk,
@@ -190,12 +190,12 @@ pub(crate) enum Subject {
 }
 
 /// Returns the random generator of a subsystem.
-pub(crate) fn generator(seed: u64, subject: Subject) -> SeededRng {
+pub(crate) fn generator(seed: u64, subject: RngSubsystem) -> SeededRng {
     numbered(seed, subject, 0)
 }
 
 /// Returns the random generator of instance `number` of a subsystem.
-pub(crate) fn numbered(seed: u64, subject: Subject, number: u64) -> SeededRng {
+pub(crate) fn numbered(seed: u64, subject: RngSubsystem, number: u64) -> SeededRng {
     SeededRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ (((subject as u64) << 32) + number))
 }
 

@@ -1,31 +1,37 @@
 //! A client's connections, one per node. Responses are delivered in request order across all nodes, so a client need
 //! not know how many nodes there are.
 
-use crate::link::Link;
+use crate::link::SimConnection;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The connections of a client.
 #[derive(Default)]
-pub(crate) struct Routes {
-    links: BTreeMap<usize, Link>,
+pub(crate) struct ClientConnections {
+    links: BTreeMap<usize, SimConnection>,
     /// The destination node of each in-flight request, in send order.
     awaited: VecDeque<usize>,
 }
 
-impl Routes {
+impl ClientConnections {
     /// Sends a frame to a node, calling `connect` if there is no connection yet.
-    pub(crate) fn send(&mut self, node: usize, frame: Vec<u8>, is_answered: bool, connect: impl FnOnce() -> Link) {
+    pub(crate) fn send(
+        &mut self,
+        node: usize,
+        frame: Vec<u8>,
+        is_answered: bool,
+        connect: impl FnOnce() -> SimConnection,
+    ) {
         self.links.entry(node).or_insert_with(connect).send(frame);
         if is_answered {
             self.awaited.push_back(node);
         }
     }
 
-    pub(crate) fn links(&self) -> impl Iterator<Item = (usize, &Link)> {
+    pub(crate) fn links(&self) -> impl Iterator<Item = (usize, &SimConnection)> {
         self.links.iter().map(|(node, link)| (*node, link))
     }
 
-    pub(crate) fn to(&mut self, node: usize) -> Option<&mut Link> {
+    pub(crate) fn to(&mut self, node: usize) -> Option<&mut SimConnection> {
         self.links.get_mut(&node)
     }
 
@@ -35,17 +41,17 @@ impl Routes {
 
     /// Returns whether nothing is in flight or pending in either direction.
     pub(crate) fn is_idle(&self) -> bool {
-        self.links.values().all(Link::is_idle)
+        self.links.values().all(SimConnection::is_idle)
     }
 
     /// Returns whether a node has closed its connection and the client has read all its earlier responses.
     pub(crate) fn is_over(&self) -> bool {
-        self.links.values().any(Link::is_over)
+        self.links.values().any(SimConnection::is_over)
     }
 
     /// Returns the node whose response is next in order, if that response is ready.
     pub(crate) fn next(&self) -> Option<usize> {
-        self.awaited.front().copied().filter(|node| self.links.get(node).is_some_and(Link::has_reply))
+        self.awaited.front().copied().filter(|node| self.links.get(node).is_some_and(SimConnection::has_reply))
     }
 
     /// Returns the next response for the client.
@@ -61,7 +67,7 @@ impl Routes {
     }
 
     /// Returns the individual connections, so that their frames can still be delivered.
-    pub(crate) fn into_links(self) -> impl Iterator<Item = (usize, Link)> {
+    pub(crate) fn into_links(self) -> impl Iterator<Item = (usize, SimConnection)> {
         self.links.into_iter()
     }
 }

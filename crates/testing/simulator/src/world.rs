@@ -13,20 +13,21 @@ mod tiers;
 
 use crate::application::Application;
 use crate::clients::{
-    Admin, Auditor, BOOKKEEPERS, Client, Committer, Consumer, Member, Mover, Producer, Sharer, Teller,
+    Admin, BOOKKEEPERS, Client, Consumer, Member, Mover, Producer, ReadCommittedConsumer, SimOffsetCommitter,
+    SimShareConsumer, SimTxnProducer,
 };
 use crate::clock::SimClock;
 use crate::controls::Control;
-use crate::link::Link;
+use crate::link::SimConnection;
 use crate::machine::Machine;
-use crate::machine::peers::{Alone, Between};
+use crate::machine::peers::{SimNetwork, StandaloneNetwork};
 use crate::model::{Key, Model, Seen};
-use crate::options::{MOVER, Options, SHARERS, Subject, generator, numbered};
-use crate::routes::Routes;
+use crate::options::{MOVER, Options, RngSubsystem, SHARERS, generator, numbered};
+use crate::routes::ClientConnections;
 use crate::trace::Trace;
 use remote_storage::FaultyMemStore;
-use server::TiersOutside;
-use sights::{Sight, Sights};
+use server::TieredStorageDeps;
+use sights::{NodeObservation, NodeObservations};
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -67,26 +68,26 @@ struct World {
     clock: SimClock,
     machines: Vec<Machine>,
     /// The network between the nodes.
-    between: Between,
+    between: SimNetwork,
     /// The object store for tiered storage.
     store: Option<FaultyMemStore>,
     application: Option<Application>,
     model: Model,
-    sights: Sights,
+    sights: NodeObservations,
     trace: Trace,
-    changes: logs::Changes,
+    changes: logs::ReplicaChangeLog,
     scheduler: SeededRng,
     time: SeededRng,
     network: SeededRng,
     clients: Vec<Box<dyn Client>>,
     /// The connections of each client.
-    routes: Vec<Routes>,
+    routes: Vec<ClientConnections>,
     /// The latest leader epoch and leader of each partition that each client has seen.
     heard: BTreeMap<(usize, Key), (LeaderEpoch, NodeId)>,
     /// The machine that each metadata-changing client contacted last.
     last_asked: BTreeMap<usize, usize>,
     /// Connections that their clients have abandoned, with their nodes.
-    orphans: Vec<(usize, Link)>,
+    orphans: Vec<(usize, SimConnection)>,
     /// Whether frames sent by clients are currently discarded.
     is_mute: bool,
     is_ending: bool,
@@ -146,7 +147,7 @@ pub fn run(options: &Options) -> Outcome {
 }
 
 fn clients(options: &Options) -> Vec<Box<dyn Client>> {
-    let rng = |number: usize| numbered(options.seed, Subject::Client, number as u64);
+    let rng = |number: usize| numbered(options.seed, RngSubsystem::Client, number as u64);
     let mut all: Vec<Box<dyn Client>> = vec![Box::new(Admin::new(rng(0)))];
     for number in 1..4 {
         all.push(Box::new(Producer::new(number, options, rng(number))));
@@ -157,15 +158,15 @@ fn clients(options: &Options) -> Vec<Box<dyn Client>> {
     for number in 6..8 {
         all.push(Box::new(Member::new(number, rng(number))));
     }
-    all.push(Box::new(Committer::new(8, rng(8))));
+    all.push(Box::new(SimOffsetCommitter::new(8, rng(8))));
     let [first, second, reader] = BOOKKEEPERS;
     for number in [first, second] {
-        all.push(Box::new(Teller::new(number, rng(number))));
+        all.push(Box::new(SimTxnProducer::new(number, rng(number))));
     }
-    all.push(Box::new(Auditor::new(reader, rng(reader))));
+    all.push(Box::new(ReadCommittedConsumer::new(reader, rng(reader))));
     all.push(Box::new(Mover::new(options.brokers().len(), rng(MOVER))));
     for number in SHARERS {
-        all.push(Box::new(Sharer::new(number, rng(number))));
+        all.push(Box::new(SimShareConsumer::new(number, rng(number))));
     }
     all
 }
@@ -173,21 +174,21 @@ fn clients(options: &Options) -> Vec<Box<dyn Client>> {
 impl World {
     fn new(options: &Options) -> Result<World, String> {
         let clock = SimClock::default();
-        let between = Between::new(options.control);
+        let between = SimNetwork::new(options.control);
         let store = options.tiers.then(|| {
-            let store = FaultyMemStore::new(generator(options.seed, Subject::Store).next_u64());
+            let store = FaultyMemStore::new(generator(options.seed, RngSubsystem::Store).next_u64());
             store.set_faults(Control::store_faults(options.control));
             store
         });
         let machines = (0..options.nodes).map(|at| {
-            let lanes = if options.nodes == 1 { Alone::lanes() } else { between.lanes(at) };
-            let outside = |store| TiersOutside { objects: Arc::new(store), peers: between.tiers(at) };
+            let lanes = if options.nodes == 1 { StandaloneNetwork::lanes() } else { between.lanes(at) };
+            let outside = |store| TieredStorageDeps { objects: Arc::new(store), peers: between.tiers(at) };
             Machine::new(options, at, Arc::new(clock.beside()), lanes, store.clone().map(outside))
         });
         let machines = machines.collect::<Result<Vec<_>, String>>()?;
         let clients = clients(options);
         Ok(World {
-            routes: clients.iter().map(|_| Routes::default()).collect(),
+            routes: clients.iter().map(|_| ClientConnections::default()).collect(),
             clients,
             application: options.streams.then(|| Application::new(options, &between)),
             machines,
@@ -195,12 +196,12 @@ impl World {
             store,
             clock,
             model: Model::new(options.nodes),
-            sights: Sights::new(options.nodes),
+            sights: NodeObservations::new(options.nodes),
             trace: Trace::new(),
-            changes: logs::Changes::default(),
-            scheduler: generator(options.seed, Subject::Scheduler),
-            time: generator(options.seed, Subject::Clock),
-            network: generator(options.seed, Subject::Network),
+            changes: logs::ReplicaChangeLog::default(),
+            scheduler: generator(options.seed, RngSubsystem::Scheduler),
+            time: generator(options.seed, RngSubsystem::Clock),
+            network: generator(options.seed, RngSubsystem::Network),
             heard: BTreeMap::new(),
             last_asked: BTreeMap::new(),
             orphans: Vec::new(),
@@ -300,7 +301,7 @@ impl World {
     fn look_at(&mut self, at: usize, is_due: bool) {
         let machine = &self.machines[at];
         let Some((node, sight)) = machine.node.as_ref().zip(self.sights.of(at)) else { return };
-        let Sight { views, quorum, snapshot_end, .. } = sight;
+        let NodeObservation { views, quorum, snapshot_end, .. } = sight;
         if let Some(named) = &self.options.logs {
             self.changes.look(named, self.trace.steps(), at, views);
         }

@@ -15,10 +15,10 @@ mod transcript;
 
 use committed::Committed;
 use groups::Groups;
-use jumps::Jumps;
+use jumps::ClockJumps;
 use log::LogModel;
 use raft_runtime::{ReplicaStatus, Status};
-use transcript::{Source, Transcript};
+use transcript::{HistoryRecorder, Source};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// A topic ID and partition index, as in the model.
@@ -28,7 +28,7 @@ const SNAPSHOT_END: Offset = Offset(20);
 
 #[test]
 fn reverted_forward_clock_jump_counts_but_backward_jump_does_not() {
-    let mut jumps = Jumps::default();
+    let mut jumps = ClockJumps::default();
     [-20, 30, 0, -40].into_iter().for_each(|skew| jumps.note(skew..=skew));
     let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.most_gained_ms(count)).collect();
     assert_eq!(gained, [50, 50, 0, 0, 0]);
@@ -36,7 +36,7 @@ fn reverted_forward_clock_jump_counts_but_backward_jump_does_not() {
 
 #[test]
 fn clock_gain_includes_skew_between_nodes() {
-    let mut jumps = Jumps::default();
+    let mut jumps = ClockJumps::default();
     [-20..=0, 0..=30, 0..=0].into_iter().for_each(|skews| jumps.note(skews));
     let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.most_gained_ms(count)).collect();
     assert_eq!(gained, [50, 50, 30, 0]);
@@ -45,7 +45,7 @@ fn clock_gain_includes_skew_between_nodes() {
 #[test]
 fn negative_control_detects_lost_duplicated_and_reordered_records() {
     let judged = |records: &[(i64, u64)]| {
-        let mut transcript = Transcript::default();
+        let mut transcript = HistoryRecorder::default();
         [7, 8, 9].into_iter().for_each(|value| transcript.write(value, Source::Producer(0, 1)));
         transcript.write(6, Source::Record(6));
         transcript.confirm(0, 7);

@@ -2,13 +2,13 @@
 //! measure.
 
 use thalweg_simulator::{
-    BRANCHES, Branch, CLUSTER_CONTROLS, CONTROLS, Control, Options, STREAMS_CONTROLS, Seen, TIER_CONTROLS, caught_by,
-    run,
+    BRANCHES, CLUSTER_CONTROLS, CONTROLS, Control, Options, RiskyScenario, STREAMS_CONTROLS, Seen, TIER_CONTROLS,
+    caught_by, run,
 };
 
 const STEPS: u64 = Options::STEPS;
 /// Scenarios that occur only once in tens of cluster runs.
-const RARE: [Branch; 2] = [Branch::BegunAnew, Branch::LeaderRemoved];
+const RARE: [RiskyScenario; 2] = [RiskyScenario::BegunAnew, RiskyScenario::LeaderRemoved];
 /// The number of cluster runs, which need more steps each.
 const CLUSTER_SEEDS: u64 = 24;
 const CLUSTER_STEPS: u64 = Options::CLUSTER_STEPS;

@@ -1,9 +1,9 @@
 //! Runs Kafka's own command-line tools against the node, covering an operator's basic tasks.
 
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::java::Java;
 use conformance::process::CLIENT_DEADLINE;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 
 /// The main class of `kafka-consumer-groups.sh`.
 pub(super) const GROUPS_TOOL: &str = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";
@@ -28,7 +28,7 @@ pub(super) fn refused(java: &mut Java, address: &str, class: &str, args: &[&str]
     contains(&said, words)
 }
 
-pub(super) fn topics(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn topics(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     let at = node.address.as_str();
     let tool = "TopicCommand";
@@ -90,7 +90,7 @@ pub(super) fn topics(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-pub(super) fn configs(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn configs(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     let node = plan.start(scene)?;
     let at = node.address.clone();
@@ -142,7 +142,7 @@ pub(super) fn configs(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-pub(super) fn offsets(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn offsets(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     let node = plan.start(scene)?;
     let at = node.address.clone();
@@ -172,7 +172,7 @@ pub(super) fn offsets(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-pub(super) fn cluster(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn cluster(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     let at = node.address.as_str();
     scene.java(|java| {

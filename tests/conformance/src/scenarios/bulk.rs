@@ -1,10 +1,10 @@
 //! Round-trips a large amount of real text through kcat and compares the bytes.
 
 use crate::text;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::peers;
 use conformance::process::{now, run};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const TEXT_MIB: u64 = 64;
 const DEADLINE: Duration = Duration::from_secs(600);
 
-pub(super) fn text_through_kcat(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn text_through_kcat(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let kcat = peers::kcat()?;
     let mib = std::env::var("THALWEG_CONFORMANCE_TEXT_MIB").ok().and_then(|mib| mib.parse().ok()).unwrap_or(TEXT_MIB);
     let (sent, back) = (scene.path("sent.txt"), scene.path("back.txt"));

@@ -2,11 +2,11 @@
 
 use super::commands::{Cli, program};
 use super::observe::{get, sample};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::{Kind, Plan};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, run};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::path::Path;
 use std::process::Command;
 
@@ -16,7 +16,7 @@ const RECORDS: usize = 5_000;
 const UNREAD: usize = 100;
 
 /// A consumer with `client.rack` fetches from the replica in its rack, even if that is a follower (KIP-392).
-pub(super) fn reads_by_rack(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn reads_by_rack(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let (program, kcat) = (program(scene)?, peers::kcat()?);
     let watched: Vec<String> = (0..NODES).map(|_| format!("127.0.0.1:{}", scene.port())).collect();
     let plan = |(number, metrics): (usize, &String)| {

@@ -1,10 +1,10 @@
 //! Tests `thalweg cluster` on three nodes with data: replica moves, a stopped node, and how the commands report them.
 
 use super::commands::{Cli, contains, program};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::{Kind, Plan};
 use conformance::process::{CLIENT_DEADLINE, Running, run_any, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 
@@ -16,7 +16,7 @@ const SETTINGS: [(&str, &str); 2] = [
     ("broker.session.timeout.ms", "60000"),
 ];
 
-pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn work(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plans = formatted(scene)?;
     let [first, second, third] = [plans[0].launch(scene)?, plans[1].launch(scene)?, plans[2].launch(scene)?];
     let ready =
@@ -45,7 +45,7 @@ pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
     [first, second, third].into_iter().try_for_each(Running::kill)
 }
 
-fn formatted(scene: &Scene<'_>) -> Result<Vec<Plan>, Fault> {
+fn formatted(scene: &ScenarioContext<'_>) -> Result<Vec<Plan>, Fault> {
     let plan = |id: i32| Ok(scene.plan_of(Kind::Thalweg)?.with("broker.rack", &format!("rack{id}")));
     let plans = Plan::together((1..=3).map(plan).collect::<Result<_, Fault>>()?);
     let set = |plan: Plan| SETTINGS.iter().fold(plan, |plan, (key, value)| plan.with(key, value));
@@ -60,7 +60,7 @@ fn stop(node: Running) -> Result<(), Fault> {
 }
 
 /// Creates a topic with records in all partitions, and returns their lines, sorted.
-fn filled(scene: &Scene<'_>, all: &[Cli], topic: &str, assignment: &str) -> Result<Vec<String>, Fault> {
+fn filled(scene: &ScenarioContext<'_>, all: &[Cli], topic: &str, assignment: &str) -> Result<Vec<String>, Fault> {
     all[0].text(&["topic", "create", topic, "--replica-assignment", assignment])?;
     await_replicas(all, topic, |replicas| !replicas.is_empty())?;
     let lines: Vec<String> = (0..RECORDS).map(|number| format!("{number:04}\tof {topic}")).collect();

@@ -1,11 +1,11 @@
 //! Runs Apache Kafka's cluster tools against three nodes while controllers join and leave the quorum.
 
 use super::admin::{ask, contains};
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::java::Java;
 use conformance::node::{Kind, Plan};
 use conformance::process::{CLIENT_DEADLINE, Running, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 
 const QUORUM: &str = "MetadataQuorumCommand";
 const MOVES: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
@@ -20,7 +20,7 @@ const FRESH_FEATURES: [(&str, &str); 7] = [
     ("kraft.version", "1"),
 ];
 
-pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn work(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plans: Result<Vec<Plan>, Fault> =
         (0..3).map(|_| Ok(scene.plan_of(Kind::Thalweg)?.with("auto.leader.rebalance.enable", "false"))).collect();
     let plans = Plan::joining(plans?);
@@ -96,7 +96,7 @@ fn a_feature_goes_down_and_up(java: &mut Java, all: &str) -> Result<(), Fault> {
 }
 
 /// Tests `kafka-reassign-partitions`, `kafka-leader-election` and `kafka-log-dirs`.
-fn replicas_move(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fault> {
+fn replicas_move(scene: &ScenarioContext<'_>, java: &mut Java, at: &str) -> Result<(), Fault> {
     ask(java, at, "TopicCommand", &["--create", "--topic", "rides", "--replica-assignment", "1:2,2:1"])?;
     java.peer(&["produce-rich", at, "rides", "2", "200", "none"])?;
     let moves = scene.path("moves.json");
@@ -127,7 +127,7 @@ fn replicas_move(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fau
 
 /// Uses `kafka-reassign-partitions` to generate a reassignment, start it with a throttle too low to finish, and cancel
 /// it.
-fn a_throttled_move_is_cancelled(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fault> {
+fn a_throttled_move_is_cancelled(scene: &ScenarioContext<'_>, java: &mut Java, at: &str) -> Result<(), Fault> {
     let create = ["--create", "--topic", "slow", "--replica-assignment", "1"];
     ask(java, at, "TopicCommand", &create)?;
     let load = ["--topic", "slow", "--num-records", "40", "--record-size", "100000", "--throughput", "-1"];

@@ -2,34 +2,34 @@
 
 use crate::clients::{self, CODECS};
 use crate::text;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::process::tail;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 
 /// The number of lines, enough for a few batches.
 const LINES: usize = 1_500;
 
-pub(super) fn none(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn none(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     pairwise(scene, "none")
 }
 
-pub(super) fn gzip(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn gzip(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     pairwise(scene, "gzip")
 }
 
-pub(super) fn snappy(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn snappy(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     pairwise(scene, "snappy")
 }
 
-pub(super) fn lz4(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn lz4(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     pairwise(scene, "lz4")
 }
 
-pub(super) fn zstd(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn zstd(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     pairwise(scene, "zstd")
 }
 
-fn pairwise(scene: &Scene<'_>, codec: &str) -> Result<(), Fault> {
+fn pairwise(scene: &ScenarioContext<'_>, codec: &str) -> Result<(), Fault> {
     let plan = scene.plan()?;
     let node = plan.start(scene)?;
     let lines: Vec<String> = text::lines()?.into_iter().step_by(7).take(LINES).collect();
@@ -83,7 +83,7 @@ fn first_difference(got: &[u8], want: &[u8]) -> String {
 }
 
 /// Round-trips keys, null keys, tombstones, headers with null values and explicit timestamps over several partitions.
-pub(super) fn rich(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn rich(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     for codec in CODECS {
         let topic = format!("rich-{codec}");

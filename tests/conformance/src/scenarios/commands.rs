@@ -2,11 +2,11 @@
 //! protocol.
 
 use super::{group_commands, record_commands, transaction_commands};
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::node::{Kind, Node};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, Said, Signal, now, run, run_any};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -20,18 +20,18 @@ const DEMO_DEADLINE: Duration = Duration::from_secs(300);
 const SCREEN_LINES: usize = 18;
 
 /// Returns the `thalweg` binary. Skips if it is not built and the scenarios are being validated against Kafka.
-pub(super) fn program(scene: &Scene<'_>) -> Result<PathBuf, Fault> {
+pub(super) fn program(scene: &ScenarioContext<'_>) -> Result<PathBuf, Fault> {
     match peers::thalweg() {
         Err(_) if scene.rig.target == Kind::Kafka => Err(Fault::Skipped("`thalweg` is not built".to_owned())),
         program => program,
     }
 }
 
-pub(super) fn against_kafka(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn against_kafka(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     against(scene, Kind::Kafka)
 }
 
-pub(super) fn against_the_node(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn against_the_node(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     against(scene, scene.rig.target)
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Cli {
 
 impl Cli {
     /// Returns the CLI for a running broker.
-    pub(super) fn of(scene: &Scene<'_>, node: &Node) -> Result<Cli, Fault> {
+    pub(super) fn of(scene: &ScenarioContext<'_>, node: &Node) -> Result<Cli, Fault> {
         Ok(Cli { program: program(scene)?, address: node.address.clone() })
     }
 
@@ -78,7 +78,7 @@ pub(super) fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
     parts.iter().try_for_each(|part| ensure(text.contains(part), || format!("no `{part}` in: {text}")))
 }
 
-fn against(scene: &Scene<'_>, kind: Kind) -> Result<(), Fault> {
+fn against(scene: &ScenarioContext<'_>, kind: Kind) -> Result<(), Fault> {
     let program = program(scene)?;
     let node = scene.plan_of(kind)?.with("group.initial.rebalance.delay.ms", "100").start(scene)?;
     let cli = Cli { program, address: node.address.clone() };
@@ -122,7 +122,7 @@ fn against(scene: &Scene<'_>, kind: Kind) -> Result<(), Fault> {
 }
 
 /// `thalweg demo --once` exits on its own after verifying every record.
-pub(super) fn demo(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn demo(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     let mut command = Command::new(program);
     command.args(["demo", "--nodes", "1", "--once"]).current_dir(&scene.folder);
@@ -133,7 +133,7 @@ pub(super) fn demo(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// `thalweg demo` kills a node under load and loses no records. Its output fits on one screen.
-pub(super) fn demo_of_several_nodes(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn demo_of_several_nodes(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     let mut command = Command::new(program);
     command.args(["demo", "--once"]).current_dir(&scene.folder).env("TMPDIR", &scene.folder);
@@ -151,7 +151,7 @@ pub(super) fn demo_of_several_nodes(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// `thalweg demo --surge --once` and its SQL variant compute prices on their own node and verify them.
-pub(super) fn demo_of_surge_pricing(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn demo_of_surge_pricing(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     for (form, word) in [("--surge", "free drivers"), ("--sql", "FROM LATEST(demand) d LEFT JOIN supply s")] {
         let mut command = Command::new(&program);
@@ -164,7 +164,7 @@ pub(super) fn demo_of_surge_pricing(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Ctrl-C during a demo exits with a short message and leaves no files behind.
-pub(super) fn demo_is_stopped(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn demo_is_stopped(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     let folder = scene.path("tmp");
     std::fs::create_dir(&folder).during(folder.display())?;
@@ -184,7 +184,7 @@ pub(super) fn demo_is_stopped(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// `consume --follow | head -1` exits even though no second record ever arrives.
-pub(super) fn follower_ends(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn follower_ends(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     let node = scene.plan()?.start(scene)?;
     let cli = Cli { program, address: node.address.clone() };
@@ -213,7 +213,7 @@ pub(super) fn follower_ends(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Every termination signal causes a clean shutdown that needs no recovery. SIGHUP comes from a closed terminal.
-pub(super) fn signals(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn signals(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     for (number, signal) in [Signal::TERM, Signal::INT, Signal::HUP].into_iter().enumerate() {
         let data = scene.path(&format!("data-{number}"));

@@ -2,11 +2,11 @@
 //! guide's screenshots.
 
 use super::commands::program;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::node::{Kind, Plan};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, run};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
@@ -18,7 +18,7 @@ const RIDES: usize = 400;
 
 /// Exercises every page as a user would, and checks that it is accessible to screen readers and reports an unreachable
 /// cluster.
-pub(super) fn pages_in_a_browser(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn pages_in_a_browser(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no console".to_owned()));
     }
@@ -71,7 +71,7 @@ pub(super) fn pages_in_a_browser(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Starts three nodes with a topic replicated to all of them. The first node serves a console.
-fn several_nodes(scene: &Scene<'_>, program: &Path, console: &str) -> Result<Vec<Running>, Fault> {
+fn several_nodes(scene: &ScenarioContext<'_>, program: &Path, console: &str) -> Result<Vec<Running>, Fault> {
     let plans: Result<Vec<Plan>, Fault> = (0..3).map(|_| scene.plan_of(Kind::Thalweg)).collect();
     let mut plans = Plan::together(plans?);
     let first = plans.remove(0).started_with(&["--console", console]);
@@ -88,7 +88,7 @@ fn several_nodes(scene: &Scene<'_>, program: &Path, console: &str) -> Result<Vec
 }
 
 /// Starts an identity provider that authenticates everyone as carol. Returns its URL and process.
-fn provider(scene: &Scene<'_>, program: &Path) -> Result<(String, Running), Fault> {
+fn provider(scene: &ScenarioContext<'_>, program: &Path) -> Result<(String, Running), Fault> {
     let papers = scene.path("papers");
     let mut init = Command::new(program);
     run(init.args(["security", "init", "--host", "localhost", "--dir"]).arg(&papers), CLIENT_DEADLINE)?;
@@ -102,7 +102,7 @@ fn provider(scene: &Scene<'_>, program: &Path) -> Result<(String, Running), Faul
 }
 
 /// Starts a node that authenticates users with passwords or with tokens from `issuer`.
-fn with_logins(scene: &Scene<'_>, program: &Path, console: &str, issuer: &str) -> Result<Running, Fault> {
+fn with_logins(scene: &ScenarioContext<'_>, program: &Path, console: &str, issuer: &str) -> Result<Running, Fault> {
     let paper = |name: &str| scene.path("papers").join(name).display().to_string();
     let mut command = Command::new(program);
     command.args(["server", "--data", "secured", "--console", console, "--console-oidc", issuer]);
@@ -139,7 +139,7 @@ const LETTERS: [&[(&str, &str)]; 4] = [
 ];
 
 /// Creates test data: rides, a group that has consumed some of them, and dead-letter records.
-fn fill(scene: &Scene<'_>, program: &Path, address: &str) -> Result<(), Fault> {
+fn fill(scene: &ScenarioContext<'_>, program: &Path, address: &str) -> Result<(), Fault> {
     let thalweg = |args: &[&str]| run(Command::new(program).args(args).args(["-b", address]), CLIENT_DEADLINE);
     thalweg(&["topic", "create", "rides", "--partitions", "4"])?;
     thalweg(&["topic", "create", "orders", "--partitions", "3", "--config", "retention.ms=86400000"])?;

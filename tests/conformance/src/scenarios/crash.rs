@@ -3,7 +3,7 @@
 use conformance::fault::{Fault, ensure};
 use conformance::node::Node;
 use conformance::process::now;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::time::Duration;
 
 /// The default number of kills. `THALWEG_CONFORMANCE_ROUNDS` overrides it.
@@ -14,14 +14,14 @@ fn rounds() -> u32 {
     std::env::var("THALWEG_CONFORMANCE_ROUNDS").ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(ROUNDS)
 }
 
-fn create(scene: &Scene<'_>, address: &str, topic: &str) -> Result<(), Fault> {
+fn create(scene: &ScenarioContext<'_>, address: &str, topic: &str) -> Result<(), Fault> {
     let args = ["--bootstrap-server", address, "--create", "--topic", topic, "--partitions", PARTITIONS];
     scene.java(|java| java.tool("TopicCommand", &args)).map(|_| ())
 }
 
 /// An idempotent producer keeps running through every kill. Afterward, its acknowledged records are checked against the
 /// log.
-pub(super) fn kill_9_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn kill_9_under_load(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?.with("log.segment.bytes", "1048576");
     let mut node = plan.start(scene)?;
     create(scene, &node.address, "load")?;
@@ -44,7 +44,7 @@ pub(super) fn kill_9_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// Stops the load after further acknowledgements, and checks that no send failed and all records are present. A
 /// negative control confirms that the check detects wrong numbers.
-pub(super) fn end_load(scene: &Scene<'_>, node: &Node) -> Result<String, Fault> {
+pub(super) fn end_load(scene: &ScenarioContext<'_>, node: &Node) -> Result<String, Fault> {
     scene.java(|java| {
         java.peer(&["load-await", "500", "240"])?;
         let stopped = java.peer(&["load-stop"])?;
@@ -55,7 +55,7 @@ pub(super) fn end_load(scene: &Scene<'_>, node: &Node) -> Result<String, Fault> 
 }
 
 /// SIGTERM under load must exit with status 0, write the clean shutdown marker, and lose no acknowledged records.
-pub(super) fn sigterm_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn sigterm_under_load(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     let node = plan.start(scene)?;
     create(scene, &node.address, "load")?;
@@ -81,7 +81,7 @@ pub(super) fn sigterm_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// After a kill, a topic whose creation was acknowledged exists with its configs, and one whose deletion was
 /// acknowledged does not.
-pub(super) fn topics_survive(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn topics_survive(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     let mut node = plan.start(scene)?;
     for round in 0..3 {

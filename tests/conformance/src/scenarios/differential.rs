@@ -4,7 +4,7 @@
 use conformance::fault::Fault;
 use conformance::node::{Kind, Node};
 use conformance::process::run;
-use conformance::rig::{Scene, workspace};
+use conformance::rig::{ScenarioContext, workspace};
 use std::process::Command;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const TEST: &str = "every_api_and_version_answers_as_kafka_does";
 /// The timeout. Kafka never responds to some requests, and the test may need to be compiled.
 const DEADLINE: Duration = Duration::from_secs(900);
 
-pub(super) fn every_api(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn every_api(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = fresh(scene, scene.rig.target)?;
     let records = std::env::var_os("THALWEG_DIFFERENTIAL_RECORD").is_some();
     let variable = match node.kind {
@@ -27,7 +27,7 @@ pub(super) fn every_api(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// Runs the steps against both brokers. Returns the page's requests section, and an error if there are unexplained
 /// differences.
-pub(crate) fn both(scene: &Scene<'_>) -> Result<(String, Result<(), Fault>), Fault> {
+pub(crate) fn both(scene: &ScenarioContext<'_>) -> Result<(String, Result<(), Fault>), Fault> {
     let (kafka, ours) = (fresh(scene, Kind::Kafka)?, fresh(scene, Kind::Thalweg)?);
     let page = scene.path("requests.md");
     let mut command = test();
@@ -54,7 +54,7 @@ fn test() -> Command {
 }
 
 /// Starts a newly formatted broker.
-fn fresh(scene: &Scene<'_>, kind: Kind) -> Result<Node, Fault> {
+fn fresh(scene: &ScenarioContext<'_>, kind: Kind) -> Result<Node, Fault> {
     let plan = scene.plan_of(kind)?.configured().with_default_retention().with("group.initial.rebalance.delay.ms", "0");
     // The checked-in Kafka responses came from a cluster without ELR.
     plan.format(scene, &["--feature", "eligible.leader.replicas.version=0"])?;

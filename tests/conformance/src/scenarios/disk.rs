@@ -1,11 +1,11 @@
 //! On-disk compatibility: Kafka's DumpLogSegments reads Thalweg's files, and `thalweg storage dump` reads Kafka's.
 
 use crate::clients::CODECS;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::node::{Kind, Plan};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, run, tail};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -27,7 +27,7 @@ const INDEX_INTERVAL_BYTES: &str = "index.interval.bytes=1024";
 
 /// Fills a node's log directory with topics for every codec, deleted records, an expanded topic and groups, then stops
 /// the node.
-pub(super) fn filled(scene: &Scene<'_>, plan: Plan) -> Result<Plan, Fault> {
+pub(super) fn filled(scene: &ScenarioContext<'_>, plan: Plan) -> Result<Plan, Fault> {
     // Members of the consumer protocol learn of rebalances through heartbeats, so keep those frequent.
     let plan = plan
         .with("group.initial.rebalance.delay.ms", "100")
@@ -100,14 +100,14 @@ pub(super) fn without_complaint(what: &str, dumped: &str) -> Result<(), Fault> {
     }
 }
 
-pub(super) fn dump_log_segments(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn dump_log_segments(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = filled(scene, scene.plan()?)?;
     dump_segments_of(scene, &plan.data)?;
     a_changed_byte_is_noticed(scene, &plan.data.join("rich-none-1/00000000000000000000.log"))
 }
 
 /// Negative control: the same check must fail when one bit of a record value is flipped.
-fn a_changed_byte_is_noticed(scene: &Scene<'_>, log: &Path) -> Result<(), Fault> {
+fn a_changed_byte_is_noticed(scene: &ScenarioContext<'_>, log: &Path) -> Result<(), Fault> {
     let mut bytes = std::fs::read(log).during(log.display())?;
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -120,7 +120,7 @@ fn a_changed_byte_is_noticed(scene: &Scene<'_>, log: &Path) -> Result<(), Fault>
 }
 
 /// Runs DumpLogSegments on every kind of file of the `rich-` topics.
-pub(super) fn dump_segments_of(scene: &Scene<'_>, data: &Path) -> Result<(), Fault> {
+pub(super) fn dump_segments_of(scene: &ScenarioContext<'_>, data: &Path) -> Result<(), Fault> {
     let logs = files(data, "rich-", ".log")?;
     ensure(logs.len() > 5 * 2, || format!("{} segments: none has rolled", logs.len()))?;
     let dumped = scene.java(|java| java.tool("DumpLogSegments", &["--deep-iteration", "--files", &joined(&logs)]))?;
@@ -144,7 +144,7 @@ pub(super) fn dump_segments_of(scene: &Scene<'_>, data: &Path) -> Result<(), Fau
     ensure(dumped.contains("producerId: "), || format!("no producer in the snapshots: {}", tail(&dumped)))
 }
 
-pub(super) fn dump_metadata_log(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn dump_metadata_log(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = filled(scene, scene.plan()?)?;
     let dumped = dump_metadata_of(scene, &plan.data)?;
     for word in [
@@ -161,7 +161,7 @@ pub(super) fn dump_metadata_log(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Runs DumpLogSegments with the metadata decoder on the metadata log and its snapshots.
-pub(super) fn dump_metadata_of(scene: &Scene<'_>, data: &Path) -> Result<String, Fault> {
+pub(super) fn dump_metadata_of(scene: &ScenarioContext<'_>, data: &Path) -> Result<String, Fault> {
     let mut logs = files(data, "__cluster_metadata-0", ".log")?;
     ensure(!logs.is_empty(), || "no metadata log".to_owned())?;
     logs.extend(files(data, "__cluster_metadata-0", ".checkpoint")?);
@@ -173,7 +173,7 @@ pub(super) fn dump_metadata_of(scene: &Scene<'_>, data: &Path) -> Result<String,
 
 /// Checks that `thalweg storage dump` reports the same batches and index entries as Kafka's tool. This tests the CLI,
 /// so it runs regardless of the broker under test.
-pub(super) fn storage_dump_reads_kafka(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn storage_dump_reads_kafka(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = match peers::thalweg() {
         Err(_) if scene.rig.target == Kind::Kafka => return Err(Fault::Skipped("`thalweg` is not built".to_owned())),
         program => program?,

@@ -1,12 +1,12 @@
 //! Tests the machine-readable output of `thalweg storage dump --output json` on segments written by a node.
 
 use super::commands::Cli;
-use conformance::fault::{During, Fault, ensure};
-use conformance::rig::Scene;
+use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::rig::ScenarioContext;
 use serde_json::{Value, json};
 use std::path::Path;
 
-pub(super) fn as_json(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn as_json(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?.configured();
     plan.format(scene, &[])?;
     let node = plan.start(scene)?;

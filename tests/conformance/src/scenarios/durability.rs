@@ -4,11 +4,11 @@
 use super::admin::{ask, contains, refused};
 use super::attacks::requests::{produce, wall_ms};
 use super::observe::{free, get, sample};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::java::Java;
-use conformance::made_batch::{MadeBatch, record};
+use conformance::made_batch::{HandcraftedBatch, record};
 use conformance::node::Kind;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire::connect;
 
 /// The number of sequential acks=all requests.
@@ -21,7 +21,7 @@ fn rounds(address: &str, metrics: &str, topic: &str) -> Result<f64, Fault> {
     let before = so_far()?;
     let mut stream = connect(address)?;
     for _ in 0..REQUESTS {
-        let batch = MadeBatch::of(wall_ms(), &[record(0, None, Some(b"v"))]).bytes();
+        let batch = HandcraftedBatch::of(wall_ms(), &[record(0, None, Some(b"v"))]).bytes();
         let (code, _) = produce(&mut stream, topic, -1, &batch)?;
         ensure(code == 0, || format!("a record for {topic} was refused with {code}"))?;
     }
@@ -51,7 +51,7 @@ fn alter(java: &mut Java, at: &str, topic: &str, words: &[&str]) -> Result<(), F
     ask(java, at, "ConfigCommand", &[&entity[..], words].concat()).map(drop)
 }
 
-pub(super) fn is_in_force(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn is_in_force(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Kafka has no durability".to_owned()));
     }

@@ -2,10 +2,10 @@
 
 use super::commands::program;
 use super::guide::AUTHORIZER;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::node::Kind;
 use conformance::process::{CLIENT_DEADLINE, Running, run, run_any, tail};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -80,7 +80,7 @@ impl Shell {
 
 /// Runs all examples: first those that need a cluster, then those that read the stopped node's files, then those that
 /// start a server.
-pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn work(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("examples are about Thalweg's own program".to_owned()));
     }
@@ -161,7 +161,7 @@ fn try_one(shell: &Shell, example: &str) -> Result<(), Fault> {
 }
 
 /// Writes the `server.properties` that the examples use, for an unformatted node.
-fn write_configuration(scene: &Scene<'_>, shell: &Shell) -> Result<(), Fault> {
+fn write_configuration(scene: &ScenarioContext<'_>, shell: &Shell) -> Result<(), Fault> {
     let (port, controller) = (scene.port(), scene.port());
     let text = format!(
         "process.roles=broker,controller\nnode.id=1\nlog.dirs={}/formatted\ncontroller.listener.names=CONTROLLER\n\
@@ -175,7 +175,7 @@ fn write_configuration(scene: &Scene<'_>, shell: &Shell) -> Result<(), Fault> {
 }
 
 /// Runs an example that starts a server, then stops it. Its default ports are replaced, because they may be in use.
-fn try_node(scene: &Scene<'_>, shell: &Shell, example: &str) -> Result<(), Fault> {
+fn try_node(scene: &ScenarioContext<'_>, shell: &Shell, example: &str) -> Result<(), Fault> {
     const PORTS: [&str; 5] = [":9092", ":8080", ":8081", ":8082", ":8088"];
     let line = PORTS.iter().fold(example.to_owned(), |line, port| line.replace(port, &format!(":{}", scene.port())));
     let line = format!("exec {line}");

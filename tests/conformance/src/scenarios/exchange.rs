@@ -9,12 +9,12 @@ use conformance::java::Java;
 use conformance::node::{Kind, Plan};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, now};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire;
 
 /// Verifies all records, and returns the state that both brokers must report identically: topics with partitions and
 /// configs, log offsets and group offsets.
-fn served(scene: &Scene<'_>, address: &str) -> Result<(String, String), Fault> {
+fn served(scene: &ScenarioContext<'_>, address: &str) -> Result<(String, String), Fault> {
     scene.java(|java| {
         for codec in CODECS.iter().filter(|codec| **codec != "none") {
             java.peer(&["check-rich", address, &format!("rich-{codec}"), "2", "20000"])?;
@@ -68,7 +68,7 @@ fn same(what: &str, before: &(String, String), after: &(String, String)) -> Resu
 }
 
 /// Runs the first broker, then the other implementation, which also writes, and then the first broker again.
-fn there_and_back(scene: &Scene<'_>, first: Plan) -> Result<(), Fault> {
+fn there_and_back(scene: &ScenarioContext<'_>, first: Plan) -> Result<(), Fault> {
     let other = if first.kind == Kind::Thalweg { Kind::Kafka } else { scene.rig.target };
     let node = first.start(scene)?;
     let before = served(scene, &node.address)?;
@@ -135,7 +135,7 @@ const TRIMMING: [(&str, &str); 5] = [
 const FIRST_METADATA_SEGMENT: &str = "__cluster_metadata-0/00000000000000000000.log";
 
 /// Runs the node until the first segment of its metadata log has been deleted.
-fn await_trimmed(scene: &Scene<'_>, plan: &Plan) -> Result<(), Fault> {
+fn await_trimmed(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<(), Fault> {
     let node = plan.start(scene)?;
     let (mut stream, until) = (wire::connect(&node.address)?, now() + CLIENT_DEADLINE);
     while plan.data.join(FIRST_METADATA_SEGMENT).exists() {
@@ -146,7 +146,7 @@ fn await_trimmed(scene: &Scene<'_>, plan: &Plan) -> Result<(), Fault> {
 }
 
 /// Kafka takes over a directory that the node under test formatted automatically.
-pub(super) fn kafka_takes_over(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn kafka_takes_over(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     if plan.kind == Kind::Kafka {
         plan.format(scene, &[])?;
@@ -162,7 +162,7 @@ pub(super) fn kafka_takes_over(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// Kafka starts on a directory that only `thalweg storage format` has written: a dynamic quorum of one voter, with the
 /// default features and with those of an older release.
-pub(super) fn kafka_starts_on_ours(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn kafka_starts_on_ours(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka && peers::thalweg().is_err() {
         return Err(Fault::Skipped("`thalweg` is not built".to_owned()));
     }
@@ -186,7 +186,7 @@ pub(super) fn kafka_starts_on_ours(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Both brokers share a directory created by the tested broker's `storage format`, using Kafka's options.
-pub(super) fn storage_format(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn storage_format(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?.configured();
     plan.format(scene, &[])?;
     // Formatting again must fail, and with `--ignore-formatted` must succeed without changes.
@@ -197,7 +197,7 @@ pub(super) fn storage_format(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Takes over a directory created by `kafka-storage format --standalone` and filled by Kafka.
-pub(super) fn kafka_formatted(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn kafka_formatted(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan_of(Kind::Kafka)?;
     plan.format(scene, &[])?;
     let plan = disk::filled(scene, plan)?;

@@ -3,12 +3,12 @@
 use conformance::fault::Fault;
 use conformance::node::Kind;
 use conformance::process::anonymous_kib;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 
 const STARTS: usize = 5;
 const PARTITIONS: u64 = 1_000;
 
-pub(super) fn start_and_memory(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn start_and_memory(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let mut plan = scene.plan()?;
     if plan.kind == Kind::Thalweg {
         // Let the node pick a port. Its `ready` line reports which.

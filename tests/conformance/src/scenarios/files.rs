@@ -5,10 +5,10 @@
 //! Records are sent one at a time, so that both brokers receive the same batches.
 
 use super::disk::without_complaint;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::{Kind, Plan};
 use conformance::process::{CLIENT_DEADLINE, now};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -73,7 +73,7 @@ const WORKLOAD: &[&str] = &[
 /// The directory prefixes of the topics that are not deleted.
 const TOPICS: [&str; 4] = ["plain-", "codecs-", "idempotent-", "cut-"];
 
-pub(super) fn same_workload(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn same_workload(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let (kafkas, ours) = (written(scene, Kind::Kafka)?, written(scene, scene.rig.target)?);
     let seen = |(file, part, _): &&(&str, &str, &str)| {
         let here = |files: &Files| files.iter().any(|(name, lines)| is_wanted_of(name, lines, file, part));
@@ -130,7 +130,7 @@ fn compared(kafkas: &Files, ours: &Files) -> Vec<String> {
 }
 
 /// Runs the workload on a fresh broker and returns its decoded files.
-fn written(scene: &Scene<'_>, kind: Kind) -> Result<Files, Fault> {
+fn written(scene: &ScenarioContext<'_>, kind: Kind) -> Result<Files, Fault> {
     let plan = scene.plan_of(kind)?.configured();
     plan.format(scene, &[])?;
     // Take a metadata snapshot after every change.
@@ -186,7 +186,7 @@ fn take_times(line: &mut String, noted: &RangeInclusive<u64>) -> Result<(), Faul
 }
 
 /// Waits for a snapshot that covers the whole workload, whose last change deletes a topic.
-fn whole_snapshot(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
+fn whole_snapshot(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
     let until = now() + CLIENT_DEADLINE;
     loop {
         let holds = |what: &str, records: &[String]| records.iter().any(|record| record.contains(what));
@@ -199,7 +199,7 @@ fn whole_snapshot(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> 
 }
 
 /// Returns the records of the newest metadata snapshot.
-fn snapshot(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
+fn snapshot(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
     let snapshots = super::disk::files(&plan.data, "__cluster_metadata-0", ".checkpoint")?;
     let Some(newest) = snapshots.last() else { return Ok(Vec::new()) };
     let mut records = dumped(scene, newest, &["--cluster-metadata-decoder"])?;
@@ -209,7 +209,7 @@ fn snapshot(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
     Ok(records)
 }
 
-fn files(scene: &Scene<'_>, plan: &Plan) -> Result<Files, Fault> {
+fn files(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Files, Fault> {
     let mut files = Files::new();
     for folder in std::fs::read_dir(&plan.data).during(plan.data.display())? {
         let folder = folder.during(plan.data.display())?.path();
@@ -263,7 +263,7 @@ fn text(path: &Path, name: &str) -> Result<Option<Vec<String>>, Fault> {
 }
 
 /// Returns the DumpLogSegments output for a file, with its path and IDs masked.
-fn dumped(scene: &Scene<'_>, path: &Path, options: &[&str]) -> Result<Vec<String>, Fault> {
+fn dumped(scene: &ScenarioContext<'_>, path: &Path, options: &[&str]) -> Result<Vec<String>, Fault> {
     let file = path.display().to_string();
     let said = scene.java(|java| java.tool("DumpLogSegments", &[options, &["--files", &file]].concat()))?;
     without_complaint(&file, &said)?;

@@ -1,10 +1,10 @@
 //! Tests `thalweg group` against Kafka and Thalweg.
 
 use super::commands::{Cli, contains};
-use crate::members::{Ends, Member, has_reached, java};
-use conformance::fault::{During, Fault, ensure};
+use crate::members::{Member, PartitionEndOffsets, has_reached, java};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire;
 
 /// The number of records in each group's topic, which has the group's name. Record `i` has timestamp
@@ -12,7 +12,7 @@ use conformance::wire;
 const RECORDS: &str = "1000";
 
 /// Lists, describes, resets and deletes groups on the given broker.
-pub(super) fn work(scene: &Scene<'_>, cli: &Cli, kind: Kind) -> Result<(), Fault> {
+pub(super) fn work(scene: &ScenarioContext<'_>, cli: &Cli, kind: Kind) -> Result<(), Fault> {
     let at = cli.address.as_str();
     cli.refused(&["group", "describe", "absent"])?;
     let versions = wire::api_versions(&mut wire::connect(at)?)?;
@@ -41,9 +41,9 @@ pub(super) fn work(scene: &Scene<'_>, cli: &Cli, kind: Kind) -> Result<(), Fault
 }
 
 /// With an active member, checks that its assignment is shown and that the group cannot be reset or deleted.
-fn with_members(scene: &Scene<'_>, cli: &Cli, group: &'static str, group_type: &str) -> Result<(), Fault> {
+fn with_members(scene: &ScenarioContext<'_>, cli: &Cli, group: &'static str, group_type: &str) -> Result<(), Fault> {
     let member = Member::start(scene, &java(group), (&cli.address, group, group), 1, &[])?;
-    let ends: Ends = [(0, 500), (1, 500)].into();
+    let ends: PartitionEndOffsets = [(0, 500), (1, 500)].into();
     member.until(scene, "commit of the end", |lines| has_reached(lines, &ends).then_some(()))?;
     let listed = cli.text(&["group", "list", "--state", "stable", "--output", "json"])?;
     contains(&listed, &[&format!("\"group\":\"{group}\",\"type\":\"{}", listed_type(&listed, group_type)), "Stable"])?;
@@ -66,7 +66,7 @@ fn listed_type(listed: &str, group_type: &str) -> String {
 }
 
 /// Without members, checks that offsets are reset as requested and that lag matches the records.
-fn resets(scene: &Scene<'_>, cli: &Cli, group: &str) -> Result<(), Fault> {
+fn resets(scene: &ScenarioContext<'_>, cli: &Cli, group: &str) -> Result<(), Fault> {
     let reset = |how: &[&str]| cli.text(&[&["group", "reset-offsets", group, "--output", "json"], how].concat());
     let row = |from: u32, to: u32| format!("\"topic\":\"{group}\",\"partition\":0,\"from\":{from},\"to\":{to}");
     let first = format!("{group}:0");

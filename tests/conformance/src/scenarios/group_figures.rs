@@ -7,10 +7,10 @@ mod thousand;
 pub(super) use modern::many_modern_members;
 pub(super) use thousand::many_groups;
 
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::node::{Kind, Node};
 use conformance::process::now;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire::{connect, frame, read_frame};
 use std::io::Write;
 use std::net::TcpStream;
@@ -174,7 +174,7 @@ fn await_coordinator(node: &Node) -> Result<(), Fault> {
 
 /// A rebalance takes two requests per member, with no waiting except for the other members. A heartbeat costs about as
 /// much as the smallest request.
-pub(super) fn many_members(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn many_members(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     // With Kafka's default backlog of 50, a member whose SYN is dropped starts a second late.
     let plan = super::groups::plan(scene)?.with("socket.listen.backlog.size", "1024");
     let node = plan.with("group.initial.rebalance.delay.ms", "1000").start(scene)?;

@@ -3,10 +3,10 @@
 use super::admin::GROUPS_TOOL;
 use super::{disk, groups};
 use crate::members::{Member, java};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::java::Java;
 use conformance::node::{Kind, Plan};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 
 pub(super) fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
     parts.iter().try_for_each(|part| ensure(text.contains(part), || format!("no `{part}` in:\n{text}")))
@@ -14,7 +14,7 @@ pub(super) fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
 
 /// Runs the same group script on both brokers. Kafka's decoder must print the same records, apart from timestamps, IDs
 /// and batching.
-pub(super) fn records_are_kafkas(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn records_are_kafkas(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let mut said = Vec::new();
     for kind in [Kind::Kafka, scene.rig.target] {
         let plan = scene
@@ -48,7 +48,7 @@ pub(super) fn records_are_kafkas(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Returns the records of `__consumer_offsets` as printed by Kafka's decoder, with run-specific values masked.
-fn decoded(scene: &Scene<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
+fn decoded(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Vec<String>, Fault> {
     let logs = disk::files(&plan.data, "__consumer_offsets-", ".log")?;
     let mut records: Vec<String> = Vec::new();
     for log in logs {
@@ -176,7 +176,7 @@ fn ask(java: &mut Java, address: &str, args: &[&str]) -> Result<String, Fault> {
 }
 
 /// Tests `kafka-consumer-groups`: list, describe, reset-offsets, delete-offsets and delete.
-pub(super) fn tool(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn tool(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = groups::plan(scene)?.start(scene)?;
     scene.java(|java| {
         java.peer(&["create", &node.address, "t", "2", "1"])?;
@@ -191,7 +191,7 @@ pub(super) fn tool(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Runs the tool on the group `readers` with a member of the given client, and finally deletes the group.
-fn tool_on(scene: &Scene<'_>, at: &str, flavour: &'static str, kind: [&str; 2]) -> Result<(), Fault> {
+fn tool_on(scene: &ScenarioContext<'_>, at: &str, flavour: &'static str, kind: [&str; 2]) -> Result<(), Fault> {
     let [group_type, assignor] = kind;
     let member = Member::start(scene, &java(flavour), (at, "readers", "t"), 1, &[])?;
     let ends = [(0, 500), (1, 500)].into();

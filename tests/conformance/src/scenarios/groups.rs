@@ -1,11 +1,11 @@
 //! Consumer group scenarios: members that join, leave and crash under load, broker crashes, and the state that a group
 //! retains.
 
-use crate::members::{Ends, Flavour, Member, flavours, has_reached, java, judge, partitions_read};
-use conformance::fault::{During, Fault, ensure};
+use crate::members::{ClientVariant, Member, PartitionEndOffsets, flavours, has_reached, java, judge, partitions_read};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::{Kind, Node, Plan};
 use conformance::process::now;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire;
 
 const TOPIC: &str = "load";
@@ -18,7 +18,7 @@ const KILLS: usize = 6;
 const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
 /// Returns a plan with fast group formation, and a KIP-848 session timeout as short as that of the classic members.
-pub(super) fn plan(scene: &Scene<'_>) -> Result<Plan, Fault> {
+pub(super) fn plan(scene: &ScenarioContext<'_>) -> Result<Plan, Fault> {
     let plan = scene.plan()?;
     Ok([
         ("group.initial.rebalance.delay.ms", "100"),
@@ -38,7 +38,7 @@ pub(super) fn serves_consumer_protocol(node: &Node) -> Result<bool, Fault> {
     Ok(versions.iter().any(|row| row.0 == CONSUMER_GROUP_HEARTBEAT))
 }
 
-fn begin_load(scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
+fn begin_load(scene: &ScenarioContext<'_>, node: &Node) -> Result<(), Fault> {
     scene.java(|java| {
         java.peer(&["create", &node.address, TOPIC, &PARTITIONS.to_string(), "1"])?;
         java.peer(&["load-start", &node.address, TOPIC, &PARTITIONS.to_string(), PER_SECOND]).map(|_| ())
@@ -46,7 +46,7 @@ fn begin_load(scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
 }
 
 /// Stops the load and returns each partition's end offset.
-fn end_load(scene: &Scene<'_>, node: &Node) -> Result<Ends, Fault> {
+fn end_load(scene: &ScenarioContext<'_>, node: &Node) -> Result<PartitionEndOffsets, Fault> {
     let said = scene.java(|java| {
         let stopped = java.peer(&["load-stop"])?;
         ensure(stopped.trim_end().ends_with("failed 0"), || format!("sends failed: {stopped}"))?;
@@ -56,23 +56,23 @@ fn end_load(scene: &Scene<'_>, node: &Node) -> Result<Ends, Fault> {
         let (partition, end) = line.strip_prefix(TOPIC)?.strip_prefix(':')?.split_once(':')?;
         Some((partition.parse().ok()?, end.parse().ok()?))
     };
-    let ends: Ends = said.lines().filter_map(end).collect();
+    let ends: PartitionEndOffsets = said.lines().filter_map(end).collect();
     ensure(ends.len() == PARTITIONS, || format!("the ends of {PARTITIONS} partitions: {said}"))?;
     Ok(ends)
 }
 
 /// A group with its current and former members.
 struct Group {
-    flavour: Flavour,
+    flavour: ClientVariant,
     members: Vec<Member>,
 }
 
 impl Group {
-    fn new(flavour: Flavour) -> Group {
+    fn new(flavour: ClientVariant) -> Group {
         Group { flavour, members: Vec::new() }
     }
 
-    fn join(&mut self, scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
+    fn join(&mut self, scene: &ScenarioContext<'_>, node: &Node) -> Result<(), Fault> {
         let number = u32::try_from(self.members.len()).unwrap_or(0) + 1;
         let at = (node.address.as_str(), self.flavour.name, TOPIC);
         self.members.push(Member::start(scene, &self.flavour, at, number, &[])?);
@@ -80,12 +80,18 @@ impl Group {
     }
 
     /// Waits until member `index` has read from `partitions` partitions since `mark`.
-    fn until_read(&self, scene: &Scene<'_>, index: usize, mark: usize, partitions: usize) -> Result<(), Fault> {
+    fn until_read(
+        &self,
+        scene: &ScenarioContext<'_>,
+        index: usize,
+        mark: usize,
+        partitions: usize,
+    ) -> Result<(), Fault> {
         let what = format!("reading of {partitions} partitions");
         self.members[index].until(scene, &what, |lines| (partitions_read(&lines[mark..]) >= partitions).then_some(()))
     }
 
-    fn judged(&self, ends: &Ends) -> Result<(u64, Ends), Fault> {
+    fn judged(&self, ends: &PartitionEndOffsets) -> Result<(u64, PartitionEndOffsets), Fault> {
         let lines: Vec<(String, Vec<String>)> = (1..)
             .zip(&self.members)
             .map(|(number, member)| (format!("{}-{number}", self.flavour.name), member.lines()))
@@ -96,7 +102,7 @@ impl Group {
 }
 
 /// For each client, three members join in turn, one leaves and one crashes. Each group must read all records.
-pub(super) fn join_and_leave(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn join_and_leave(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = plan(scene)?.start(scene)?;
     let flavours = flavours(scene, serves_consumer_protocol(&node)?)?;
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
@@ -129,7 +135,7 @@ pub(super) fn join_and_leave(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Kills the node while members join and commit. Groups must continue, and committed offsets must never go backward.
-pub(super) fn node_killed(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn node_killed(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = plan(scene)?;
     let mut node = plan.start(scene)?;
     let flavours = flavours(scene, serves_consumer_protocol(&node)?)?;
@@ -167,7 +173,7 @@ pub(super) fn node_killed(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// Members of different clients and both protocols share one group under load. The group is upgraded when the first
 /// KIP-848 member joins and downgraded when the last one leaves. One of them crashes in between.
-pub(super) fn clients_share(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn clients_share(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = plan(scene)?.start(scene)?;
     let all = flavours(scene, true)?;
     let flavour = |name: &str| all.iter().find(|flavour| flavour.name == name).cloned();
@@ -204,14 +210,14 @@ pub(super) fn clients_share(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-fn groups_of_type(scene: &Scene<'_>, address: &str, kind: &str) -> Result<String, Fault> {
+fn groups_of_type(scene: &ScenarioContext<'_>, address: &str, kind: &str) -> Result<String, Fault> {
     let args = ["--bootstrap-server", address, "--list", "--type", kind];
     scene.java(|java| java.tool(super::admin::GROUPS_TOOL, &args))
 }
 
 /// Kafka takes over the data directory while KIP-848 members are running, then hands it back. Each broker recovers the
 /// assignments from the log, so members keep their partitions and continue reading.
-pub(super) fn brokers_change(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn brokers_change(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let first = plan(scene)?;
     // The first start formats the directory. After that, the node uses the ports that both brokers share.
     first.start(scene)?.stop()?;
@@ -254,7 +260,7 @@ pub(super) fn brokers_change(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// A static member regains its assignment without a rebalance (KIP-345), a cooperative member revokes only the
 /// partitions that move (KIP-429), and every client can seek to a timestamp.
-pub(super) fn come_back(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn come_back(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = plan(scene)?.start(scene)?;
     scene.java(|java| {
         java.peer(&["create", &node.address, TOPIC, &PARTITIONS.to_string(), "1"])?;
@@ -268,7 +274,7 @@ pub(super) fn come_back(scene: &Scene<'_>) -> Result<(), Fault> {
         let group = format!("{}-seeks", flavour.name);
         let at = (node.address.as_str(), group.as_str(), TOPIC);
         let member = Member::start(scene, &flavour, at, 1, &["seek=1700000006000"])?;
-        let ends: Ends = (0..6).map(|partition| (partition, 200)).collect();
+        let ends: PartitionEndOffsets = (0..6).map(|partition| (partition, 200)).collect();
         member.until(scene, "commit of the end", |lines| has_reached(lines, &ends).then_some(()))?;
         let lines = member.lines();
         for partition in 0..PARTITIONS {
@@ -289,7 +295,7 @@ fn of_kind<'a>(lines: &'a [String], kind: &str) -> Vec<&'a str> {
     found
 }
 
-fn static_member(scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
+fn static_member(scene: &ScenarioContext<'_>, node: &Node) -> Result<(), Fault> {
     let at = (node.address.as_str(), "static", TOPIC);
     let start = |number: u32, instance: &str| Member::start(scene, &java("java-range"), at, number, &[instance]);
     let has = |member: &Member, mark: usize, count: usize| {
@@ -322,7 +328,7 @@ fn static_member(scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
     back.leave(scene)
 }
 
-fn cooperative_member(scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
+fn cooperative_member(scene: &ScenarioContext<'_>, node: &Node) -> Result<(), Fault> {
     let at = (node.address.as_str(), "cooperative", TOPIC);
     let first = Member::start(scene, &java("java-cooperative"), at, 1, &[])?;
     let count =
@@ -338,7 +344,7 @@ fn cooperative_member(scene: &Scene<'_>, node: &Node) -> Result<(), Fault> {
 }
 
 /// Returns a group's committed offsets as reported by `kafka-consumer-groups`.
-fn committed(scene: &Scene<'_>, address: &str, group: &str) -> Result<Ends, Fault> {
+fn committed(scene: &ScenarioContext<'_>, address: &str, group: &str) -> Result<PartitionEndOffsets, Fault> {
     let args = ["--bootstrap-server", address, "--describe", "--offsets", "--group", group];
     let said = scene.java(|java| java.tool(super::admin::GROUPS_TOOL, &args))?;
     let offset = |line: &str| {

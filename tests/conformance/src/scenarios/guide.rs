@@ -5,13 +5,13 @@ mod cluster;
 mod queries;
 
 use super::commands::program;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::guide::{Block, blocks};
 use conformance::java::{QUICK_FLAGS, java};
 use conformance::node::Kind;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, run};
-use conformance::rig::{Scene, workspace};
+use conformance::rig::{ScenarioContext, workspace};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -48,7 +48,7 @@ const SHOWN: [&str; 3] = ["text", "properties", "csharp"];
 
 /// A simulated reader, with the node addresses that replace those in the pages.
 struct Reader<'s> {
-    scene: &'s Scene<'s>,
+    scene: &'s ScenarioContext<'s>,
     path: String,
     address: String,
     metrics: String,
@@ -57,7 +57,7 @@ struct Reader<'s> {
     sql: String,
 }
 
-pub(super) fn works_when_copied(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn works_when_copied(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("this is about Thalweg's own guide".to_owned()));
     }
@@ -100,7 +100,7 @@ pub(super) fn works_when_copied(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Runs the security page. Its node listens on the default port, which a test must not use, so the port is rewritten.
-pub(super) fn security_works_when_copied(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn security_works_when_copied(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("this is about Thalweg's own guide".to_owned()));
     }

@@ -6,10 +6,10 @@
 //! each partition's log directory (KIP-858).
 
 use super::crash::end_load;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::{Kind, Node, Plan};
 use conformance::process::{CLIENT_DEADLINE, now};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ const LOOKS: &[&str] = &[
 ];
 
 /// Starts with the broker under test and alternates with Kafka. If Kafka is under test, it takes over from itself.
-pub(super) fn killed_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn killed_under_load(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = EAGER.iter().fold(scene.plan()?.with_two_log_dirs(), |plan, (key, value)| plan.with(key, value));
     plan.format(scene, &[])?;
     let mut node = plan.start(scene)?;
@@ -58,7 +58,7 @@ pub(super) fn killed_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     // After an unclean shutdown, Kafka knows only each producer's last batch. It rejects a retry of an earlier batch as
     // out of order, and the Java producer then resends it under a new epoch. So allow only one request in flight.
     scene.java(|java| java.peer(&["load-start", &node.address, "load", LOADED, PER_SECOND, "1"]))?;
-    let mut seen = Seen { answers: looked(&mut java)?, places: BTreeMap::new() };
+    let mut seen = PreMigrationState { answers: looked(&mut java)?, places: BTreeMap::new() };
     for round in 0..ROUNDS {
         // Vary the number of acknowledgements, so that the kills occur at different points.
         scene.java(|java| java.peer(&["load-await", &(300 + 373 * round).to_string(), "240"]))?;
@@ -83,13 +83,13 @@ pub(super) fn killed_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// The query results and partition locations before the last takeover.
-struct Seen {
+struct PreMigrationState {
     answers: Vec<String>,
     /// The log dir of each partition.
     places: BTreeMap<String, PathBuf>,
 }
 
-impl Seen {
+impl PreMigrationState {
     fn answers_of(&self, java: &mut TablePeer, when: &str) -> Result<(), Fault> {
         let until = now() + CLIENT_DEADLINE;
         // Retry, because a new coordinator must first load its groups.
@@ -133,7 +133,7 @@ fn partitions(dir: &Path) -> Result<Vec<String>, Fault> {
     Ok(found)
 }
 
-fn client(scene: &Scene<'_>, node: &Node) -> Result<TablePeer, Fault> {
+fn client(scene: &ScenarioContext<'_>, node: &Node) -> Result<TablePeer, Fault> {
     TablePeer::start("java", &node.address, &[], &scene.folder)
 }
 

@@ -2,11 +2,11 @@
 
 use super::commands::program;
 use super::login::{VALIDATOR, provider};
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::node::Kind;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, run, run_any};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +16,7 @@ const ASKED_MAX: usize = 100;
 
 /// A REST consumer joins its group even though each request times out first, and records can be produced to a topic
 /// that was deleted and re-created.
-pub(super) fn outlasts_its_requests(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn outlasts_its_requests(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
@@ -75,10 +75,10 @@ pub(super) fn with_users() -> [String; 8] {
 }
 
 /// A content type and a body.
-type Sent = Option<(&'static str, &'static str)>;
+type TypedBody = Option<(&'static str, &'static str)>;
 
 /// Console requests: the user, path, body and expected status.
-const CONSOLE: [(&str, &str, Sent, &str); 7] = [
+const CONSOLE: [(&str, &str, TypedBody, &str); 7] = [
     ("", "/topics", None, "200"),
     ("", "/api/topics", None, "401"),
     ("alice:wrong", "/api/topics", None, "401"),
@@ -112,7 +112,7 @@ fn pem(store: &str, file: &Path) -> String {
 }
 
 /// Connects to the Postgres port over TLS as a user who has no password there, and expects authentication to fail.
-fn turned_away_by_postgres(scene: &Scene<'_>, port: u16, ca: &Path) -> Result<(), Fault> {
+fn turned_away_by_postgres(scene: &ScenarioContext<'_>, port: u16, ca: &Path) -> Result<(), Fault> {
     let Some(psql) = scene.peer("psql", peers::psql())? else { return Ok(()) };
     let mut psql = Command::new(psql);
     psql.args(["-h", "localhost", "-p", &port.to_string(), "-U", "alice", "-c", "SELECT 1"]);
@@ -123,7 +123,7 @@ fn turned_away_by_postgres(scene: &Scene<'_>, port: u16, ca: &Path) -> Result<()
 
 /// Starts a node with users, TLS and all HTTP services. Returns its process and address.
 fn protected_node(
-    scene: &Scene<'_>,
+    scene: &ScenarioContext<'_>,
     services: [&str; 3],
     postgres: u16,
     (ca, key): (&Path, &Path),
@@ -159,7 +159,7 @@ fn protected_node(
 
 /// The HTTP services use the cluster's users: passwords are checked, ACLs apply, and actions are audited. They share
 /// the brokers' TLS settings, and a replaced certificate applies to the next connection.
-pub(super) fn has_the_clusters_users(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn has_the_clusters_users(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
@@ -237,7 +237,7 @@ fn tells_of_a_refusal(audit: &Path) -> Result<(), Fault> {
 
 /// A web page can stream a topic as server-sent events and resume where it left off. Each service's OpenAPI document
 /// describes only what it serves.
-pub(super) fn events_and_documents(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn events_and_documents(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no REST proxy".to_owned()));
     }
@@ -287,7 +287,7 @@ pub(super) fn events_and_documents(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// Checks that a standard OpenAPI validator accepts both documents, and that every operation in the proxy's document is
 /// served.
-fn documents(scene: &Scene<'_>, registry: &str, (proxy, cluster): (&str, &str)) -> Result<(), Fault> {
+fn documents(scene: &ScenarioContext<'_>, registry: &str, (proxy, cluster): (&str, &str)) -> Result<(), Fault> {
     let python = peers::python()?;
     for address in [registry, proxy] {
         let path = scene.path("openapi.json");

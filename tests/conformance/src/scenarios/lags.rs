@@ -2,11 +2,11 @@
 //! report the number of records that the group can actually read.
 
 use super::commands::program;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, now, run};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::table_peer::TablePeer;
 use conformance::wire;
 use serde_json::Value;
@@ -95,7 +95,7 @@ const SITUATIONS: &[(&str, &[&str], u64)] = &[
     ("streams-gone", &["create streams-gone 1", "fill streams-gone 100 10"], 60),
 ];
 
-pub(super) fn are_true_everywhere(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn are_true_everywhere(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka subtracts offsets".to_owned()));
     }

@@ -1,10 +1,10 @@
 //! Client and operator limits: small fetches, long-poll fetches, large batches, and too many or idle connections.
 
 use crate::text;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, now, run, run_any};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire::{api_versions, connect, expect_close};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,13 +17,13 @@ fn kcat(kcat: &Path, address: &str, topic: &str, further: &[&str]) -> Command {
     command
 }
 
-fn text_file(scene: &Scene<'_>, name: &str, bytes: u64) -> Result<PathBuf, Fault> {
+fn text_file(scene: &ScenarioContext<'_>, name: &str, bytes: u64) -> Result<PathBuf, Fault> {
     let path = scene.path(name);
     text::write(&path, bytes).map(|_| path)
 }
 
 /// A batch larger than the fetch size limit is still returned. Otherwise a consumer would be stuck forever.
-pub(super) fn small_fetches(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn small_fetches(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = peers::kcat()?;
     let node = scene.plan()?.start(scene)?;
     let file = text_file(scene, "lines.txt", 300_000)?;
@@ -38,7 +38,7 @@ pub(super) fn small_fetches(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// A node limited to 500 open files shuts down cleanly with 150 dirty partitions, because it flushes them, with several
 /// files each, in groups.
-pub(super) fn descriptors(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn descriptors(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let (program, thalweg) = (peers::kcat()?, peers::thalweg()?);
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 500; exec \"$0\" \"$@\""]).arg(&thalweg);
@@ -56,7 +56,7 @@ pub(super) fn descriptors(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// A fetch at the log end with a wait of minutes returns as soon as a record arrives.
-pub(super) fn waiting_fetch(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn waiting_fetch(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = peers::kcat()?;
     let node = scene.plan()?.start(scene)?;
     let first = scene.path("first.txt");
@@ -82,7 +82,7 @@ pub(super) fn waiting_fetch(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// A large batch is rejected or accepted according to the topic's `max.message.bytes`.
-pub(super) fn oversized_batch(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn oversized_batch(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = peers::kcat()?;
     let node = scene.plan()?.start(scene)?;
     let large = scene.path("large.txt");
@@ -102,7 +102,7 @@ pub(super) fn oversized_batch(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// `connections.max.idle.ms` closes an idle connection but not an active one.
-pub(super) fn idle_connections(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn idle_connections(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let idle_max = Duration::from_secs(2);
     let node = scene.plan()?.with("connections.max.idle.ms", "2000").start(scene)?;
     let (mut idle, mut busy) = (connect(&node.address)?, connect(&node.address)?);
@@ -124,7 +124,7 @@ pub(super) fn idle_connections(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// `max.connections.per.ip` rejects excess connections, keeps existing ones, and frees slots when connections close.
-pub(super) fn connections_per_ip(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn connections_per_ip(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.with("max.connections.per.ip", "20").start(scene)?;
     let mut open = Vec::new();
     for _ in 0..40 {

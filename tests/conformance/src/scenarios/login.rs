@@ -2,12 +2,12 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::java::{QUICK_FLAGS, java};
 use conformance::node::{Kind, Node, Plan};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, run, run_any};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use std::os::unix::fs::PermissionsExt;
@@ -30,7 +30,7 @@ struct Client {
 }
 
 /// The credentials and listener addresses of a node with a TLS listener, an mTLS listener and a SASL listener.
-struct Place {
+struct SecureNodeSetup {
     folder: PathBuf,
     /// A directory in which alice's certificate is signed by another CA.
     forged: PathBuf,
@@ -41,14 +41,14 @@ struct Place {
     token: String,
 }
 
-pub(super) fn clients_log_in(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn clients_log_in(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let clients = clients(scene)?;
-    let place = Place::new(scene)?;
+    let place = SecureNodeSetup::new(scene)?;
     let folder = place.folder.display().to_string();
     let plan = scene.plan()?.configured();
     let (port, [controller, first, second, third]) = (plan.port, [(); 4].map(|()| scene.port()));
     let [certificates, passwords, everybody] = [first, second, third].map(|port| format!("localhost:{port}"));
-    let place = Place { certificates, passwords, everybody, ..place };
+    let place = SecureNodeSetup { certificates, passwords, everybody, ..place };
     let listeners = |host: &str| {
         let secured = format!("CERTIFICATES://{host}:{first},PASSWORDS://{host}:{second},EVERYBODY://{host}:{third}");
         format!("PLAINTEXT://{host}:{port},{secured}")
@@ -116,7 +116,7 @@ fn with_users(plan: Plan, folder: &str) -> Plan {
 }
 
 /// S45: secrets appear in no log line at any level, in no core dump, and in no world-readable file.
-fn s45_secrets_are_kept(node: &Node, place: &Place, data: &Path) -> Result<(), Fault> {
+fn s45_secrets_are_kept(node: &Node, place: &SecureNodeSetup, data: &Path) -> Result<(), Fault> {
     let pem = std::fs::read_to_string(place.folder.join("node-1.pem")).during("the node's key")?;
     let key = pem.lines().skip_while(|line| !line.contains("PRIVATE KEY")).nth(1).unwrap_or_default();
     ensure(key.len() > 20, || "the node has no key".to_owned())?;
@@ -138,7 +138,7 @@ fn s45_secrets_are_kept(node: &Node, place: &Place, data: &Path) -> Result<(), F
     Ok(())
 }
 
-fn clients(scene: &Scene<'_>) -> Result<Vec<Client>, Fault> {
+fn clients(scene: &ScenarioContext<'_>) -> Result<Vec<Client>, Fault> {
     let mut clients = Vec::new();
     let script = peers::manifests().join("python_login.py").display().to_string();
     for (name, kind) in [("confluent-kafka", "confluent"), ("kafka-python", "pure")] {
@@ -154,7 +154,7 @@ fn clients(scene: &Scene<'_>) -> Result<Vec<Client>, Fault> {
 }
 
 impl Client {
-    fn command(&self, place: &Place, folder: &Path, method: &str, secret: &str) -> Command {
+    fn command(&self, place: &SecureNodeSetup, folder: &Path, method: &str, secret: &str) -> Command {
         let mut command = Command::new(&self.program);
         let address = match method {
             "tls" => &place.everybody,
@@ -165,7 +165,7 @@ impl Client {
         command
     }
 
-    fn log_in(&self, place: &Place, method: &str) -> Result<(), Fault> {
+    fn log_in(&self, place: &SecureNodeSetup, method: &str) -> Result<(), Fault> {
         let secret = if method == "OAUTHBEARER" { &place.token } else { PASSWORD };
         run(&mut self.command(place, &place.folder, method, secret), CLIENT_DEADLINE).map(drop)
     }
@@ -173,7 +173,7 @@ impl Client {
     /// Checks that wrong credentials are rejected. Every client passes on Kafka's message for a wrong password, except
     /// kafka-python, which retries until it times out; all attempts therefore run concurrently. For certificates and
     /// tokens, each client has its own message, the same as with Kafka.
-    fn is_refused(&self, place: &Place) -> Result<(), Fault> {
+    fn is_refused(&self, place: &SecureNodeSetup) -> Result<(), Fault> {
         let (known, forged) = (&place.folder, &place.forged);
         let wrong = [
             ("PLAIN", known, "wrong", "Invalid username or password"),
@@ -195,9 +195,9 @@ impl Client {
     }
 }
 
-impl Place {
+impl SecureNodeSetup {
     /// Generates certificates and a token provider.
-    fn new(scene: &Scene<'_>) -> Result<Place, Fault> {
+    fn new(scene: &ScenarioContext<'_>) -> Result<SecureNodeSetup, Fault> {
         let (folder, forged) = (scene.path("security"), scene.path("forged"));
         for folder in [&folder, &forged] {
             for words in [&["init", "--host", "localhost"][..], &["user", "alice"]] {
@@ -210,7 +210,7 @@ impl Place {
         // The forged client trusts the node's CA, but the node does not trust its certificate.
         std::fs::copy(folder.join("ca.pem"), forged.join("ca.pem")).during("copying the authority")?;
         let [everybody, certificates, passwords] = [const { String::new() }; 3];
-        Ok(Place { folder, forged, forged_token, everybody, certificates, passwords, token })
+        Ok(SecureNodeSetup { folder, forged, forged_token, everybody, certificates, passwords, token })
     }
 }
 
@@ -238,7 +238,7 @@ pub(super) fn provider(path: &Path) -> Result<String, Fault> {
 
 /// Tests kcat with a certificate and a password. Debian's kcat has an older librdkafka, whose SCRAM neither Kafka 4 nor
 /// Thalweg accepts.
-fn kcat(scene: &Scene<'_>, place: &Place) -> Result<(), Fault> {
+fn kcat(scene: &ScenarioContext<'_>, place: &SecureNodeSetup) -> Result<(), Fault> {
     let Some(program) = scene.peer("kcat", peers::kcat())? else { return Ok(()) };
     let file = |name: &str| place.folder.join(name).display().to_string();
     let list = |address: &str, settings: &[(&str, &str)]| {
@@ -267,7 +267,7 @@ fn kcat(scene: &Scene<'_>, place: &Place) -> Result<(), Fault> {
 }
 
 /// Tests a Java client with a bearer token. It runs in its own JVM, which must be allowed to read the token file.
-fn java_by_bearer_token(place: &Place) -> Result<(), Fault> {
+fn java_by_bearer_token(place: &SecureNodeSetup) -> Result<(), Fault> {
     let (token, config) = (place.folder.join("token.jwt"), place.folder.join("oauth.properties"));
     std::fs::write(&token, &place.token).during(token.display())?;
     let url = format!("file://{}", token.display());
@@ -287,7 +287,7 @@ fn java_by_bearer_token(place: &Place) -> Result<(), Fault> {
 }
 
 /// Tests Kafka's own tools with the configuration that `thalweg security` writes, and with SCRAM.
-fn java_tools(scene: &Scene<'_>, place: &Place) -> Result<(), Fault> {
+fn java_tools(scene: &ScenarioContext<'_>, place: &SecureNodeSetup) -> Result<(), Fault> {
     if scene.peer("java-tools", peers::kafka_jars())?.is_none() {
         return Ok(());
     }
@@ -329,7 +329,7 @@ fn java_tools(scene: &Scene<'_>, place: &Place) -> Result<(), Fault> {
 }
 
 /// Adds, lists and removes an ACL with `kafka-acls`.
-fn acls(scene: &Scene<'_>, place: &Place, config: &str) -> Result<(), Fault> {
+fn acls(scene: &ScenarioContext<'_>, place: &SecureNodeSetup, config: &str) -> Result<(), Fault> {
     let ask = |further: &[&str]| {
         let args = [&["--bootstrap-server", &place.passwords, "--command-config", config], further].concat();
         scene.java(|java| java.tool("org.apache.kafka.tools.AclCommand", &args))
@@ -345,7 +345,7 @@ fn acls(scene: &Scene<'_>, place: &Place, config: &str) -> Result<(), Fault> {
 }
 
 /// Tests `kafka-delegation-tokens`, and authenticates with the token that it creates.
-fn delegation_tokens(scene: &Scene<'_>, place: &Place, config: &str) -> Result<(), Fault> {
+fn delegation_tokens(scene: &ScenarioContext<'_>, place: &SecureNodeSetup, config: &str) -> Result<(), Fault> {
     let ask = |further: &[&str]| {
         let args = [&["--bootstrap-server", &place.passwords, "--command-config", config], further].concat();
         scene.java(|java| java.tool("org.apache.kafka.tools.DelegationTokenCommand", &args))
@@ -378,7 +378,7 @@ fn delegation_tokens(scene: &Scene<'_>, place: &Place, config: &str) -> Result<(
 }
 
 /// Tests `thalweg token`, whose output can be used directly in a client configuration.
-fn own_tokens(place: &Place, config: &str) -> Result<(), Fault> {
+fn own_tokens(place: &SecureNodeSetup, config: &str) -> Result<(), Fault> {
     let ask = |words: &[&str], config: &str| {
         let mut command = Command::new(peers::thalweg()?);
         run_any(command.args(words).args(["-b", &place.passwords, "--command-config", config]), CLIENT_DEADLINE)

@@ -2,24 +2,24 @@
 //! succeed.
 
 use super::commands::{Cli, contains, program};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::{Kind, Plan};
 use conformance::process::{CLIENT_DEADLINE, Running, run_any, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 
 const GIVES_UP: &str = "initial.broker.registration.timeout.ms";
 
 /// Two nodes: node 1 is a dedicated controller and the only voter of a dynamic quorum, and node 2 is a dedicated
 /// broker.
-struct Pair {
+struct ControllerAndBroker {
     plan: Plan,
     controller: Running,
     broker: Running,
     cli: Cli,
 }
 
-impl Pair {
-    fn start(scene: &Scene<'_>) -> Result<Pair, Fault> {
+impl ControllerAndBroker {
+    fn start(scene: &ScenarioContext<'_>) -> Result<ControllerAndBroker, Fault> {
         let plan = as_controller(scene.plan_of(Kind::Thalweg)?.configured());
         // The broker's session must not expire on a busy machine.
         let plan = plan.with("broker.session.timeout.ms", "3600000");
@@ -27,19 +27,19 @@ impl Pair {
         let controller = ready(scene, &plan)?;
         let second = broker_of(scene, &plan, "2")?;
         let cli = Cli { program: program(scene)?, address: second.address() };
-        Ok(Pair { plan, controller, broker: ready(scene, &second)?, cli })
+        Ok(ControllerAndBroker { plan, controller, broker: ready(scene, &second)?, cli })
     }
 }
 
-pub(super) fn id_twice(scene: &Scene<'_>) -> Result<(), Fault> {
-    let pair = Pair::start(scene)?;
+pub(super) fn id_twice(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let pair = ControllerAndBroker::start(scene)?;
     let twin = broker_of(scene, &pair.plan, "2")?.with(GIVES_UP, "500");
     twin.write_config()?;
     ends_with(twin.launch(scene)?, &format!("another broker at {} has node.id 2", pair.cli.address))
 }
 
-pub(super) fn controller_id_twice(scene: &Scene<'_>) -> Result<(), Fault> {
-    let pair = Pair::start(scene)?;
+pub(super) fn controller_id_twice(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let pair = ControllerAndBroker::start(scene)?;
     let start = || {
         let plan = as_controller(joining(scene, &pair.plan, "3")?);
         plan.format(scene, &["--no-initial-controllers"])?;
@@ -50,7 +50,7 @@ pub(super) fn controller_id_twice(scene: &Scene<'_>) -> Result<(), Fault> {
     first.await_line(CLIENT_DEADLINE, |line| names_it(line).then_some(()))
 }
 
-pub(super) fn voter_without_its_role(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn voter_without_its_role(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan_of(Kind::Thalweg)?.configured();
     plan.format(scene, &[])?;
     ready(scene, &plan)?.kill()?;
@@ -59,8 +59,8 @@ pub(super) fn voter_without_its_role(scene: &Scene<'_>) -> Result<(), Fault> {
     ends_with(plan.launch(scene)?, "remove-controller 1")
 }
 
-pub(super) fn other_cluster(scene: &Scene<'_>) -> Result<(), Fault> {
-    let pair = Pair::start(scene)?;
+pub(super) fn other_cluster(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let pair = ControllerAndBroker::start(scene)?;
     let stranger = broker_of(scene, &pair.plan, "3")?.with(GIVES_UP, "500");
     stranger.write_config()?;
     let meta = stranger.data.join("meta.properties");
@@ -71,8 +71,8 @@ pub(super) fn other_cluster(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// The Raft thread panics rather than truncate committed records, and the broker must then exit. It used to keep
 /// running without that thread.
-pub(super) fn controller_formatted_anew(scene: &Scene<'_>) -> Result<(), Fault> {
-    let pair = Pair::start(scene)?;
+pub(super) fn controller_formatted_anew(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let pair = ControllerAndBroker::start(scene)?;
     // This many records keep the broker's log longer than the new controller's, however late it fetches.
     pair.cli.text(&["topic", "create", "t", "--partitions", "200"])?;
     pair.controller.kill()?;
@@ -82,7 +82,7 @@ pub(super) fn controller_formatted_anew(scene: &Scene<'_>) -> Result<(), Fault> 
     ends_with(pair.broker, "The controllers have lost metadata")
 }
 
-pub(super) fn three_voters_at_once(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn three_voters_at_once(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let dynamic = scene.plan_of(Kind::Thalweg)?.configured();
     let fixed = Plan::together(vec![scene.plan_of(Kind::Thalweg)?]).remove(0);
     for plan in [dynamic, fixed] {
@@ -96,8 +96,8 @@ pub(super) fn three_voters_at_once(scene: &Scene<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn wrong_nodes(scene: &Scene<'_>) -> Result<(), Fault> {
-    let pair = Pair::start(scene)?;
+pub(super) fn wrong_nodes(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let pair = ControllerAndBroker::start(scene)?;
     pair.cli.text(&["topic", "create", "t"])?;
     for (line, why) in [
         ("cluster drain 99", "there is no broker 99"),
@@ -112,8 +112,8 @@ pub(super) fn wrong_nodes(scene: &Scene<'_>) -> Result<(), Fault> {
     Ok(())
 }
 
-pub(super) fn absent_nodes(scene: &Scene<'_>) -> Result<(), Fault> {
-    let Pair { plan, controller, broker, cli } = Pair::start(scene)?;
+pub(super) fn absent_nodes(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let ControllerAndBroker { plan, controller, broker, cli } = ControllerAndBroker::start(scene)?;
     ready(scene, &broker_of(scene, &plan, "3")?)?.kill()?;
     let is_missed = || Ok(cli.text(&["cluster", "describe"])?.contains("fenced").then_some(()));
     until(CLIENT_DEADLINE, || "broker 3 is not fenced".to_owned(), is_missed)?;
@@ -129,13 +129,13 @@ pub(super) fn absent_nodes(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Returns a formatted broker that bootstraps its quorum from `controller`.
-fn broker_of(scene: &Scene<'_>, controller: &Plan, id: &str) -> Result<Plan, Fault> {
+fn broker_of(scene: &ScenarioContext<'_>, controller: &Plan, id: &str) -> Result<Plan, Fault> {
     let plan = as_broker(joining(scene, controller, id)?);
     plan.format(scene, &["--no-initial-controllers"])?;
     Ok(plan)
 }
 
-fn joining(scene: &Scene<'_>, controller: &Plan, id: &str) -> Result<Plan, Fault> {
+fn joining(scene: &ScenarioContext<'_>, controller: &Plan, id: &str) -> Result<Plan, Fault> {
     let plan = Plan::joining(vec![scene.plan_of(Kind::Thalweg)?]).remove(0);
     Ok(plan.with("node.id", id).with("controller.quorum.bootstrap.servers", &for_controllers(controller)))
 }
@@ -154,7 +154,7 @@ fn for_controllers(plan: &Plan) -> String {
     format!("{}:{}", plan.host, plan.controller_port)
 }
 
-fn ready(scene: &Scene<'_>, plan: &Plan) -> Result<Running, Fault> {
+fn ready(scene: &ScenarioContext<'_>, plan: &Plan) -> Result<Running, Fault> {
     let running = plan.launch(scene)?;
     plan.await_ready(&running)?;
     Ok(running)

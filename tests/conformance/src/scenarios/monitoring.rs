@@ -2,11 +2,11 @@
 
 use super::commands::{Cli, program};
 use super::observe::{free, get};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, run, until};
-use conformance::rig::{Scene, workspace};
+use conformance::rig::{ScenarioContext, workspace};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -16,7 +16,7 @@ use std::process::Command;
 /// The prefixes of metric names in the alerts.
 const PREFIXES: [&str; 4] = ["kafka_", "thalweg_", "process_", "up"];
 
-pub(super) fn board_and_alerts(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn board_and_alerts(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("these are about Thalweg's metrics".to_owned()));
     }
@@ -53,7 +53,7 @@ pub(super) fn board_and_alerts(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()
 }
 
-fn promtool_accepts(scene: &Scene<'_>, bin: &Path, metrics: &str) -> Result<(), Fault> {
+fn promtool_accepts(scene: &ScenarioContext<'_>, bin: &Path, metrics: &str) -> Result<(), Fault> {
     let promtool = bin.join("promtool");
     for (what, file) in [("rules", "alerts.yml"), ("config", "prometheus.yml")] {
         let file = workspace().join("packaging/monitoring").join(file);
@@ -67,7 +67,7 @@ fn promtool_accepts(scene: &Scene<'_>, bin: &Path, metrics: &str) -> Result<(), 
 
 /// Starts Prometheus with the shipped alerts, scraping the node several times per second. Returns its process and
 /// address.
-fn start(scene: &Scene<'_>, bin: &Path, metrics: &str) -> Result<(Running, String), Fault> {
+fn start(scene: &ScenarioContext<'_>, bin: &Path, metrics: &str) -> Result<(Running, String), Fault> {
     let (config, address) = (scene.path("prometheus.yml"), free(scene)?);
     let rules = workspace().join("packaging/monitoring/alerts.yml");
     let text = format!(

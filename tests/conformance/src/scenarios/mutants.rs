@@ -5,10 +5,10 @@
 //! another partitioner. As a control, all clients must pass the same rows through a fault-free proxy.
 
 use super::table;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::node::Node;
-use conformance::proxy::{Mutant, Proxy};
-use conformance::rig::Scene;
+use conformance::proxy::{Proxy, ProxyFault};
+use conformance::rig::ScenarioContext;
 use conformance::table_peer::{FAMILIES, TablePeer};
 use conformance::wire;
 use std::io::Write;
@@ -24,27 +24,32 @@ const IDEMPOTENT: &str = "idempotent";
 const COMMITTING: &str = "a_group_goes_on_where_it_committed";
 
 /// The result of a row for each client.
-type Ran = Vec<(&'static str, Result<(), String>)>;
+type ClientResults = Vec<(&'static str, Result<(), String>)>;
 
 /// A node that advertises the proxy in front of it.
-struct Broken {
+struct ProxiedNode {
     node: Node,
     proxy: Proxy,
     data: PathBuf,
 }
 
-impl Broken {
-    fn start(scene: &Scene<'_>, mutant: Mutant) -> Result<Broken, Fault> {
+impl ProxiedNode {
+    fn start(scene: &ScenarioContext<'_>, mutant: ProxyFault) -> Result<ProxiedNode, Fault> {
         let port = scene.port();
         let plan = table::plan(scene.plan()?).behind_a_proxy(port);
         plan.format(scene, &[])?;
         let node = plan.start(scene)?;
         let proxy = Proxy::start(port, &node.address, mutant)?;
-        Ok(Broken { node, proxy, data: plan.data })
+        Ok(ProxiedNode { node, proxy, data: plan.data })
     }
 
     /// Starts the available peers of the given client families.
-    fn peers(&self, scene: &Scene<'_>, families: &[&'static str], settings: &[&str]) -> Result<Vec<TablePeer>, Fault> {
+    fn peers(
+        &self,
+        scene: &ScenarioContext<'_>,
+        families: &[&'static str],
+        settings: &[&str],
+    ) -> Result<Vec<TablePeer>, Fault> {
         let mut peers = Vec::new();
         for family in families {
             let peer = TablePeer::start(family, &self.proxy.address, settings, &scene.folder);
@@ -55,7 +60,7 @@ impl Broken {
     }
 
     /// Runs a row with each peer and returns the results.
-    fn row(&self, name: &str, peers: &mut [TablePeer]) -> Result<Ran, Fault> {
+    fn row(&self, name: &str, peers: &mut [TablePeer]) -> Result<ClientResults, Fault> {
         let rows = table::rows()?;
         let row = rows.iter().find(|row| row.name == name);
         let row = row.ok_or_else(|| Fault::Failed(format!("the table has no row {name}")))?;
@@ -64,7 +69,8 @@ impl Broken {
         let count = peers.len();
         // Run concurrently, because the clients spend time waiting for the broker and retrying.
         let done = std::thread::scope(|scope| {
-            let run = |peer: &mut TablePeer| (peer.family, row.run(peer, &crate::table::Site::alone(&self.data)));
+            let run =
+                |peer: &mut TablePeer| (peer.family, row.run(peer, &crate::table::TargetNodes::alone(&self.data)));
             let threads: Vec<_> = peers.into_iter().map(|peer| scope.spawn(move || run(peer))).collect();
             threads.into_iter().filter_map(|thread| thread.join().ok()).collect::<Vec<_>>()
         });
@@ -85,12 +91,18 @@ impl Broken {
     }
 
     /// Checks that the row fails for every family, with a message that contains all of `intended`.
-    fn caught(&self, scene: &Scene<'_>, row: &str, families: &[&'static str], intended: &[&str]) -> Result<(), Fault> {
+    fn caught(
+        &self,
+        scene: &ScenarioContext<'_>,
+        row: &str,
+        families: &[&'static str],
+        intended: &[&str],
+    ) -> Result<(), Fault> {
         caught(row, &self.row(row, &mut self.peers(scene, families, &[])?)?, intended)
     }
 }
 
-fn caught(row: &str, ran: &Ran, intended: &[&str]) -> Result<(), Fault> {
+fn caught(row: &str, ran: &ClientResults, intended: &[&str]) -> Result<(), Fault> {
     ensure(!ran.is_empty(), || format!("no client can do {row}"))?;
     for (family, result) in ran {
         let Err(why) = result else { return fail(format!("{row} by {family} passed on a broken broker")) };
@@ -101,8 +113,8 @@ fn caught(row: &str, ran: &Ran, intended: &[&str]) -> Result<(), Fault> {
 }
 
 /// The control case: without a fault, the same rows pass through the same proxy.
-pub(super) fn honest(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::Honest)?;
+pub(super) fn honest(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::Honest)?;
     let mut peers = broken.peers(scene, FAMILIES, &[])?;
     for row in
         ["from_an_offset", "acks_of_all", "keys_choose_partitions_as_murmur2_does", HEADERS, IDEMPOTENT, COMMITTING]
@@ -114,79 +126,79 @@ pub(super) fn honest(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// The control for the forgotten producers mutant: responses are also dropped, but retries are deduplicated.
-pub(super) fn lost_answers(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::LostAnswers)?;
+pub(super) fn lost_answers(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::LostAnswers)?;
     let mut peers = broken.peers(scene, FAMILIES, &[])?;
     broken.passed(IDEMPOTENT, &mut peers)?;
     broken.node.stop()
 }
 
-pub(super) fn forgotten_producers(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::ForgottenProducers)?;
+pub(super) fn forgotten_producers(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::ForgottenProducers)?;
     broken.caught(scene, IDEMPOTENT, FAMILIES, &["`send", "line 1: `sent 0 1` where `sent 0 0`"])?;
     broken.node.stop()
 }
 
-pub(super) fn changed_timestamps(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::ChangedTimestamps)?;
+pub(super) fn changed_timestamps(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::ChangedTimestamps)?;
     let intended = ["`read", "line 1: `record 0 0 key=~ value=a ts=1700000000002 ", "value=a ts=1700000000001 "];
     broken.caught(scene, "from_an_offset", FAMILIES, &intended)?;
     broken.node.stop()
 }
 
-pub(super) fn dropped_headers(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::DroppedHeaders)?;
+pub(super) fn dropped_headers(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::DroppedHeaders)?;
     let intended = ["`read", "line 4: `record 0 3 ", "headers=` where `record 0 3 ", "headers=a:1,b:`"];
     broken.caught(scene, HEADERS, FAMILIES, &intended)?;
     broken.node.stop()
 }
 
 /// The first fetched records come from partition 0.
-pub(super) fn foreign_records(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::ForeignRecords)?;
+pub(super) fn foreign_records(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::ForeignRecords)?;
     let intended = ["`read $t 1 ", "line 1: `record 1 0 key=~ value=a ", "where `record 1 0 key=~ value=b "];
     broken.caught(scene, IDEMPOTENT, FAMILIES, &intended)?;
     broken.node.stop()
 }
 
-pub(super) fn lost_commit(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::LostCommit)?;
+pub(super) fn lost_commit(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::LostCommit)?;
     let intended = ["`committed", "`committed 0 2` where `committed 0 3`"];
     broken.caught(scene, COMMITTING, FAMILIES, &intended)?;
     broken.node.stop()
 }
 
 /// The Node client is excluded because it does not verify CRCs.
-pub(super) fn wrong_crc(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::WrongCrc)?;
+pub(super) fn wrong_crc(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::WrongCrc)?;
     let families = ["java", "librdkafka", "go", "kafka-python"];
     broken.caught(scene, "from_an_offset", &families, &["`read", "`error CORRUPT_MESSAGE` where `record 0 0 "])?;
     broken.node.stop()
 }
 
-pub(super) fn lost_batch(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::LostBatch)?;
+pub(super) fn lost_batch(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::LostBatch)?;
     let intended = ["`read", "line 2: `record 0 2 ", "where `record 0 1 "];
     broken.caught(scene, "from_an_offset", FAMILIES, &intended)?;
     broken.node.stop()
 }
 
-pub(super) fn doubled_batch(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::DoubledBatch)?;
+pub(super) fn doubled_batch(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::DoubledBatch)?;
     broken.caught(scene, "acks_of_all", FAMILIES, &["`send", "line 2: `sent 0 2` where `sent 0 1`"])?;
     broken.node.stop()
 }
 
-pub(super) fn off_by_one(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::OffByOne)?;
+pub(super) fn off_by_one(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::OffByOne)?;
     let intended = ["`read", "line 1: `record 0 1 key=~ value=a ", "where `record 0 0 key=~ value=a "];
     broken.caught(scene, "from_an_offset", FAMILIES, &intended)?;
     broken.node.stop()
 }
 
 /// librdkafka's default partitioner uses CRC-32, and the Node client's handles the sign of murmur2 differently.
-pub(super) fn wrong_hash(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::Honest)?;
+pub(super) fn wrong_hash(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::Honest)?;
     let row = "keys_choose_partitions_as_murmur2_does";
     let mut peers = broken.peers(scene, &["librdkafka"], &["partitioner=consistent_random"])?;
     peers.extend(broken.peers(scene, &["node"], &["partitioner=default"])?);
@@ -195,8 +207,8 @@ pub(super) fn wrong_hash(scene: &Scene<'_>) -> Result<(), Fault> {
     broken.node.stop()
 }
 
-pub(super) fn stale_generation(scene: &Scene<'_>) -> Result<(), Fault> {
-    let broken = Broken::start(scene, Mutant::StaleGeneration)?;
+pub(super) fn stale_generation(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let broken = ProxiedNode::start(scene, ProxyFault::StaleGeneration)?;
     match generation(&broken) {
         Err(Fault::Failed(why)) if why.contains("a commit of generation 1 in generation 2 is answered with 0") => {}
         Err(fault) => return Err(fault.during("it was caught for another reason")),
@@ -207,7 +219,7 @@ pub(super) fn stale_generation(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// Joins a member twice, then checks that a commit and a heartbeat from the first generation are rejected in the
 /// second.
-fn generation(broken: &Broken) -> Result<(), Fault> {
+fn generation(broken: &ProxiedNode) -> Result<(), Fault> {
     let mut stream = wire::connect(&broken.proxy.address)?;
     let text = |text: &str| {
         let mut out = i16::try_from(text.len()).unwrap_or(i16::MAX).to_be_bytes().to_vec();

@@ -1,10 +1,10 @@
 //! Tests the opt-in HTTP listener: metrics, health checks, and hostile clients (S49).
 
-use crate::members::{Ends, Member, has_reached, java};
-use conformance::fault::{During, Fault, ensure};
+use crate::members::{Member, PartitionEndOffsets, has_reached, java};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
 use conformance::process::{CLIENT_DEADLINE, now};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire::{api_versions, connect, leads};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -42,11 +42,11 @@ fn until(address: &str, what: &str, holds: impl Fn(&str) -> bool) -> Result<Stri
 }
 
 /// Reserves an address for a node's HTTP listener.
-pub(super) fn free(scene: &Scene<'_>) -> Result<String, Fault> {
+pub(super) fn free(scene: &ScenarioContext<'_>) -> Result<String, Fault> {
     Ok(format!("127.0.0.1:{}", scene.port()))
 }
 
-fn only_thalweg(scene: &Scene<'_>) -> Result<(), Fault> {
+fn only_thalweg(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     match scene.rig.target {
         Kind::Kafka => Err(Fault::Skipped("Kafka has no HTTP listener".to_owned())),
         Kind::Thalweg => Ok(()),
@@ -54,7 +54,7 @@ fn only_thalweg(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// The metrics track groups of both protocols as members join, commit and leave, and as groups are deleted.
-pub(super) fn metrics_of_groups(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn metrics_of_groups(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let free = free(scene)?;
     let node = super::groups::plan(scene)?.with("thalweg.metrics.listen", &free).start(scene)?;
@@ -66,7 +66,7 @@ pub(super) fn metrics_of_groups(scene: &Scene<'_>) -> Result<(), Fault> {
         |text: &str, kind: &str, state: &str| sample(text, &[&format!("thalweg_{kind}_groups{{state=\"{state}\"}}")]);
     for (name, kind) in [("java-range", "classic"), ("java-consumer", "consumer")] {
         let member = Member::start(scene, &java(name), (&node.address, name, "t"), 1, &[])?;
-        let ends: Ends = [(0, 50), (1, 50)].into();
+        let ends: PartitionEndOffsets = [(0, 50), (1, 50)].into();
         member.until(scene, "commit of the end", |lines| has_reached(lines, &ends).then_some(()))?;
         let text = until(&free, "a stable group", |text| groups(text, kind, "Stable") == 1.0)?;
         let rebalances = sample(&text, &[&format!("thalweg_group_rebalances_total{{type=\"{kind}\"}}")]);
@@ -95,7 +95,7 @@ pub(super) fn metrics_of_groups(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// An operator creates a client metrics subscription with Kafka's tool, and a Java consumer pushes its metrics
 /// (KIP-714).
-pub(super) fn pushed_by_clients(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn pushed_by_clients(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let free = free(scene)?;
     let node = super::groups::plan(scene)?.with("thalweg.metrics.listen", &free).start(scene)?;
@@ -115,7 +115,7 @@ pub(super) fn pushed_by_clients(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// The metrics report a log directory with less free space than the reserve.
-pub(super) fn full_log_dirs(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn full_log_dirs(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     // With an exbibyte reserved, every disk is nearly full. With nothing reserved, none is.
     for (reserve, full) in [((1_i64 << 60).to_string(), 1.0), ("0".to_owned(), 0.0)] {
@@ -131,7 +131,7 @@ pub(super) fn full_log_dirs(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Partial requests, megabyte requests and non-GET requests change nothing and do not block a scraper for long.
-pub(super) fn s49_hostile_scrapers(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn s49_hostile_scrapers(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let http = free(scene)?;
     let node = scene.plan()?.with("thalweg.metrics.listen", &http).start(scene)?;
@@ -174,7 +174,7 @@ fn errors_are_counted(free: &str, stream: &mut TcpStream) -> Result<(), Fault> {
     ensure(of_versions < f64::EPSILON, || format!("ApiVersions failed {of_versions} times"))
 }
 
-pub(super) fn metrics_and_health(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn metrics_and_health(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let free = free(scene)?;
     let node = scene.plan()?.with("thalweg.metrics.listen", &free).start(scene)?;

@@ -1,16 +1,16 @@
 //! Manual operator tasks, and what the commands and the node's log report about them.
 
 use super::commands::{Cli, contains, program};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::{Kind, Node};
 use conformance::process::{CLIENT_DEADLINE, Running, Signal, now, run, run_any};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Skips the scenario when Kafka is under test, because it only applies to Thalweg.
-fn only_thalweg(scene: &Scene<'_>) -> Result<(), Fault> {
+fn only_thalweg(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     match scene.rig.target {
         Kind::Kafka => Err(Fault::Skipped("this is about Thalweg's own program".to_owned())),
         Kind::Thalweg => Ok(()),
@@ -18,14 +18,14 @@ fn only_thalweg(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Writes a file with one line.
-fn line_file(scene: &Scene<'_>, line: &str) -> Result<PathBuf, Fault> {
+fn line_file(scene: &ScenarioContext<'_>, line: &str) -> Result<PathBuf, Fault> {
     let path = scene.path("line.txt");
     std::fs::write(&path, format!("{line}\n")).during(path.display())?;
     Ok(path)
 }
 
 /// Regression test: `consume --follow --timeout` never exited.
-pub(super) fn follower_ends_in_silence(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn follower_ends_in_silence(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     let cli = Cli::of(scene, &node)?;
     cli.fed(&["produce", "rides"], &line_file(scene, "only")?)?;
@@ -42,7 +42,7 @@ pub(super) fn follower_ends_in_silence(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Regression test: the demo's hints named a binary that was not on the `PATH`.
-pub(super) fn hints_of_the_demo(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn hints_of_the_demo(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     // Use a path with spaces, which a shell would split.
     let folder = scene.path("a folder of mine");
@@ -66,7 +66,7 @@ pub(super) fn hints_of_the_demo(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Regression test: the demo's records had timestamps from weeks ago, and the next retention check deleted them.
-pub(super) fn records_of_the_demo(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn records_of_the_demo(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let node = scene.plan()?.with("log.retention.check.interval.ms", "100").start(scene)?;
     let cli = Cli::of(scene, &node)?;
@@ -86,7 +86,7 @@ pub(super) fn records_of_the_demo(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Regression test: `topic create` warned about configs that have no effect, but `config set` did not.
-pub(super) fn configs_without_effect(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn configs_without_effect(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let node = scene.plan()?.start(scene)?;
     let cli = Cli::of(scene, &node)?;
@@ -104,7 +104,7 @@ pub(super) fn configs_without_effect(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// Regression test: a single node also opened the next port, for a controller listener that no node uses. A data
 /// directory from a node with such a listener must start without it.
-pub(super) fn one_port(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn one_port(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let before = scene.plan()?.configured();
     before.format(scene, &[])?;
@@ -113,7 +113,7 @@ pub(super) fn one_port(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop()?;
     let program = program(scene)?;
     for data in [before.data.clone(), scene.path("new")] {
-        let node = Own::start(scene, &program, &data, &[])?;
+        let node = CustomArgsNode::start(scene, &program, &data, &[])?;
         let ports = listening_ports(node.running.pid())?;
         ensure(ports == 1, || format!("{ports} ports are open on {}", data.display()))?;
         Cli { program: program.clone(), address: node.address.clone() }.text(&["topic", "create", "rides"])?;
@@ -150,18 +150,23 @@ fn listening_ports(pid: u32) -> Result<usize, Fault> {
 }
 
 /// A node started with explicit arguments instead of a [`Plan`].
-struct Own {
+struct CustomArgsNode {
     running: Running,
     address: String,
 }
 
-impl Own {
-    fn start(scene: &Scene<'_>, program: &Path, data: &Path, further: &[&str]) -> Result<Own, Fault> {
+impl CustomArgsNode {
+    fn start(
+        scene: &ScenarioContext<'_>,
+        program: &Path,
+        data: &Path,
+        further: &[&str],
+    ) -> Result<CustomArgsNode, Fault> {
         let mut command = Command::new(program);
         command.args(["server", "--listen", "127.0.0.1:0", "--data"]).arg(data).args(further);
         let running = Running::start(&mut command, &scene.path("own.log"))?;
         let address = running.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
-        Ok(Own { running, address })
+        Ok(CustomArgsNode { running, address })
     }
 
     fn stop(self) -> Result<(), Fault> {
@@ -171,7 +176,7 @@ impl Own {
 }
 
 /// Regression test: with a wrong advertised address, commands hung for 30 seconds and then reported only the address.
-pub(super) fn advertised_address(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn advertised_address(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let node = scene.plan()?.with("advertised.listeners", "PLAINTEXT://nowhere.invalid:9092").start(scene)?;
     let cli = Cli::of(scene, &node)?;
@@ -187,11 +192,11 @@ pub(super) fn advertised_address(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Regression test: log levels could only be set through the environment at startup.
-pub(super) fn log_levels(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn log_levels(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let program = program(scene)?;
     let flags = ["--log-level", "off,thalweg_server=debug", "--log-format", "json"];
-    let node = Own::start(scene, &program, &scene.path("data"), &flags)?;
+    let node = CustomArgsNode::start(scene, &program, &scene.path("data"), &flags)?;
     let cli = Cli { program, address: node.address.clone() };
     let get = || cli.text(&["config", "get", "--broker-loggers", "1", "--all", "--output", "json"]);
     contains(&get()?, &["\"name\":\"root\",\"value\":\"FATAL\"", "\"name\":\"thalweg_server\",\"value\":\"DEBUG\""])?;
@@ -208,10 +213,10 @@ pub(super) fn log_levels(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Regression test: SIGQUIT, which Kafka users send for a thread dump, terminated the node.
-pub(super) fn sigquit(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn sigquit(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let program = program(scene)?;
-    let node = Own::start(scene, &program, &scene.path("data"), &["--log-level", "warn"])?;
+    let node = CustomArgsNode::start(scene, &program, &scene.path("data"), &["--log-level", "warn"])?;
     let cli = Cli { program, address: node.address.clone() };
     cli.text(&["topic", "create", "rides", "--partitions", "3"])?;
     for _ in 0..2 {
@@ -225,7 +230,7 @@ pub(super) fn sigquit(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Regression test: the log did not report topic changes, config changes or retention.
-pub(super) fn log_of_changes(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn log_of_changes(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let node = scene.plan()?.with("log.retention.check.interval.ms", "100").start(scene)?;
     let cli = Cli::of(scene, &node)?;

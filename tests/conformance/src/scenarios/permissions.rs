@@ -1,10 +1,10 @@
 //! A node's services authorize each request as the user and the host that it came from.
 
 use super::commands::program;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
 use conformance::process::{CLIENT_DEADLINE, Running, run, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::Command;
@@ -27,7 +27,7 @@ struct Node {
 }
 
 impl Node {
-    fn start(scene: &Scene<'_>) -> Result<Node, Fault> {
+    fn start(scene: &ScenarioContext<'_>) -> Result<Node, Fault> {
         if scene.rig.target == Kind::Kafka {
             return Err(Fault::Skipped("Apache Kafka has no HTTP services".to_owned()));
         }
@@ -84,7 +84,7 @@ impl Node {
     }
 }
 
-pub(super) fn of_hosts(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn of_hosts(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = Node::start(scene)?;
     node.admin(&format!("acl allow alice produce --topic rides --host {HOME}"))?;
     node.admin("acl allow alice produce --topic fares --host 127.0.0.1")?;
@@ -100,7 +100,7 @@ pub(super) fn of_hosts(scene: &Scene<'_>) -> Result<(), Fault> {
     ])
 }
 
-pub(super) fn of_schemas(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn of_schemas(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = Node::start(scene)?;
     node.admin("acl allow alice all --topic rides")?;
     let secret = json!({ "schema": r#"{"type":"fixed","name":"Secret","size":4}"# });
@@ -139,7 +139,7 @@ pub(super) fn of_schemas(scene: &Scene<'_>) -> Result<(), Fault> {
     node.stop_and_audit(&[&["User:alice", "SchemaRegistry", "DELETE", "TOPIC:fares"]])
 }
 
-pub(super) fn of_queries(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn of_queries(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = Node::start(scene)?;
     let declare = |name: &str| format!("CREATE STREAM {name} (n INT) WITH (KAFKA_TOPIC='{name}', FORMAT='JSON');");
     let copy = |from: &str, to: &str| format!("CREATE STREAM {to} WITH (KAFKA_TOPIC='{to}') AS SELECT * FROM {from};");
@@ -195,7 +195,7 @@ fn cluster_id(node: &Node) -> Result<String, Fault> {
     Ok(info["KsqlServerInfo"]["kafkaClusterId"].as_str().unwrap_or_default().to_owned())
 }
 
-pub(super) fn topic_options_apply(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn topic_options_apply(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = Node::start(scene)?;
     let declare = |topic: &str, options: &str| {
         format!("CREATE STREAM s (n INT) WITH (KAFKA_TOPIC='{topic}', FORMAT='JSON', {options});")

@@ -4,7 +4,7 @@ use super::schema_figures::Client;
 use conformance::fault::{Fault, ensure};
 use conformance::node::{Kind, Plan};
 use conformance::process::{CLIENT_DEADLINE, Running, now};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ const COUNT: &str = "THALWEG_REGISTRATIONS";
 const CLIENTS: usize = 48;
 
 /// Each schema gets a unique ID that every surviving registry knows. No ID is assigned twice or lost.
-pub(super) fn of_registrations(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn of_registrations(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no schema registry".to_owned()));
     }

@@ -1,9 +1,9 @@
 //! Tests `thalweg produce`, `consume`, `topic offsets`, `trim` and `bench` against Kafka and Thalweg.
 
 use super::commands::{Cli, contains};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::process::{CLIENT_DEADLINE, Running, Signal, run, run_any};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::path::PathBuf;
 
 /// Records that plain text lines cannot represent: binary data, a tombstone, and repeated or null headers.
@@ -13,14 +13,14 @@ const RECORDS: &str = r#"{"topic":"one","partition":0,"offset":0,"timestamp":170
 {"topic":"one","partition":0,"offset":1,"timestamp":1700000000003,"key":"","value":"","headers":[{"key":"n","value":""}]}
 "#;
 
-pub(super) fn work(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
+pub(super) fn work(scene: &ScenarioContext<'_>, cli: &Cli) -> Result<(), Fault> {
     round_trip(scene, cli).during("records as JSON")?;
     places(scene, cli).during("places in topics")?;
     groups(scene, cli).during("consuming as a group")?;
     bench(cli).during("bench")
 }
 
-fn file(scene: &Scene<'_>, name: &str, text: &str) -> Result<PathBuf, Fault> {
+fn file(scene: &ScenarioContext<'_>, name: &str, text: &str) -> Result<PathBuf, Fault> {
     let path = scene.path(name);
     std::fs::write(&path, text).during(path.display())?;
     Ok(path)
@@ -33,7 +33,7 @@ fn sorted(text: &str) -> Vec<String> {
 }
 
 /// Feeds the output of `consume` into `produce`, and checks that the copy is identical.
-fn round_trip(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
+fn round_trip(scene: &ScenarioContext<'_>, cli: &Cli) -> Result<(), Fault> {
     cli.text(&["topic", "create", "one", "two", "-p", "2"])?;
     let back = |topic: &str| cli.text(&["consume", topic, "-o", "json"]);
     let copy = |topic: &str, from: &PathBuf| cli.fed(&["produce", topic, "-i", "json", "-p", "same"], from);
@@ -50,7 +50,7 @@ fn round_trip(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
 }
 
 /// Tests multiple topics, a pattern, headers, and the different ways to specify a start position.
-fn places(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
+fn places(scene: &ScenarioContext<'_>, cli: &Cli) -> Result<(), Fault> {
     cli.text(&["topic", "create", "days", "-p", "1"])?;
     let day = |day: u32| {
         format!("{{\"value\":\"day {day}\",\"timestamp\":{}}}\n", 1_700_000_000_000_u64 + u64::from(day) * 86_400_000)
@@ -76,7 +76,7 @@ fn places(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
 }
 
 /// A group resumes after the last printed record, both with one member and with two.
-fn groups(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
+fn groups(scene: &ScenarioContext<'_>, cli: &Cli) -> Result<(), Fault> {
     cli.text(&["topic", "create", "turns", "-p", "2"])?;
     let records = |from: u32| {
         (from..from + 4)

@@ -2,7 +2,7 @@
 
 use conformance::fault::{Fault, ensure};
 use conformance::process::{CLIENT_DEADLINE, Running, run};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::watchdog::Watchdog;
 use std::process::Command;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const QUESTIONS: usize = 1_500;
 
 /// A dozen producers try to reach an unreachable broker and log each attempt. Every concurrent command must get its own
 /// response, without their log output.
-pub(super) fn whole_answers(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn whole_answers(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let nobody = format!("127.0.0.1:{}", scene.port());
     scene.java(|java| {
         (0..CLIENTS).try_for_each(|_| java.peer(&["load-start", &nobody, "none", "1"]).map(drop))?;
@@ -34,7 +34,7 @@ pub(super) fn whole_answers(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// An orphaned process and a client in the shared JVM are both detected, reported and stopped.
-pub(super) fn left_behind(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn left_behind(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let mut parent = Command::new("sh");
     parent.args(["-c", "cat /dev/zero >/dev/null & echo orphan $!; wait"]);
     let parent = Running::start(&mut parent, &scene.path("parent.log"))?;
@@ -52,7 +52,7 @@ pub(super) fn left_behind(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// A scenario that waits forever for a process fails without hanging the whole run.
-pub(super) fn hang(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn hang(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let watchdog = Watchdog::start(Duration::from_millis(50))?;
     let forever = || run(Command::new("sh").args(["-c", "exec cat /dev/zero >/dev/null"]), CLIENT_DEADLINE);
     let ended = watchdog.over(scene.name, forever);

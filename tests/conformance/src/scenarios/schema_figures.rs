@@ -1,10 +1,10 @@
 //! Measures the cost of schemas and HTTP. The results are printed, not asserted.
 
 use super::commands::program;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
 use conformance::process::{CLIENT_DEADLINE, Running, cpu_seconds, now, run};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write as _};
 use std::net::TcpStream;
@@ -16,7 +16,7 @@ const RECORDS: usize = 100_000;
 /// The number of records per HTTP request.
 const TOGETHER: usize = 100;
 
-pub(super) fn of_schemas_and_http(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn of_schemas_and_http(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has neither a registry nor a proxy".to_owned()));
     }

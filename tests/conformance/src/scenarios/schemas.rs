@@ -1,11 +1,11 @@
 //! Exchanges schema-encoded records between third-party clients and the `thalweg` CLI, using a node's Schema Registry.
 
 use super::commands::program;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, run, run_any};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -27,7 +27,7 @@ struct Client {
 }
 
 /// Returns the available clients.
-fn clients(scene: &Scene<'_>) -> Result<Vec<Client>, Fault> {
+fn clients(scene: &ScenarioContext<'_>) -> Result<Vec<Client>, Fault> {
     type Found = Result<Vec<PathBuf>, Fault>;
     let python = || -> Found { Ok(vec![peers::python()?, peers::manifests().join("python_schemas.py")]) };
     let mut found: Vec<(&str, &[&str], Found)> = vec![
@@ -59,7 +59,7 @@ impl Client {
 }
 
 /// Each client writes a record in each of its formats using the node's registry, and reads those of all other clients.
-pub(super) fn between_all(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn between_all(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no schema registry".to_owned()));
     }
@@ -129,7 +129,7 @@ fn hex(line: &str) -> Result<String, Fault> {
 }
 
 /// The Python client and the CLI read each other's records in every format.
-pub(super) fn with_python(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn with_python(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no schema registry".to_owned()));
     }
@@ -169,7 +169,7 @@ pub(super) fn with_python(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// A topic with schema validation accepts records that reference one of its schemas, even a just-registered one, and
 /// explains why it rejects others.
-pub(super) fn topics_ask_for_schemas(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn topics_ask_for_schemas(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka knows no schemas".to_owned()));
     }

@@ -6,7 +6,7 @@ use super::table;
 use conformance::fault::{Fault, ensure};
 use conformance::java::Java;
 use conformance::process::until;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::table_peer::TablePeer;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const TOOL: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
 const CONSOLE: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
 
-pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn work(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = table::plan(scene.plan()?).start(scene)?;
     let mut peer = TablePeer::start("librdkafka", &node.address, &[], &scene.folder)?;
     let mut order = |command: &str, answer: &str| {

@@ -2,10 +2,10 @@
 
 use super::commands::program;
 use super::observe::{free, get};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
 use conformance::process::{CLIENT_DEADLINE, Running, run, run_any, signal, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -22,7 +22,7 @@ struct Node {
     sql: String,
 }
 
-fn server(scene: &Scene<'_>, configs: &[&str]) -> Result<Command, Fault> {
+fn server(scene: &ScenarioContext<'_>, configs: &[&str]) -> Result<Command, Fault> {
     if scene.rig.target == Kind::Kafka {
         return Err(Fault::Skipped("Apache Kafka has no service processes".to_owned()));
     }
@@ -33,7 +33,7 @@ fn server(scene: &Scene<'_>, configs: &[&str]) -> Result<Command, Fault> {
 }
 
 impl Node {
-    fn start(scene: &Scene<'_>, config: &str) -> Result<Node, Fault> {
+    fn start(scene: &ScenarioContext<'_>, config: &str) -> Result<Node, Fault> {
         let (metrics, registry, sql) = (free(scene)?, free(scene)?, free(scene)?);
         let configs = [
             &format!("thalweg.metrics.listen={metrics}"),
@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// Starts a producer whose standard input stays open until the file `done` exists.
-    fn start_producer(&self, scene: &Scene<'_>) -> Result<Running, Fault> {
+    fn start_producer(&self, scene: &ScenarioContext<'_>) -> Result<Running, Fault> {
         run(&mut self.command("topic create pulse"), CLIENT_DEADLINE)?;
         let script =
             r#"(until [ -e done ]; do echo x; sleep 0.02; done; echo last) | tee sent | "$0" produce pulse -b "$1""#;
@@ -88,7 +88,7 @@ impl Node {
     }
 
     /// Stops the producer, and checks that the topic has exactly its records.
-    fn check_producer(&self, scene: &Scene<'_>, producer: &Running) -> Result<(), Fault> {
+    fn check_producer(&self, scene: &ScenarioContext<'_>, producer: &Running) -> Result<(), Fault> {
         std::fs::write(scene.path("done"), "").during("done")?;
         producer.await_end(CLIENT_DEADLINE)?;
         let sent = std::fs::read_to_string(scene.path("sent")).during("sent")?;
@@ -103,7 +103,7 @@ fn is_running(pid: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-pub(super) fn restart_and_end(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn restart_and_end(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = Node::start(scene, "num.partitions=1")?;
     let producer = node.start_producer(scene)?;
     for restarts in 0..3 {
@@ -134,7 +134,7 @@ pub(super) fn restart_and_end(scene: &Scene<'_>) -> Result<(), Fault> {
     ensure(status.success() && !children.into_iter().any(is_running), || format!("the node ended with {status}"))
 }
 
-pub(super) fn memory_limit(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn memory_limit(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = Node::start(scene, "thalweg.sql.memory.max.bytes=67108864")?;
     let producer = node.start_producer(scene)?;
     let padding = "x".repeat(50_000);
@@ -153,7 +153,7 @@ pub(super) fn memory_limit(scene: &Scene<'_>) -> Result<(), Fault> {
     node.check_producer(scene, &producer)
 }
 
-pub(super) fn wrong_settings(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn wrong_settings(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").during("a port")?;
     let taken = format!("thalweg.rest.proxy.listen={}", taken.local_addr().during("a port")?);
     for (configs, message) in [
@@ -185,7 +185,7 @@ fn postgres_session(address: &str) -> Result<Option<TcpStream>, Fault> {
     Ok(Some(stream))
 }
 
-pub(super) fn postgres_sessions(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn postgres_sessions(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let address = free(scene)?;
     let _node = Node::start(scene, &format!("thalweg.sql.postgres.listen={address}"))?;
     let query = b"SELECT pg_sleep(3600)\0";

@@ -4,11 +4,11 @@
 //! If the target is Kafka and `THALWEG_CONFORMANCE_RECORD` is set, Kafka's responses to its Java client are recorded as
 //! the expectations.
 
-use crate::table::{FILES, Row, Site, parse, written};
-use conformance::fault::{During, Fault, ensure, fail};
+use crate::table::{FILES, Row, TargetNodes, parse, written};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::node::{Kind, Node, Plan};
 use conformance::process::{Running, now};
-use conformance::rig::{Scene, workspace};
+use conformance::rig::{ScenarioContext, workspace};
 use conformance::table_peer::{FAMILIES, FURTHER, TablePeer};
 use conformance::wire;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ pub(crate) enum Outcome {
 /// The outcome for each row and client.
 pub(crate) type Outcomes = Vec<(String, &'static str, Outcome)>;
 
-pub(super) fn every_row(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn every_row(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     if let Ok(nodes) = std::env::var("THALWEG_CONFORMANCE_NODES") {
         return on_a_cluster(
             scene,
@@ -40,7 +40,7 @@ pub(super) fn every_row(scene: &Scene<'_>) -> Result<(), Fault> {
     if std::env::var_os("THALWEG_CONFORMANCE_RECORD").is_some() {
         return record(scene, &plan, &node);
     }
-    let outcomes = outcomes(scene, plan.kind, &node.address, &Site::alone(&plan.data))?;
+    let outcomes = outcomes(scene, plan.kind, &node.address, &TargetNodes::alone(&plan.data))?;
     judge(scene, &outcomes)?;
     let everyone = FAMILIES.iter().chain(FURTHER).all(|family| outcomes.iter().any(|(_, of, _)| of == family));
     if everyone && plan.kind == Kind::Thalweg {
@@ -51,7 +51,7 @@ pub(super) fn every_row(scene: &Scene<'_>) -> Result<(), Fault> {
 
 /// Runs the table on a cluster. Every topic, including the internal ones, has a replica on each node, and a majority
 /// must be in sync.
-fn on_a_cluster(scene: &Scene<'_>, nodes: usize) -> Result<(), Fault> {
+fn on_a_cluster(scene: &ScenarioContext<'_>, nodes: usize) -> Result<(), Fault> {
     let replicated = |plan: Plan| {
         let topics = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"];
         let plan = plan.with("min.insync.replicas", &(nodes / 2 + 1).to_string());
@@ -60,12 +60,12 @@ fn on_a_cluster(scene: &Scene<'_>, nodes: usize) -> Result<(), Fault> {
     let plans: Result<Vec<Plan>, Fault> = (0..nodes).map(|_| scene.plan().map(plan).map(replicated)).collect();
     let (plans, running) = Plan::start_together(plans?, scene)?;
     let [first, others @ ..] = &plans[..] else { return fail("a cluster has at least one node") };
-    let site = Site { data: first.data.clone(), others: others.iter().map(Plan::address).collect() };
+    let site = TargetNodes { data: first.data.clone(), others: others.iter().map(Plan::address).collect() };
     judge(scene, &outcomes(scene, first.kind, &first.address(), &site)?)?;
     running.into_iter().try_for_each(Running::kill)
 }
 
-fn judge(scene: &Scene<'_>, outcomes: &Outcomes) -> Result<(), Fault> {
+fn judge(scene: &ScenarioContext<'_>, outcomes: &Outcomes) -> Result<(), Fault> {
     let count = |wanted: fn(&Outcome) -> bool| outcomes.iter().filter(|(_, _, outcome)| wanted(outcome)).count();
     scene.figure(&format!(
         "{} rows by clients as expected, {} beyond a client, {} of an API that is not served",
@@ -100,7 +100,12 @@ pub(crate) fn plan(plan: Plan) -> Plan {
 }
 
 /// Runs every row with every available client, then has each client read the shared rows written by the others.
-pub(crate) fn outcomes(scene: &Scene<'_>, kind: Kind, address: &str, site: &Site) -> Result<Outcomes, Fault> {
+pub(crate) fn outcomes(
+    scene: &ScenarioContext<'_>,
+    kind: Kind,
+    address: &str,
+    site: &TargetNodes,
+) -> Result<Outcomes, Fault> {
     let rows = rows()?;
     let served: Vec<i16> = wire::api_versions(&mut wire::connect(address)?)?.iter().map(|(key, _, _)| *key).collect();
     let folder = scene.path(&format!("{kind:?}"));
@@ -136,7 +141,7 @@ fn at_once(peers: &mut [TablePeer], work: impl Fn(&mut TablePeer) -> Outcomes + 
     Ok(all)
 }
 
-fn outcome(row: &Row, peer: &mut TablePeer, served: &[i16], site: &Site) -> Outcome {
+fn outcome(row: &Row, peer: &mut TablePeer, served: &[i16], site: &TargetNodes) -> Outcome {
     if row.needs.is_some_and(|key| !served.contains(&key)) {
         return Outcome::NotServed;
     }
@@ -163,7 +168,7 @@ fn of(ran: Result<(), Fault>) -> Outcome {
     }
 }
 
-fn read_of_others(row: &Row, reader: &mut TablePeer, writers: &[&'static str], site: &Site) -> Outcomes {
+fn read_of_others(row: &Row, reader: &mut TablePeer, writers: &[&'static str], site: &TargetNodes) -> Outcomes {
     let mut outcomes = Outcomes::new();
     let family = reader.family;
     let wrote = |writer: &&&str| **writer != family && row.is_for(writer) && row.limit(writer).is_none();
@@ -191,7 +196,7 @@ pub(crate) fn rows() -> Result<Vec<Row>, Fault> {
     Ok(rows)
 }
 
-fn record(scene: &Scene<'_>, plan: &Plan, node: &Node) -> Result<(), Fault> {
+fn record(scene: &ScenarioContext<'_>, plan: &Plan, node: &Node) -> Result<(), Fault> {
     if plan.kind != Kind::Kafka {
         return fail("expectations are recorded from Kafka: THALWEG_CONFORMANCE_TARGET=kafka");
     }
@@ -199,7 +204,8 @@ fn record(scene: &Scene<'_>, plan: &Plan, node: &Node) -> Result<(), Fault> {
     for file in FILES {
         let path = folder().join(file);
         let mut rows = parse(&std::fs::read_to_string(&path).during(path.display())?).during(file)?;
-        rows.iter_mut().try_for_each(|row| row.record(&mut java, &Site::alone(&plan.data)).during(row.name.clone()))?;
+        rows.iter_mut()
+            .try_for_each(|row| row.record(&mut java, &TargetNodes::alone(&plan.data)).during(row.name.clone()))?;
         std::fs::write(&path, written(&rows)).during(path.display())?;
     }
     Ok(())

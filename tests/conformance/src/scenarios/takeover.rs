@@ -10,7 +10,7 @@ use super::commands::{Cli, program};
 use conformance::fault::{Fault, ensure};
 use conformance::node::{Kind, Node, Plan};
 use conformance::process::{CLIENT_DEADLINE, Running, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -22,14 +22,14 @@ const PATIENCE: &str = "300";
 
 /// The nodes of the cluster, with IDs from 1.
 struct Cluster<'s, 'r> {
-    scene: &'s Scene<'r>,
+    scene: &'s ScenarioContext<'r>,
     plans: Vec<Plan>,
     nodes: Vec<Option<Node>>,
 }
 
 impl<'s, 'r> Cluster<'s, 'r> {
     /// Starts all nodes concurrently, because electing a controller needs two.
-    fn start(scene: &'s Scene<'r>, kinds: &[Kind]) -> Result<Self, Fault> {
+    fn start(scene: &'s ScenarioContext<'r>, kinds: &[Kind]) -> Result<Self, Fault> {
         let configs = [
             ("offsets.topic.replication.factor", "3"),
             ("transaction.state.log.replication.factor", "3"),
@@ -125,7 +125,7 @@ impl<'s, 'r> Cluster<'s, 'r> {
 }
 
 /// No record is lost or duplicated, and no group starts over.
-pub(super) fn and_return_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn and_return_under_load(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let kills = std::env::var("THALWEG_TAKEOVER_KILLS").ok().and_then(|kills| kills.parse::<usize>().ok());
     let first = if kills.is_some() { [Kind::Kafka; 3] } else { [Kind::Thalweg; 3] };
     let program = program(scene)?;

@@ -3,11 +3,11 @@
 
 use super::commands::{Cli, program};
 use crate::clients::java_console;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, run, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
@@ -29,7 +29,7 @@ const ACCOUNT: &str = "devstoreaccount1";
 const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
 /// All written records can be read, also after the topic is deleted and restored. In the end, no objects remain.
-pub(super) fn over_a_failing_s3(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn over_a_failing_s3(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     ours(scene)?;
     let (python, port) = (peers::moto()?, scene.port());
     let mut command = Command::new(python);
@@ -57,7 +57,7 @@ pub(super) fn over_a_failing_s3(scene: &Scene<'_>) -> Result<(), Fault> {
     s3.kill()
 }
 
-pub(super) fn in_azure(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(super) fn in_azure(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     ours(scene)?;
     let (script, port) = (peers::azurite()?, scene.port().to_string());
     let mut command = Command::new("node");
@@ -88,7 +88,7 @@ pub(super) fn in_azure(scene: &Scene<'_>) -> Result<(), Fault> {
     azure.kill()
 }
 
-fn ours(scene: &Scene<'_>) -> Result<(), Fault> {
+fn ours(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     match scene.rig.target {
         Kind::Kafka => Err(Fault::Skipped("Apache Kafka comes without a store".to_owned())),
         Kind::Thalweg => Ok(()),
@@ -102,7 +102,11 @@ fn await_port(port: u16) -> Result<(), Fault> {
 
 /// Produces, waits until the local disk is nearly empty, and consumes. Then deletes and restores the topic, and
 /// consumes again.
-fn work(scene: &Scene<'_>, store: &[String], objects: &dyn Fn() -> Result<usize, Fault>) -> Result<(), Fault> {
+fn work(
+    scene: &ScenarioContext<'_>,
+    store: &[String],
+    objects: &dyn Fn() -> Result<usize, Fault>,
+) -> Result<(), Fault> {
     let program = program(scene)?;
     let mut command = Command::new(&program);
     command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]).current_dir(&scene.folder);
@@ -187,7 +191,12 @@ impl FaultyProxy {
                 if ends.load(Ordering::Relaxed) {
                     return;
                 }
-                let fate = [Fate::Refused, Fate::Cut(200_000), Fate::Pieces, Fate::Cut(6_000_000)][number % 4];
+                let fate = [
+                    ConnectionFault::Refused,
+                    ConnectionFault::Cut(200_000),
+                    ConnectionFault::Pieces,
+                    ConnectionFault::Cut(6_000_000),
+                ][number % 4];
                 // If the connection cannot be forwarded, it closes, which is fine.
                 drop(std::thread::Builder::new().name("proxy".to_owned()).spawn(move || pass_on(client, server, fate)));
             }
@@ -207,7 +216,7 @@ impl Drop for FaultyProxy {
 
 /// The fault injected into a connection.
 #[derive(Clone, Copy)]
-enum Fate {
+enum ConnectionFault {
     /// Respond with 503, as if the store were busy.
     Refused,
     /// Close the connection after this many request bytes.
@@ -216,9 +225,9 @@ enum Fate {
     Pieces,
 }
 
-fn pass_on(mut client: TcpStream, port: u16, fate: Fate) -> std::io::Result<()> {
+fn pass_on(mut client: TcpStream, port: u16, fate: ConnectionFault) -> std::io::Result<()> {
     let mut buffer = vec![0; 64 << 10];
-    if matches!(fate, Fate::Refused) {
+    if matches!(fate, ConnectionFault::Refused) {
         let _begun = client.read(&mut buffer)?;
         let busy = "HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
         return client.write_all(busy.as_bytes());
@@ -233,10 +242,10 @@ fn pass_on(mut client: TcpStream, port: u16, fate: Fate) -> std::io::Result<()> 
     loop {
         let read = client.read(&mut buffer).unwrap_or(0);
         passed += read;
-        if read == 0 || matches!(fate, Fate::Cut(bytes) if passed > bytes) {
+        if read == 0 || matches!(fate, ConnectionFault::Cut(bytes) if passed > bytes) {
             break;
         }
-        let piece = if matches!(fate, Fate::Pieces) { PIECE_BYTES } else { read };
+        let piece = if matches!(fate, ConnectionFault::Pieces) { PIECE_BYTES } else { read };
         if buffer[..read].chunks(piece).any(|piece| server.write_all(piece).is_err()) {
             break;
         }

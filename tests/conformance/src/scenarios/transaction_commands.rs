@@ -1,14 +1,14 @@
 //! Tests `thalweg transaction` and `thalweg produce --transaction` against Kafka and Thalweg.
 
 use super::commands::{Cli, contains};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::process::{CLIENT_DEADLINE, Signal, reap, signal, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::io::Write;
 use std::process::Stdio;
 
 /// Runs one transaction that fails midway and one that commits, and checks how they are reported.
-pub(super) fn work(scene: &Scene<'_>, cli: &Cli) -> Result<(), Fault> {
+pub(super) fn work(scene: &ScenarioContext<'_>, cli: &Cli) -> Result<(), Fault> {
     cli.text(&["topic", "create", "moved", "--partitions", "1"])?;
     cli.refused(&["transaction", "describe", "absent"])?;
     let lines = scene.path("moved.txt");

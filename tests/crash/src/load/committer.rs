@@ -9,15 +9,15 @@ use history_checker::{Event, Span, Tick};
 /// The maximum number of partitions that a group commits.
 const PARTITIONS_MAX: i32 = 16;
 
-pub(super) struct Committer {
+pub(super) struct OffsetCommitClient {
     group: u32,
     partitions: Vec<i32>,
     next: i64,
 }
 
-impl Committer {
-    pub(super) fn new(group: u32, cast: &Cast) -> Committer {
-        Committer { group, partitions: (0..cast.partitions.min(PARTITIONS_MAX)).collect(), next: 1 }
+impl OffsetCommitClient {
+    pub(super) fn new(group: u32, cast: &Cast) -> OffsetCommitClient {
+        OffsetCommitClient { group, partitions: (0..cast.partitions.min(PARTITIONS_MAX)).collect(), next: 1 }
     }
 
     fn commit(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault> {
@@ -53,7 +53,7 @@ fn name(group: u32) -> String {
     format!("group-{group}")
 }
 
-impl Client for Committer {
+impl Client for OffsetCommitClient {
     fn work(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault> {
         while world.gate.is_open() && !world.is_draining() {
             let found = connection.call(&messages::find_coordinator(&name(self.group)))?;

@@ -4,7 +4,7 @@ use super::{Load, STORAGE_ERROR, TOPIC, TRANSIENT, World, topics};
 use crate::wire::batch;
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::process::now;
 use history_checker::{Event, Outcome, Run, Span};
 use std::time::Duration;

@@ -15,29 +15,29 @@ const DEPTH: usize = 16;
 /// The maximum number of records that this producer may be ahead of the total acknowledged with acks=all.
 const AHEAD_MAX: u64 = 1_000;
 
-struct Flight {
+struct InFlightProduce {
     partition: i32,
     first: u64,
     count: u64,
     invoked: Tick,
 }
 
-pub(super) struct Plain {
+pub(super) struct NonIdempotentProducer {
     number: u32,
     acks: Acks,
     next: Vec<u64>,
     turn: usize,
     /// The total number of records sent.
     sent: u64,
-    flights: VecDeque<Flight>,
+    flights: VecDeque<InFlightProduce>,
     batch_records_max: u64,
     extra_max: u64,
     rng: Rng,
 }
 
-impl Plain {
-    pub(super) fn new(number: u32, acks: i16, cast: &Cast, seed: u64) -> Plain {
-        Plain {
+impl NonIdempotentProducer {
+    pub(super) fn new(number: u32, acks: i16, cast: &Cast, seed: u64) -> NonIdempotentProducer {
+        NonIdempotentProducer {
             number,
             acks: if acks == 0 { Acks::None } else { Acks::Leader },
             next: vec![0; usize::try_from(cast.partitions).unwrap_or(1)],
@@ -57,7 +57,7 @@ impl Plain {
         let first = self.next[at];
         self.next[at] += count;
         self.sent += count;
-        self.flights.push_back(Flight { partition, first, count, invoked: world.tick() });
+        self.flights.push_back(InFlightProduce { partition, first, count, invoked: world.tick() });
         let value = Value { producer: self.number, counter: first };
         let batch = build(value, count, partition, self.extra_max, PLAIN);
         if self.acks == Acks::None {
@@ -67,7 +67,7 @@ impl Plain {
         }
     }
 
-    fn finish(&self, flight: Flight, completed: Tick, outcome: Outcome, events: &mut Vec<Event>) {
+    fn finish(&self, flight: InFlightProduce, completed: Tick, outcome: Outcome, events: &mut Vec<Event>) {
         events.push(Event::Sent {
             span: Span { invoked: flight.invoked, completed },
             partition: flight.partition,
@@ -112,7 +112,7 @@ impl Plain {
     }
 }
 
-impl Client for Plain {
+impl Client for NonIdempotentProducer {
     fn work(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault> {
         loop {
             let goes_on = world.gate.is_open() && !world.is_draining();

@@ -28,7 +28,7 @@ struct Pending {
 }
 
 /// The batches for one partition.
-struct Lane {
+struct PartitionBatchQueue {
     partition: i32,
     next: u64,
     pending: VecDeque<Pending>,
@@ -37,10 +37,10 @@ struct Lane {
     suspended: bool,
 }
 
-pub(super) struct Retrying {
+pub(super) struct RetryingProducer {
     number: u32,
     id: Option<(i64, i16)>,
-    lanes: Vec<Lane>,
+    lanes: Vec<PartitionBatchQueue>,
     /// The index of the partition to send to next.
     turn: usize,
     /// The partitions of each in-flight request.
@@ -51,10 +51,10 @@ pub(super) struct Retrying {
     rng: Rng,
 }
 
-impl Retrying {
-    pub(super) fn new(number: u32, cast: &Cast, seed: u64) -> Retrying {
-        let lane = |partition| Lane { partition, next: 0, pending: VecDeque::new(), suspended: false };
-        Retrying {
+impl RetryingProducer {
+    pub(super) fn new(number: u32, cast: &Cast, seed: u64) -> RetryingProducer {
+        let lane = |partition| PartitionBatchQueue { partition, next: 0, pending: VecDeque::new(), suspended: false };
+        RetryingProducer {
             number,
             id: None,
             lanes: (0..cast.partitions).map(lane).collect(),
@@ -159,7 +159,7 @@ impl Retrying {
     }
 }
 
-impl Client for Retrying {
+impl Client for RetryingProducer {
     fn work(&mut self, connection: &mut Connection, world: &World, events: &mut Vec<Event>) -> Result<(), Fault> {
         let id = self.register(connection)?;
         loop {

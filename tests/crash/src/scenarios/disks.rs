@@ -10,9 +10,9 @@ use crate::volume::{Cut, Memory, Volume};
 use crate::wire::batch::{PLAIN, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::process::{CLIENT_DEADLINE, Running, now};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use history_checker::{Event, Outcome, Span, Value, check};
 use std::path::{Path, PathBuf};
 
@@ -26,16 +26,16 @@ const HEALTHY: &str = "healthy";
 const SECOND_COMMITTER: &str = "committer-1";
 
 /// A node with two log dirs, of which one will fail.
-struct Pair {
+struct TwoLogDirNode {
     node: Option<Node>,
     load: Load,
     plan: Plan,
     failing: PathBuf,
 }
 
-impl Pair {
+impl TwoLogDirNode {
     /// Starts the node. `metadata` is the metadata log directory: one of the two log directories, or a third.
-    fn start(scene: &Scene<'_>, failing: &Path, metadata: &Path, cast: Cast) -> Result<Pair, Fault> {
+    fn start(scene: &ScenarioContext<'_>, failing: &Path, metadata: &Path, cast: Cast) -> Result<TwoLogDirNode, Fault> {
         let healthy = scene.path(HEALTHY);
         for dir in [&healthy, &failing.to_owned()] {
             std::fs::create_dir_all(dir).during(dir.display())?;
@@ -49,7 +49,7 @@ impl Pair {
         let node = plan.start()?;
         let load = Load::start(cast, 1)?;
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
-        Ok(Pair { node: Some(node), load, plan, failing: failing.to_owned() })
+        Ok(TwoLogDirNode { node: Some(node), load, plan, failing: failing.to_owned() })
     }
 
     fn node(&self) -> Result<&Node, Fault> {
@@ -159,12 +159,12 @@ fn cast() -> Cast {
 }
 
 /// One log directory's disk loses power while the node is running, so every further access fails.
-pub(super) fn dead(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
+pub(super) fn dead(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
     let volume = Volume::ext4(&scene.folder, "volume", 256, "")?;
-    let mut pair = Pair::start(scene, &volume.mounted.join("data"), &scene.path(HEALTHY), cast())?;
+    let mut pair = TwoLogDirNode::start(scene, &volume.mounted.join("data"), &scene.path(HEALTHY), cast())?;
     pair.load.open(&pair.node()?.address);
     pair.load.await_acks(SOME, CLIENT_DEADLINE)?;
-    let failed = Pair::partitions_in(&pair.failing)?;
+    let failed = TwoLogDirNode::partitions_in(&pair.failing)?;
     ensure(failed.len() == 2, || format!("partitions {failed:?} are in the log dir that fails"))?;
     let invoked = pair.load.world.tick();
     pair.load.deafen();
@@ -186,15 +186,15 @@ pub(super) fn dead(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
 /// The failed directory's content is not checked after the restart. On such a device, ext4 was observed to lose blocks
 /// for which fdatasync had returned 0, without any error on that file. Tracing showed that the extents of synced blocks
 /// were unwritten again after the next mount.
-pub(super) fn lying(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
+pub(super) fn lying(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
     let memory = Memory::new(&scene.folder, "memory", LYING_MIB.0)?;
     let image = memory.mounted.join("volume.img");
     let volume = Volume::on(image, &scene.folder, "volume", LYING_MIB.1, "")?;
     let large = Cast { extra_max: 16_000, ..cast() };
-    let mut pair = Pair::start(scene, &volume.mounted.join("data"), &scene.path(HEALTHY), large)?;
+    let mut pair = TwoLogDirNode::start(scene, &volume.mounted.join("data"), &scene.path(HEALTHY), large)?;
     pair.load.open(&pair.node()?.address);
     pair.load.await_acks(100, CLIENT_DEADLINE)?;
-    let failed = Pair::partitions_in(&pair.failing)?;
+    let failed = TwoLogDirNode::partitions_in(&pair.failing)?;
     pair.await_failure(&failed)?;
     memory.resize(LYING_MIB.1 * 2)?;
     let failed_at = pair.load.world.tick();
@@ -229,7 +229,7 @@ fn is_of(event: &Event, partitions: &[i32]) -> bool {
 }
 
 /// One system call of one thread fails once, so a retry by the node would have succeeded.
-pub(super) fn injected(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
+pub(super) fn injected(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
     // Two dirty segments are synced individually; six go through the write-ahead file.
     let faults = [
         (SECOND_COMMITTER, "fdatasync", "EIO", 4),
@@ -245,19 +245,19 @@ pub(super) fn injected(scene: &Scene<'_>, _options: &Options) -> Result<(), Faul
     Ok(())
 }
 
-fn inject(scene: &Scene<'_>, thread: &str, call: &str, error: &str, partitions: i32) -> Result<(), Fault> {
+fn inject(scene: &ScenarioContext<'_>, thread: &str, call: &str, error: &str, partitions: i32) -> Result<(), Fault> {
     let failing = scene.path(&format!("failing-{thread}-{call}-{error}"));
     // An event loop writes to both log directories, so either may fail. Keep the metadata elsewhere, or the node would
     // exit.
     let metadata = scene.path("metadata");
-    let mut pair = Pair::start(scene, &failing, &metadata, Cast { partitions, ..cast() })?;
+    let mut pair = TwoLogDirNode::start(scene, &failing, &metadata, Cast { partitions, ..cast() })?;
     let trace = scene.path(&format!("{thread}-{call}-{error}.strace"));
     let tracer = pair.inject_under_load(thread, call, error, &trace)?;
     let at = strace::await_injected(&trace, CLIENT_DEADLINE)?;
     let dirs: Vec<PathBuf> = pair.plan.dirs.clone();
     let hit = dirs.iter().find(|dir| at.contains(&dir.display().to_string()));
     let Some(hit) = hit else { return fail(format!("the call that failed is of no log dir: {at}")) };
-    let failed = Pair::partitions_in(hit)?;
+    let failed = TwoLogDirNode::partitions_in(hit)?;
     pair.await_failure(&failed)?;
     pair.only_one_dir_failed(&failed)?;
     // Nothing in the failed directory may be synced again, and a file whose write failed may not be written again.
@@ -278,9 +278,9 @@ fn inject(scene: &Scene<'_>, thread: &str, call: &str, error: &str, partitions: 
 }
 
 /// If a partition's sync fails in the directory that also holds the metadata log, the node exits and reports why.
-pub(super) fn beside_metadata(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
+pub(super) fn beside_metadata(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
     let failing = scene.path("failing");
-    let mut pair = Pair::start(scene, &failing, &failing, cast())?;
+    let mut pair = TwoLogDirNode::start(scene, &failing, &failing, cast())?;
     let tracer = pair.inject_under_load(SECOND_COMMITTER, "fdatasync", "EIO", &scene.path("sync.strace"))?;
     let running = &pair.node()?.running;
     running.await_line(CLIENT_DEADLINE, |line| line.starts_with("thalweg: the metadata log failed").then_some(()))?;

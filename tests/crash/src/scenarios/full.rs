@@ -8,9 +8,9 @@ use crate::volume::Volume;
 use crate::wire::batch::{PLAIN, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::process::{CLIENT_DEADLINE, run};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use history_checker::{Value, check};
 use std::path::PathBuf;
 use std::process::Command;
@@ -26,15 +26,15 @@ const ROOM_MIB: u64 = 8;
 const SOME: u64 = 1_000;
 
 /// A node on a volume of its own, under load.
-struct Filling {
+struct DiskFullFixture {
     load: Load,
     node: Node,
     plan: Plan,
     volume: Volume,
 }
 
-impl Filling {
-    fn start(scene: &Scene<'_>, reserve_mib: u64) -> Result<Filling, Fault> {
+impl DiskFullFixture {
+    fn start(scene: &ScenarioContext<'_>, reserve_mib: u64) -> Result<DiskFullFixture, Fault> {
         let volume = Volume::ext4(&scene.folder, "volume", VOLUME_MIB, "")?;
         let plan = Plan::new(&[volume.mounted.join("data")], &scene.path("node.log"))
             .with("thalweg.disk.reserve.bytes", reserve_mib * MIB);
@@ -45,7 +45,7 @@ impl Filling {
         load.create_topic(&node.address, &[("retention.ms", "-1")])?;
         load.open(&node.address);
         load.await_acks(SOME, CLIENT_DEADLINE)?;
-        Ok(Filling { load, node, plan, volume })
+        Ok(DiskFullFixture { load, node, plan, volume })
     }
 
     /// Fills the volume until only `left_mib` is free. Returns the file to delete to free the space.
@@ -64,8 +64,8 @@ impl Filling {
 
 /// Producers are rejected before the disk is full, while reads, deletions and commits keep working. They are accepted
 /// again once there is space, without a restart.
-pub(super) fn nearly(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
-    let mut filling = Filling::start(scene, RESERVE_MIB)?;
+pub(super) fn nearly(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
+    let mut filling = DiskFullFixture::start(scene, RESERVE_MIB)?;
     let ballast = filling.squeeze(RESERVE_MIB + ROOM_MIB)?;
     filling.node.running.await_line(CLIENT_DEADLINE, |line| line.contains("producers are refused").then_some(()))?;
     let mut connection = Connection::open(&filling.node.address)?;
@@ -104,8 +104,8 @@ fn goes_on(connection: &mut Connection) -> Result<(), Fault> {
 
 /// Without a reserve, a write hits a full disk. The only log directory goes offline, so the node exits. It restarts
 /// once there is space.
-pub(super) fn really(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
-    let mut filling = Filling::start(scene, 0)?;
+pub(super) fn really(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
+    let mut filling = DiskFullFixture::start(scene, 0)?;
     let ballast = filling.squeeze(ROOM_MIB)?;
     filling.node.running.await_end(CLIENT_DEADLINE).during("a node whose only disk is full")?;
     let said = filling.node.running.said();

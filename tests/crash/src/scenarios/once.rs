@@ -10,12 +10,12 @@ use crate::Options;
 use crate::cluster::{Blow, Cluster, Own, POWER_CUTS, Reader};
 use crate::rng::Rng;
 use crate::wire::messages;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::network::Cut;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, now, run, until};
-use conformance::rig::Scene;
-use history_checker::{Ending, Kind, Transaction, TransactionHistory, Visible, check_transactions};
+use conformance::rig::ScenarioContext;
+use history_checker::{Kind, ObservedTxnOutcome, Transaction, TransactionHistory, Visible, check_transactions};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
@@ -52,7 +52,7 @@ const AWAY: [Victim; 3] = [Victim::Leader, Victim::TransactionCoordinator, Victi
 const CUTS: u32 = 1;
 
 /// Checks exactly-once processing (I13) while processes are killed.
-pub(super) fn whatever_is_killed(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn whatever_is_killed(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     let kills = options.kills.unwrap_or(KILLS);
     let blows: Vec<(Victim, Blow)> =
         VICTIMS.into_iter().cycle().take(kills as usize).map(|victim| (victim, Blow::Kill)).collect();
@@ -60,7 +60,7 @@ pub(super) fn whatever_is_killed(scene: &Scene<'_>, options: &Options) -> Result
 }
 
 /// Checks exactly-once processing (I13) under network partitions and pauses.
-pub(super) fn whoever_is_cut_off(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn whoever_is_cut_off(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     let count = options.kills.unwrap_or(CUTS);
     let blows: Vec<(Victim, Blow)> =
         AWAY.into_iter().cycle().zip(BLOWS.into_iter().cycle()).take(count as usize).collect();
@@ -68,7 +68,7 @@ pub(super) fn whoever_is_cut_off(scene: &Scene<'_>, options: &Options) -> Result
 }
 
 /// Checks that committed records are durable on enough replicas to survive power losses (I2).
-pub(super) fn whoever_loses_power(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn whoever_loses_power(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     let blows: Vec<(Victim, Blow)> = AWAY
         .into_iter()
         .cycle()
@@ -78,7 +78,7 @@ pub(super) fn whoever_loses_power(scene: &Scene<'_>, options: &Options) -> Resul
     play_once(scene, &blows, Own::Volume, options.seed)
 }
 
-fn play_once(scene: &Scene<'_>, blows: &[(Victim, Blow)], own: Own, seed: u64) -> Result<(), Fault> {
+fn play_once(scene: &ScenarioContext<'_>, blows: &[(Victim, Blow)], own: Own, seed: u64) -> Result<(), Fault> {
     let (figures, history) = play(scene, "once", blows, own, seed, false)?;
     let anomalies: Vec<String> = check_transactions(&history).anomalies.iter().map(ToString::to_string).collect();
     ensure(anomalies.is_empty(), || anomalies.join("; "))?;
@@ -93,7 +93,7 @@ fn expect(history: &TransactionHistory, kind: Kind) -> Result<(), Fault> {
 
 /// Negative control: an application that commits offsets outside its transactions writes duplicates. Removing one
 /// record of a committed transaction from that history must show a torn transaction.
-pub(super) fn offsets_apart(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn offsets_apart(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     let (_, mut history) =
         play(scene, "apart", &[(Victim::Application, Blow::Kill)], Own::Process, options.seed, false)?;
     expect(&history, Kind::Duplicate)?;
@@ -102,14 +102,14 @@ pub(super) fn offsets_apart(scene: &Scene<'_>, options: &Options) -> Result<(), 
 }
 
 /// A consumer that ignores the aborted transactions of a Fetch response receives aborted records.
-pub(super) fn aborts_ignored(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn aborts_ignored(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     let (_, history) = play(scene, "once", &[(Victim::Application, Blow::Kill)], Own::Process, options.seed, true)?;
     expect(&history, Kind::AbortedRead)
 }
 
 /// Executes a complete run, and returns its statistics and history.
 fn play(
-    scene: &Scene<'_>,
+    scene: &ScenarioContext<'_>,
     offsets: &str,
     blows: &[(Victim, Blow)],
     own: Own,
@@ -117,7 +117,7 @@ fn play(
     ignores_aborts: bool,
 ) -> Result<(String, TransactionHistory), Fault> {
     let started = now();
-    let mut play = Play::begin(scene, offsets, own)?;
+    let mut play = ExactlyOnceRun::begin(scene, offsets, own)?;
     let (mut rng, mut sent, mut longest) = (Rng::new(seed), 0, (Duration::ZERO, String::new()));
     for (victim, blow) in blows {
         let node = play.find(*victim).during(format!("{victim:?}"))?;
@@ -153,8 +153,8 @@ fn play(
     Ok((figures, history))
 }
 
-struct Play<'a> {
-    scene: &'a Scene<'a>,
+struct ExactlyOnceRun<'a> {
+    scene: &'a ScenarioContext<'a>,
     cluster: Cluster<'a>,
     program: PathBuf,
     /// How the application commits its consumed offsets.
@@ -173,10 +173,10 @@ struct Play<'a> {
     counts: u64,
 }
 
-impl<'a> Play<'a> {
-    fn begin(scene: &'a Scene<'a>, offsets: &'a str, own: Own) -> Result<Play<'a>, Fault> {
+impl<'a> ExactlyOnceRun<'a> {
+    fn begin(scene: &'a ScenarioContext<'a>, offsets: &'a str, own: Own) -> Result<ExactlyOnceRun<'a>, Fault> {
         let program = peers::go("mover")?;
-        let play = Play {
+        let play = ExactlyOnceRun {
             scene,
             cluster: Cluster::start(scene, own)?,
             program,
@@ -305,11 +305,11 @@ impl<'a> Play<'a> {
 fn transactions(log: &str) -> BTreeMap<String, Transaction> {
     let mut all = BTreeMap::new();
     for (id, word) in log.lines().filter_map(|line| line.split_once(' ')) {
-        let begun = Transaction { records: word.parse().unwrap_or(0), ending: Ending::Unknown };
+        let begun = Transaction { records: word.parse().unwrap_or(0), ending: ObservedTxnOutcome::Unknown };
         all.entry(id.to_owned()).or_insert(begun).ending = match word {
-            "committed" => Ending::Committed,
-            "aborted" => Ending::Aborted,
-            _ => Ending::Unknown,
+            "committed" => ObservedTxnOutcome::Committed,
+            "aborted" => ObservedTxnOutcome::Aborted,
+            _ => ObservedTxnOutcome::Unknown,
         };
     }
     all

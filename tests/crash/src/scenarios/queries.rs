@@ -5,10 +5,10 @@ use crate::Options;
 use crate::cluster::{Blow, Cluster, Own, Reader};
 use crate::node::{Node, Plan};
 use crate::rng::Rng;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, run, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -23,7 +23,7 @@ const SHOPS: u64 = 7;
 /// The number of records per leader change.
 const ROUND: u64 = 2_000 * SHOPS;
 
-pub(super) fn go_on(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn go_on(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     let (mut rng, port) = (Rng::new(options.seed), scene.port());
     let plan = Plan::new(&[scene.path("data")], &scene.path("node.log")).serving_sql(port);
     write_sales(scene, SALES)?;
@@ -65,7 +65,7 @@ pub(super) fn go_on(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
 
 /// Three nodes run one exactly-once `GROUP BY` while the leader of its input is stopped and killed in turn. The counts
 /// must also become complete while the first node that stops is down, which needs replicas of every internal topic.
-pub(super) fn leader_changes(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn leader_changes(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     let (mut rng, ports) = (Rng::new(options.seed), RefCell::new(Vec::new()));
     let mut cluster = Cluster::start_with(scene, Own::Process, None, |plan| {
         let port = scene.port();
@@ -127,7 +127,7 @@ fn latest_counts(cluster: &Cluster<'_>, results: &mut [Reader]) -> Result<BTreeM
     Ok(rows.map(|(shop, count)| (shop.clone(), count.parse().unwrap_or(u64::from(u32::MAX)))).collect())
 }
 
-fn write_sales(scene: &Scene<'_>, count: u64) -> Result<(), Fault> {
+fn write_sales(scene: &ScenarioContext<'_>, count: u64) -> Result<(), Fault> {
     let sales: String = (0..count).map(|sale| format!("{{\"SHOP\":\"{}\"}}\n", sale % SHOPS)).collect();
     std::fs::write(scene.path("sales"), sales).during("writing sales")
 }

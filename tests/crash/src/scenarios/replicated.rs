@@ -9,10 +9,10 @@ use crate::cluster::{Blow, Cluster, Own, POWER_CUTS};
 use crate::load::{At, Cast, Load, TOPIC, read_log};
 use crate::rng::Rng;
 use crate::volume::Cut::JournalLost;
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::network::Cut;
 use conformance::process::{CLIENT_DEADLINE, now, until};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use history_checker::{Verdict, check_cluster};
 use std::cell::RefCell;
 
@@ -23,34 +23,34 @@ const RECORDS: (u64, u64) = (200, 2_000);
 const LINKS: [Blow; 4] = [Blow::Cut(Cut::Whole), Blow::Cut(Cut::Deaf), Blow::Cut(Cut::Mute), Blow::Pause];
 
 /// Kills nodes. Checks I1, I5, I6 and I12.
-pub(super) fn kills(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn kills(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Process, &[Blow::Kill], 2)
 }
 
 /// Restarts nodes cleanly. Checks I1, I5, I6 and I12. With `--older`, three restarts upgrade the nodes and three more
 /// downgrade them.
-pub(super) fn restarts(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn restarts(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Process, &[Blow::Stop], if options.older.is_some() { 6 } else { 3 })
 }
 
 /// Partitions and pauses nodes, which creates stale leaders. Checks I1 and I6.
-pub(super) fn cuts(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn cuts(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Machine, &LINKS, 1)
 }
 
 /// Cuts the power, which loses records that are not on disk. Checks I1 and I10.
-pub(super) fn power_cuts(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn power_cuts(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Volume, &POWER_CUTS, 2)
 }
 
 /// Fails disks, starting with the leader's. Checks I1 and I10.
-pub(super) fn disk_failures(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn disk_failures(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Volume, &[Blow::DiskFailure], 2)
 }
 
 /// Negative control: with Kafka's durability, acks=all is acknowledged from the page cache, so the checker must find
 /// lost records after a full outage.
-pub(super) fn in_memory(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn in_memory(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     let mut life = Life::begin(Cluster::start(scene, Own::Volume)?, "pagecache", options.seed)?;
     let verdict = life.strike(1, Blow::Outage(JournalLost))?;
     scene.figure(&format!("{} of {} acked records lost", verdict.lost, verdict.acked_all));
@@ -58,7 +58,7 @@ pub(super) fn in_memory(scene: &Scene<'_>, options: &Options) -> Result<(), Faul
 }
 
 /// Injects `blows` in turn, as many times as the options specify, or else `usual` times.
-fn storm(scene: &Scene<'_>, options: &Options, own: Own, blows: &[Blow], usual: u32) -> Result<(), Fault> {
+fn storm(scene: &ScenarioContext<'_>, options: &Options, own: Own, blows: &[Blow], usual: u32) -> Result<(), Fault> {
     let blows: Vec<Blow> = blows.iter().copied().cycle().take(options.kills.unwrap_or(usual) as usize).collect();
     let (started, mut rng, mut acked) = (now(), Rng::new(options.seed), 0);
     for (number, blows) in (0..).zip(blows.chunks(BLOWS_OF_A_LIFE)) {

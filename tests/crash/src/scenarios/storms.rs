@@ -5,7 +5,7 @@ use crate::load::Cast;
 use crate::native;
 use crate::storm::{Figures, Kind, Storm};
 use conformance::fault::{Fault, ensure, fail};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 
 /// The default number of kills.
 const KILLS: u32 = 12;
@@ -14,7 +14,7 @@ const LIAR_CUTS: u32 = 6;
 /// The number of attempts for that control, because lost metadata may prevent the node from starting.
 const LIAR_STORMS: u64 = 5;
 
-fn storm(scene: &Scene<'_>, options: &Options, kind: Kind, blows: u32) -> Result<Figures, Fault> {
+fn storm(scene: &ScenarioContext<'_>, options: &Options, kind: Kind, blows: u32) -> Result<Figures, Fault> {
     let cast = Cast { partitions: options.partitions, width: options.width(), ..Cast::default() };
     let storm = Storm { folder: &scene.folder, kind, blows, seed: options.seed, cast, through: Vec::new() };
     let figures = storm.run()?;
@@ -28,19 +28,19 @@ fn sound(figures: &Figures) -> Result<(), Fault> {
 
 /// Power losses on ext4 (`EXT4_IOC_SHUTDOWN`), with the node running or suspended, the journal kept or lost, and with
 /// or without partial write-back.
-pub(super) fn power_cuts(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn power_cuts(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     native::powercut()?;
     sound(&storm(scene, options, Kind::Cuts, options.cuts)?)
 }
 
 /// SIGKILL with full pipelines. The page cache survives, so acks=1 records must survive too.
-pub(super) fn kills(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn kills(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     sound(&storm(scene, options, Kind::Kills, options.kills.unwrap_or(KILLS))?)
 }
 
 /// Negative control: the same power losses with no-op syncs. The checker must find lost records, or else the simulated
 /// power losses have no effect.
-pub(super) fn without_syncs(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+pub(super) fn without_syncs(scene: &ScenarioContext<'_>, options: &Options) -> Result<(), Fault> {
     native::powercut()?;
     let through = vec![native::liar()?];
     let cast = Cast { topics: false, groups: 0, ..Cast::default() };

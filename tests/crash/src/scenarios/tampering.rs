@@ -7,8 +7,8 @@ use crate::node::Plan;
 use crate::session::{Answer, Session};
 use crate::wire::batch::{base_offset, seal, split};
 use crate::wire::connection::Connection;
-use conformance::fault::{During, Fault, ensure, fail};
-use conformance::rig::Scene;
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
+use conformance::rig::ScenarioContext;
 use history_checker::{Kind, check};
 use std::path::Path;
 
@@ -52,7 +52,7 @@ const ALL: &[Tampering] = &[
 ];
 
 /// Applies each edit to its own log, between a kill and a restart.
-pub(super) fn is_noticed(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
+pub(super) fn is_noticed(scene: &ScenarioContext<'_>, _options: &Options) -> Result<(), Fault> {
     for (number, tampering) in ALL.iter().enumerate() {
         one(&scene.path(&number.to_string()), tampering).during(tampering.name)?;
     }

@@ -1,6 +1,6 @@
 //! A connection with in-order requests and responses. Several requests may be in flight; the caller tracks them.
 
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::wire::connect;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

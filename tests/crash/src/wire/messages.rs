@@ -8,7 +8,7 @@ use conformance::fault::Fault;
 const TIMEOUT_MS: i32 = 60_000;
 
 /// A partition index of the request's only topic, with a value for that partition.
-type Of<T> = (i32, T);
+type PerPartition<T> = (i32, T);
 
 fn request(key: i16, version: i16, body: Encoder) -> Request {
     Request { key, version, body: body.bytes }
@@ -18,7 +18,7 @@ fn request(key: i16, version: i16, body: Encoder) -> Request {
 fn partitions<T>(
     from: &mut Decoder<'_>,
     mut read: impl FnMut(&mut Decoder<'_>) -> Result<T, Fault>,
-) -> Result<Vec<Of<T>>, Fault> {
+) -> Result<Vec<PerPartition<T>>, Fault> {
     let topics = from.each(|from| {
         from.string()?;
         from.each(|from| Ok((from.i32()?, read(from)?)))
@@ -27,7 +27,7 @@ fn partitions<T>(
 }
 
 /// Builds a Produce v8 with one batch for each given partition of `topic`.
-pub fn produce(topic: &str, acks: i16, batches: &[Of<Vec<u8>>]) -> Request {
+pub fn produce(topic: &str, acks: i16, batches: &[PerPartition<Vec<u8>>]) -> Request {
     let mut to = Encoder::default();
     to.null().i16(acks).i32(TIMEOUT_MS).len(1).string(topic).len(batches.len());
     for (partition, batch) in batches {
@@ -37,7 +37,7 @@ pub fn produce(topic: &str, acks: i16, batches: &[Of<Vec<u8>>]) -> Request {
 }
 
 /// Parses a Produce response into each partition's error code and base offset.
-pub fn produced(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
+pub fn produced(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault> {
     partitions(&mut Decoder::new(body), |from| {
         let (error, base) = (from.i16()?, from.i64()?);
         from.i64()?;
@@ -52,17 +52,17 @@ pub fn produced(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
 }
 
 /// Builds a sessionless Fetch v11 for the given partitions and offsets.
-pub fn fetch(topic: &str, from: &[Of<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
+pub fn fetch(topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
     fetch_as(0, topic, from, wait_ms, partition_bytes_max)
 }
 
 /// Like [`fetch`], with `read_committed` isolation: it reads up to the last stable offset and lists aborted
 /// transactions.
-pub fn fetch_committed(topic: &str, from: &[Of<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
+pub fn fetch_committed(topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
     fetch_as(1, topic, from, wait_ms, partition_bytes_max)
 }
 
-fn fetch_as(isolation: i8, topic: &str, from: &[Of<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
+fn fetch_as(isolation: i8, topic: &str, from: &[PerPartition<i64>], wait_ms: i32, partition_bytes_max: i32) -> Request {
     let mut to = Encoder::default();
     to.i32(-1).i32(wait_ms).i32(1).i32(32 << 20).i8(isolation).i32(0).i32(-1).len(1).string(topic).len(from.len());
     for (partition, offset) in from {
@@ -88,7 +88,7 @@ pub struct Fetched {
 }
 
 /// Parses the partitions of a Fetch response.
-pub fn fetched(body: &[u8]) -> Result<Vec<Of<Fetched>>, Fault> {
+pub fn fetched(body: &[u8]) -> Result<Vec<PerPartition<Fetched>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
     from.i16()?;
@@ -121,7 +121,7 @@ fn list_offsets(topic: &str, of: &[i32], time: i64) -> Request {
 }
 
 /// Parses a ListOffsets response into each partition's error code and offset.
-pub fn listed(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
+pub fn listed(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
     partitions(&mut from, |from| {
@@ -132,7 +132,7 @@ pub fn listed(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
 }
 
 /// Builds an OffsetCommit v5 for a group without members.
-pub fn commit(group: &str, topic: &str, offsets: &[Of<i64>]) -> Request {
+pub fn commit(group: &str, topic: &str, offsets: &[PerPartition<i64>]) -> Request {
     let mut to = Encoder::default();
     to.string(group).i32(-1).string("").len(1).string(topic).len(offsets.len());
     for (partition, offset) in offsets {
@@ -142,7 +142,7 @@ pub fn commit(group: &str, topic: &str, offsets: &[Of<i64>]) -> Request {
 }
 
 /// Parses an OffsetCommit response into each partition's error code.
-pub fn committed(body: &[u8]) -> Result<Vec<Of<i16>>, Fault> {
+pub fn committed(body: &[u8]) -> Result<Vec<PerPartition<i16>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
     partitions(&mut from, |from| from.i16())
@@ -160,7 +160,7 @@ pub fn offsets(group: &str, topic: &str, of: &[i32]) -> Request {
 
 /// Parses an OffsetFetch response into each partition's error code and committed offset, which is -1 if there is none.
 /// A top-level error is applied to every partition.
-pub fn offsets_read(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
+pub fn offsets_read(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
     let mut read = partitions(&mut from, |from| {
@@ -246,7 +246,7 @@ pub fn delete_topic(topic: &str) -> Request {
 }
 
 /// Builds a DeleteRecords v1 that deletes everything below the given offset of each partition.
-pub fn delete_records(topic: &str, below: &[Of<i64>]) -> Request {
+pub fn delete_records(topic: &str, below: &[PerPartition<i64>]) -> Request {
     let mut to = Encoder::default();
     to.len(1).string(topic).len(below.len());
     for (partition, offset) in below {
@@ -257,7 +257,7 @@ pub fn delete_records(topic: &str, below: &[Of<i64>]) -> Request {
 }
 
 /// Parses a DeleteRecords response into each partition's error code and low watermark.
-pub fn records_deleted(body: &[u8]) -> Result<Vec<Of<(i16, i64)>>, Fault> {
+pub fn records_deleted(body: &[u8]) -> Result<Vec<PerPartition<(i16, i64)>>, Fault> {
     let mut from = Decoder::new(body);
     from.i32()?;
     partitions(&mut from, |from| {

@@ -25,8 +25,8 @@ use types::{Monotonic, Refusal};
 
 /// Decodes and handles the body of one API's request. There is no connection if another broker forwarded the request. A
 /// request that is rejected before it is handled returns its reply as the error.
-type Handler = fn(&Arc<Broker>, &Caller, Connected<'_>, &mut Reader<'_>) -> Result<Reply, Reply>;
-type Connected<'a> = Option<&'a mut ConnContext<Session>>;
+type Handler = fn(&Arc<Broker>, &Caller, OptionalConnection<'_>, &mut Reader<'_>) -> Result<Reply, Reply>;
+type OptionalConnection<'a> = Option<&'a mut ConnContext<Session>>;
 
 /// Returns the APIs served on client listeners, with their versions, ordered by key.
 #[must_use]
@@ -166,7 +166,7 @@ fn cluster_right(key: ApiKey) -> Option<Operation> {
 }
 
 /// Returns the request's connection. Fails for a forwarded request, which has none.
-fn own<'a>(cx: Connected<'a>) -> Result<&'a mut ConnContext<Session>, Reply> {
+fn own<'a>(cx: OptionalConnection<'a>) -> Result<&'a mut ConnContext<Session>, Reply> {
     cx.ok_or_else(|| Reply::Close("a connection-specific request cannot be forwarded by another broker".to_owned()))
 }
 

@@ -4,7 +4,7 @@
 use crate::Broker;
 use crate::api::dispatch;
 use crate::request::answer::{ReplyTo, awaited};
-use crate::request::caller::{Caller, Identity, Principal, Proof};
+use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal};
 use network::Reply;
 use protocol::messages::default_principal_data::DefaultPrincipalData;
 use protocol::messages::envelope_request::EnvelopeRequest;
@@ -35,7 +35,7 @@ pub(crate) fn seal<R: Request + Encode>(
     let principal = DefaultPrincipalData {
         type_: Cow::Borrowed(caller.principal().kind),
         name: Cow::Borrowed(caller.principal().name),
-        token_authenticated: caller.identity().proof == Proof::Token,
+        token_authenticated: caller.identity().proof == AuthenticationMethod::Token,
         ..DefaultPrincipalData::default()
     };
     let mut writer = Writer { buf: PRINCIPAL_VERSION.to_be_bytes().to_vec(), ..Writer::default() };
@@ -114,11 +114,11 @@ fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) ->
 }
 
 /// Decodes the forwarded principal. The other broker has authenticated the client, as far as its listener requires.
-fn principal(bytes: &[u8]) -> Result<(Principal, Proof), DecodeError> {
+fn principal(bytes: &[u8]) -> Result<(Principal, AuthenticationMethod), DecodeError> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?;
     let principal = DefaultPrincipalData::decode(&mut reader, version)?;
-    let proof = if principal.token_authenticated { Proof::Token } else { Proof::Own };
+    let proof = if principal.token_authenticated { AuthenticationMethod::Token } else { AuthenticationMethod::Own };
     Ok((Principal::new(principal.type_.into_owned(), principal.name.into_owned()), proof))
 }
 

@@ -2,10 +2,10 @@
 
 use crate::Broker;
 use crate::api::dispatch;
-use crate::request::caller::{Principal, Proof};
+use crate::request::caller::{AuthenticationMethod, Principal};
 use crate::request::session::{LoopShared, Session};
-use crate::request::throttle::Charge;
-use network::{ConnContext, Observer, Peer, Reply, SendFile, Service, Warming};
+use crate::request::throttle::QuotaUsage;
+use network::{ConnContext, Observer, Peer, PrefetchFuture, Reply, SendFile, Service};
 use protocol::ApiKey;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Service for NodeService {
             return session;
         }
         match authentication.user_of_certificate(peer) {
-            Ok(Some(user)) => session.become_user(Principal::user(user), Proof::Own),
+            Ok(Some(user)) => session.become_user(Principal::user(user), AuthenticationMethod::Own),
             Ok(None) => {}
             Err(why) => session.refuse(why.into()),
         }
@@ -60,7 +60,7 @@ impl Service for NodeService {
         let key = frame.first_chunk::<2>().and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
         let mut reply = dispatch::call(&self.broker, cx, frame, started);
         if let Some(key) = key.filter(|_| self.broker.throttle.is_on() && !cx.session.is_on_controller_listener()) {
-            let mut charge = Charge {
+            let mut charge = QuotaUsage {
                 broker: Arc::clone(&self.broker),
                 identity: Arc::clone(cx.session.identity()),
                 mute: cx.mute.clone(),
@@ -76,11 +76,11 @@ impl Service for NodeService {
         measured(&self.broker, key.map(ApiKey::code), started, reply)
     }
 
-    fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
+    fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
         if file.is_in_memory(position, len) { None } else { self.broker.manager.cold_reads.bring(file, position, len) }
     }
 
-    fn aside(&self, send: network::HeldSend) -> Option<tokio::task::JoinHandle<usize>> {
+    fn aside(&self, send: network::OffloadedSend) -> Option<tokio::task::JoinHandle<usize>> {
         self.broker.tiers.as_ref()?.send_aside(send)
     }
 }

@@ -7,7 +7,7 @@ pub(crate) mod init_producer_id;
 pub(crate) mod membership;
 pub(crate) mod write_markers;
 
-use coordinator_core::{Effects, Now, Ticket};
+use coordinator_core::{Effects, Now, PendingRequestId};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::TransactionCoordinator;
 use txn_coordinator::Transactions;
@@ -32,7 +32,7 @@ fn understood(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorCode {
 async fn ask(
     coordinators: &Coordinators,
     id: &str,
-    decide: impl FnOnce(&mut Transactions, Now, Ticket, &mut Effects<Transactions>),
+    decide: impl FnOnce(&mut Transactions, Now, PendingRequestId, &mut Effects<Transactions>),
 ) -> Result<txn_coordinator::Reply, Refusal> {
     let index = TransactionCoordinator::shard_of(&coordinators.context.image(), id)?;
     let gone = |_| Refusal::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending");
@@ -43,7 +43,7 @@ async fn ask(
 async fn ask_with_spare(
     coordinators: &Coordinators,
     id: &str,
-    decide: impl Fn(&mut Transactions, Option<ProducerId>, Now, Ticket, &mut Effects<Transactions>),
+    decide: impl Fn(&mut Transactions, Option<ProducerId>, Now, PendingRequestId, &mut Effects<Transactions>),
 ) -> Result<txn_coordinator::Reply, Refusal> {
     let reply = ask(coordinators, id, |all, now, ticket, effects| decide(all, None, now, ticket, effects)).await?;
     if !matches!(reply, txn_coordinator::Reply::NeedsProducerId) {

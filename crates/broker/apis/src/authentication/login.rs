@@ -5,10 +5,10 @@
 
 use crate::Broker;
 use crate::request::answer::ReplyTo;
-use crate::request::caller::{Caller, Principal, Proof};
+use crate::request::caller::{AuthenticationMethod, Caller, Principal};
 use crate::request::session::Session;
 use auth::{Authenticated, Mechanism, Refused, ServerLogin, Step};
-use network::{ConnContext, Outgoing, Reply};
+use network::{ConnContext, OutgoingResponse, Reply};
 use protocol::ApiKey;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
@@ -83,7 +83,7 @@ pub(crate) fn bare_message(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, 
         Ok((answer, _)) => {
             // A response is only as long as one or two hashes.
             let size = u32::try_from(answer.len()).unwrap_or(0).to_be_bytes();
-            Reply::Now(Outgoing::from_bytes([&size[..], &answer].concat()))
+            Reply::Now(OutgoingResponse::from_bytes([&size[..], &answer].concat()))
         }
         Err(Refused { message, why }) => {
             let to = ReplyTo { key: ApiKey::SaslAuthenticate, version: 0, correlation_id: 0 };
@@ -114,7 +114,7 @@ fn step(broker: &Broker, cx: &mut ConnContext<Session>, message: &[u8]) -> Resul
     let (answer, Authenticated { user, ends_ms, by_token }) = authenticated;
     let of_token = ends_ms.map(|ends_ms| ends_ms.saturating_sub(accounts.now_ms).max(0));
     let lifetime_ms = of_token.into_iter().chain(accounts.users().session_ms).min();
-    let proof = if by_token { Proof::Token } else { Proof::Own };
+    let proof = if by_token { AuthenticationMethod::Token } else { AuthenticationMethod::Own };
     finish(broker, cx, user, proof, lifetime_ms)?;
     Ok((answer, lifetime_ms.unwrap_or(0)))
 }
@@ -123,7 +123,7 @@ fn finish(
     broker: &Broker,
     cx: &mut ConnContext<Session>,
     user: String,
-    proof: Proof,
+    proof: AuthenticationMethod,
     lifetime_ms: Option<i64>,
 ) -> Result<(), Refused> {
     if let Some(login) = cx.session.login() {
@@ -142,7 +142,7 @@ fn finish(
 
 /// Closes the connection with `refusal` after a delay that slows down password guessing (KIP-306). Nothing else is read
 /// in the meantime.
-fn after_a_while(broker: &Broker, caller: &Caller, refusal: Option<Outgoing>, reason: String) -> Reply {
+fn after_a_while(broker: &Broker, caller: &Caller, refusal: Option<OutgoingResponse>, reason: String) -> Reply {
     let (caller, delay) = (caller.clone(), broker.authentication.failure_delay);
     Reply::Undecided(Box::pin(async move {
         let _time_is_over = caller.timers().within(delay, std::future::pending::<()>()).await;
@@ -150,7 +150,7 @@ fn after_a_while(broker: &Broker, caller: &Caller, refusal: Option<Outgoing>, re
     }))
 }
 
-fn ended(refusal: Option<Outgoing>, reason: String) -> Reply {
+fn ended(refusal: Option<OutgoingResponse>, reason: String) -> Reply {
     match refusal {
         Some(refusal) => Reply::Last(refusal, reason),
         None => Reply::Close(reason),

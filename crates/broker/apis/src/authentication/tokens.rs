@@ -18,7 +18,7 @@ const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// The rules and keys used to validate tokens.
 #[derive(Debug)]
-pub(super) struct Provider {
+pub(super) struct OauthTokenValidator {
     rules: BearerRules,
     source: Source,
     /// The signing keys; `None` until an HTTPS provider has responded.
@@ -36,13 +36,13 @@ enum Source {
     Https { url: String, tls: Arc<TlsClient>, every: Duration, asked: Mutex<Option<Instant>> },
 }
 
-impl Provider {
-    pub(super) fn new(config: &NodeConfig, listener: &str) -> Result<Provider, ConfigError> {
+impl OauthTokenValidator {
+    pub(super) fn new(config: &NodeConfig, listener: &str) -> Result<OauthTokenValidator, ConfigError> {
         let value = |name: &str| {
             let found = config.mechanism_value(listener, Mechanism::OauthBearer.name(), name);
             found.filter(|value| !value.is_empty())
         };
-        let provider = Provider {
+        let provider = OauthTokenValidator {
             rules: rules(&value)?,
             source: source(&value)?,
             keys: Mutex::default(),
@@ -56,7 +56,7 @@ impl Provider {
     }
 
     /// Takes over the keys that `previous` has fetched, if it has the same URL.
-    pub(super) fn inherit_keys(&self, previous: &Provider) {
+    pub(super) fn inherit_keys(&self, previous: &OauthTokenValidator) {
         if let (Source::Https { url, .. }, Source::Https { url: before, .. }) = (&self.source, &previous.source)
             && url == before
         {

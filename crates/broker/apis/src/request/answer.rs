@@ -1,7 +1,7 @@
 //! Response addressing: which request a response belongs to, and its version and encoding.
 
 use crate::request::caller::Caller;
-use network::{FilePiece, FileRange, Outgoing, ProtocolError, Reply};
+use network::{FileRange, FileSplice, OutgoingResponse, ProtocolError, Reply};
 use protocol::wire::{Response, Writer};
 use protocol::{ApiKey, frame};
 
@@ -24,16 +24,20 @@ impl ReplyTo {
     }
 
     /// Encodes `response`, with `files` taking the place of its spliced records, in order.
-    pub(crate) fn encode(self, response: &impl Response, files: Vec<FileRange>) -> Result<Outgoing, ProtocolError> {
+    pub(crate) fn encode(
+        self,
+        response: &impl Response,
+        files: Vec<FileRange>,
+    ) -> Result<OutgoingResponse, ProtocolError> {
         let mut writer = Writer::default();
         frame::encode_response(self.correlation_id, self.key, self.version, response, &mut writer)
             .map_err(|error| format!("failed to encode the {} v{} response: {error}", self.key.name(), self.version))?;
         assert_eq!(writer.splices.len(), files.len(), "every spliced record set has its file range");
         let files = writer.splices.iter().zip(files).map(|(splice, range)| {
             assert_eq!(splice.len, range.len, "each file range has the same length as its splice");
-            FilePiece { at: splice.at, file: range.file, position: range.position, len: range.len }
+            FileSplice { at: splice.at, file: range.file, position: range.position, len: range.len }
         });
-        Ok(Outgoing {
+        Ok(OutgoingResponse {
             files: files.collect(),
             bytes: writer.buf,
             has_error: response.has_error(),
@@ -44,7 +48,7 @@ impl ReplyTo {
 }
 
 /// Waits for a reply's response. `None` means that the connection closes; the reason is logged.
-pub(crate) async fn awaited(caller: &Caller, mut reply: Reply) -> Option<Outgoing> {
+pub(crate) async fn awaited(caller: &Caller, mut reply: Reply) -> Option<OutgoingResponse> {
     while let Reply::Undecided(undecided) = reply {
         reply = undecided.await;
     }

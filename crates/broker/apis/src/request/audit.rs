@@ -31,9 +31,9 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// The audit log of a node.
 #[derive(Default)]
-pub struct Audit(Option<On>);
+pub struct Audit(Option<EnabledAuditLog>);
 
-struct On {
+struct EnabledAuditLog {
     path: PathBuf,
     with_changes: bool,
     with_reads: bool,
@@ -46,11 +46,11 @@ struct On {
 struct State {
     waiting: Vec<u8>,
     lost: u64,
-    remembered: HashMap<u64, Remembered>,
+    remembered: HashMap<u64, RecentAuditLine>,
 }
 
 /// A line that was written, and the number of repeats since.
-struct Remembered {
+struct RecentAuditLine {
     at: Timestamp,
     line: Value,
     repeats: u64,
@@ -69,7 +69,7 @@ impl Audit {
             return Err("thalweg.audit.log records authorizer decisions; also set authorizer.class.name".into());
         }
         let allowed = config.value("thalweg.audit.log.allowed").unwrap_or_default();
-        let audit = On {
+        let audit = EnabledAuditLog {
             path: PathBuf::from(path),
             with_changes: allowed != "none",
             with_reads: allowed == "all",
@@ -135,7 +135,7 @@ pub struct Decision<'a> {
     pub because: &'a dyn fmt::Display,
 }
 
-impl On {
+impl EnabledAuditLog {
     fn wants(&self, operation: Operation, is_allowed: bool) -> bool {
         match operation {
             _ if !is_allowed => true,
@@ -170,7 +170,7 @@ impl On {
         });
         state.add(&line);
         if state.remembered.len() < REMEMBERED_MAX {
-            state.remembered.insert(kind, Remembered { at, line, repeats: 0 });
+            state.remembered.insert(kind, RecentAuditLine { at, line, repeats: 0 });
         }
     }
 
@@ -178,7 +178,7 @@ impl On {
         let now = self.clock.wall();
         let waiting = {
             let mut state = self.state.lock();
-            let is_over = |known: &Remembered| stops || now.millis_since(known.at) >= REPEATS_MS;
+            let is_over = |known: &RecentAuditLine| stops || now.millis_since(known.at) >= REPEATS_MS;
             let over: Vec<_> = state.remembered.extract_if(|_, known| is_over(known)).collect();
             for (_, mut known) in over {
                 if known.repeats > 0 {

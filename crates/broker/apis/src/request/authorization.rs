@@ -20,12 +20,12 @@ const SQL_TOPIC: &str = "_thalweg_sql";
 #[derive(Default)]
 pub struct Authorization {
     /// The authorizer; `None` if every operation is allowed.
-    authorizer: Option<Kept>,
+    authorizer: Option<AuthorizerState>,
     /// The audit log.
     pub audit: Audit,
 }
 
-struct Kept {
+struct AuthorizerState {
     super_users: Arc<SuperUsers>,
     everybody_if_no_acl: bool,
     current: ArcSwap<Authorizer>,
@@ -41,7 +41,7 @@ impl Authorization {
             let super_users = Arc::new(SuperUsers::parse(config.value("super.users").unwrap_or_default())?);
             let everybody_if_no_acl = config.value("allow.everyone.if.no.acl.found") == Some("true");
             let current = Authorizer::new(Arc::clone(&super_users), everybody_if_no_acl, &[]);
-            Some(Kept { super_users, everybody_if_no_acl, current: ArcSwap::from_pointee(current) })
+            Some(AuthorizerState { super_users, everybody_if_no_acl, current: ArcSwap::from_pointee(current) })
         } else {
             None
         };

@@ -6,9 +6,9 @@
 use crate::request::answer::ReplyTo;
 use crate::request::authorization::Authorization;
 use crate::request::session::LoopShared;
-use coordinator_core::{Now, Ticket};
+use coordinator_core::{Now, PendingRequestId};
 use group_coordinator::RequestContext;
-use network::{FileRange, Outgoing, ProtocolError, Reply, Timers};
+use network::{FileRange, OutgoingResponse, ProtocolError, Reply, TimerPool};
 use partition::partition::Partition;
 use protocol::ApiKey;
 use protocol::wire::{Request, Response};
@@ -56,7 +56,7 @@ impl fmt::Display for Principal {
 
 /// How a client authenticated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Proof {
+pub(crate) enum AuthenticationMethod {
     /// Not authenticated: the listener does not require it, or accepts clients without a certificate.
     #[default]
     None,
@@ -70,7 +70,7 @@ pub(crate) enum Proof {
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub principal: Principal,
-    pub(crate) proof: Proof,
+    pub(crate) proof: AuthenticationMethod,
     /// The `client.id`; empty if the client sends none.
     pub client_id: String,
     /// The client's address in the format Kafka uses for group members, such as `/127.0.0.1`.
@@ -167,7 +167,7 @@ impl Caller {
     }
 
     /// Returns the request context for a group coordinator shard.
-    pub(crate) fn in_group(&self, now: Now, ticket: Ticket) -> RequestContext<'_> {
+    pub(crate) fn in_group(&self, now: Now, ticket: PendingRequestId) -> RequestContext<'_> {
         let Identity { client_id, host, .. } = &*self.identity;
         RequestContext { now, ticket, version: self.version(), client_id, client_host: host }
     }
@@ -178,13 +178,17 @@ impl Caller {
     }
 
     /// Encodes the response to a delayed request. `None` closes the connection.
-    pub(crate) fn later(&self, response: &impl Response) -> Option<Outgoing> {
+    pub(crate) fn later(&self, response: &impl Response) -> Option<OutgoingResponse> {
         let encoded = self.encode(response, Vec::new());
         encoded.inspect_err(|reason| tracing::error!(%reason, caller = %self, "failed to encode a response")).ok()
     }
 
     /// Encodes `response`, with `files` taking the place of its spliced records, in order.
-    pub(crate) fn encode(&self, response: &impl Response, files: Vec<FileRange>) -> Result<Outgoing, ProtocolError> {
+    pub(crate) fn encode(
+        &self,
+        response: &impl Response,
+        files: Vec<FileRange>,
+    ) -> Result<OutgoingResponse, ProtocolError> {
         self.to.encode(response, files)
     }
 
@@ -212,7 +216,7 @@ impl Caller {
     }
 
     /// Returns the event loop's timers for delayed requests.
-    pub(crate) fn timers(&self) -> &Timers {
+    pub(crate) fn timers(&self) -> &TimerPool {
         self.of_loop.timers()
     }
 }

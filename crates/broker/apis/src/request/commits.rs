@@ -5,7 +5,7 @@
 //! ListOffsets (latest and by timestamp), DeleteRecords, DescribeShareGroupOffsets and a Fetch of such a record wait.
 //! OffsetForLeaderEpoch and DescribeProducers do not: they report on the log as written.
 
-use network::Timers;
+use network::TimerPool;
 use partition::ReplicaManager;
 use partition::partition::{CommitGroup, Partition, Signal};
 use std::collections::BTreeMap;
@@ -18,11 +18,11 @@ pub(crate) const COMMIT_WAIT_MS_MAX: i64 = 5_000;
 
 /// The commits that a request waits for: each partition with its log end offset when the request arrived.
 #[derive(Default)]
-pub(crate) struct Commits {
+pub(crate) struct AwaitedCommits {
     open: BTreeMap<TopicPartition, (Arc<Partition>, Awaited)>,
 }
 
-impl Commits {
+impl AwaitedCommits {
     /// Adds everything written to `partition` so far to the commits to wait for.
     pub fn add(&mut self, partition: Arc<Partition>) {
         if let Some(end) = partition.unsynced_end() {
@@ -37,7 +37,7 @@ impl Commits {
 
     /// Requests all commits together and waits until each has completed or can no longer complete, or until the
     /// timeout.
-    pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &Timers) {
+    pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &TimerPool) {
         let deadline = manager.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
         let signal = Arc::new(Signal::default());
         loop {

@@ -13,14 +13,14 @@ use std::sync::Arc;
 use types::{Clock, Monotonic, NodeId};
 
 /// The active brokers, and those that were fenced without a controlled shutdown.
-pub struct Departed {
+pub struct RecentlyFencedBrokers {
     clock: Arc<dyn Clock>,
     listed_for_ms: i64,
     /// The time until which each broker stays listed; `None` while it is active.
     brokers: Mutex<BTreeMap<NodeId, Option<Monotonic>>>,
 }
 
-impl Departed {
+impl RecentlyFencedBrokers {
     /// Creates the list. A fenced broker stays in it for `listed_for_ms`.
     pub fn new(clock: Arc<dyn Clock>, listed_for_ms: i64) -> Self {
         Self { clock, listed_for_ms, brokers: Mutex::default() }
@@ -60,9 +60,9 @@ pub(crate) fn is_librdkafka(software: &ClientSoftware) -> bool {
 #[cfg(test)]
 mod tests {
     use super::Arc;
-    use super::Departed;
     use super::MetadataImage;
     use super::NodeId;
+    use super::RecentlyFencedBrokers;
     use metadata::Changes;
     use protocol::messages::register_broker_record::RegisterBrokerRecord;
     use test_util::ManualClock;
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn fenced_broker_stays_listed_for_one_session_timeout() {
         let clock = Arc::new(ManualClock::default());
-        let departed = Departed::new(Arc::<ManualClock>::clone(&clock), 3_000);
+        let departed = RecentlyFencedBrokers::new(Arc::<ManualClock>::clone(&clock), 3_000);
         departed.publish(&image(true));
         assert!(!departed.is_listed(NodeId(1)), "it has not served yet");
         departed.publish(&image(false));

@@ -14,7 +14,7 @@
 //! because a broker compares the epoch before it checks whether it is the leader (KIP-320).
 
 use metadata::MetadataImage;
-use network::Timers;
+use network::TimerPool;
 use partition::ReplicaManager;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -35,9 +35,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Returns the entries of `claimed` confirmed within [`PATIENCE`] to have had no successor before this call.
 pub(crate) async fn confirm(
     manager: &ReplicaManager,
-    timers: &Timers,
-    claimed: BTreeSet<Leadership>,
-) -> BTreeSet<Leadership> {
+    timers: &TimerPool,
+    claimed: BTreeSet<LeaderEpochSnapshot>,
+) -> BTreeSet<LeaderEpochSnapshot> {
     let mut confirmed = BTreeSet::new();
     if !claimed.is_empty() {
         let each = async {
@@ -52,19 +52,19 @@ pub(crate) async fn confirm(
 
 /// A partition and its leader epoch, as this node knew them before a read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Leadership {
+pub(crate) struct LeaderEpochSnapshot {
     topic: &'static str,
     topic_id: Uuid,
     index: i32,
     epoch: LeaderEpoch,
 }
 
-impl Leadership {
+impl LeaderEpochSnapshot {
     /// Returns the current leadership, or `None` if no other node has a replica and so there can be no successor.
-    pub fn of(image: &MetadataImage, topic: &'static str, index: i32) -> Option<Leadership> {
+    pub fn of(image: &MetadataImage, topic: &'static str, index: i32) -> Option<LeaderEpochSnapshot> {
         let known = image.topics().by_name(topic)?;
         let partition = known.partition(index).filter(|partition| partition.replicas.len() > 1)?;
-        Some(Leadership { topic, topic_id: known.id(), index, epoch: partition.leader_epoch })
+        Some(LeaderEpochSnapshot { topic, topic_id: known.id(), index, epoch: partition.leader_epoch })
     }
 
     async fn is_confirmed(&self, manager: &ReplicaManager) -> bool {

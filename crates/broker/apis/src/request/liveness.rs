@@ -24,10 +24,10 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// The requests that are waiting for liveness probes.
 #[derive(Default)]
-pub struct LivenessProbes(Mutex<Rounds>);
+pub struct LivenessProbes(Mutex<ProbeWaiters>);
 
 #[derive(Default)]
-struct Rounds {
+struct ProbeWaiters {
     is_running: bool,
     waiting: Vec<oneshot::Sender<()>>,
 }

@@ -7,7 +7,7 @@ use types::Monotonic;
 
 /// The SASL authentication state of a connection whose listener requires it.
 #[derive(Debug, Default)]
-pub(crate) struct Login {
+pub(crate) struct SaslSessionState {
     /// The SASL exchange in progress.
     pub(crate) exchange: Option<ServerLogin>,
     /// Whether SASL tokens are sent raw, without Kafka request framing, as after SaslHandshake v0.
@@ -18,7 +18,7 @@ pub(crate) struct Login {
     pub(crate) ends: Option<Monotonic>,
 }
 
-impl Login {
+impl SaslSessionState {
     pub(crate) fn is_done(&self) -> bool {
         self.user.is_some()
     }

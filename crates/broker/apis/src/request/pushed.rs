@@ -32,7 +32,7 @@ impl Subscription {
 
 /// The reason a push is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PushRefused {
+pub enum PushTelemetryError {
     /// The client pushed before its interval was over.
     TooEarly,
     /// The metrics are not valid OTLP.
@@ -51,12 +51,12 @@ struct Client {
 }
 
 /// The latest pushed metrics of all clients.
-pub struct Pushed {
+pub struct ClientTelemetryStore {
     series_max: usize,
     clients: Mutex<BTreeMap<Uuid, Client>>,
 }
 
-impl Pushed {
+impl ClientTelemetryStore {
     /// Creates a store for at most `series_max` series.
     pub fn new(series_max: usize) -> Self {
         Self { series_max, clients: Mutex::default() }
@@ -83,7 +83,7 @@ impl Pushed {
         is_last: bool,
         now: Monotonic,
         metrics: &[u8],
-    ) -> Result<(), PushRefused> {
+    ) -> Result<(), PushTelemetryError> {
         let mut clients = self.clients.lock();
         let known: usize =
             clients.iter().filter(|(other, _)| **other != id).map(|(_, client)| client.series.len()).sum();
@@ -92,7 +92,7 @@ impl Pushed {
         // Allow for clock and network jitter.
         let half = i64::from(subscription.interval_ms) / 2;
         if !is_last && client.pushed.is_some_and(|last| now < last.plus_millis(half)) {
-            return Err(PushRefused::TooEarly);
+            return Err(PushTelemetryError::TooEarly);
         }
         client.pushed = Some(now);
         let room = self.series_max.saturating_sub(known);
@@ -110,7 +110,7 @@ impl Pushed {
             let sum = if point.is_delta { before.get(&series).copied().unwrap_or(0.0) } else { 0.0 };
             client.series.insert(series, sum + point.value);
         });
-        read.map_err(|_| PushRefused::Malformed)
+        read.map_err(|_| PushTelemetryError::Malformed)
     }
 
     /// Evicts inactive clients and returns every series, grouped by metric and labeled with its client ID and instance
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn pushed_metrics_are_bounded_and_expire() {
-        let pushed = Pushed::new(3);
+        let pushed = ClientTelemetryStore::new(3);
         let asked = Subscription { metrics: vec!["*".to_owned()], interval_ms: 1_000 };
         let push = |id: u8, at_ms: i64, metrics: &[u8]| {
             let now = Monotonic(0).plus_millis(at_ms);
@@ -169,8 +169,8 @@ mod tests {
         assert_eq!(push(1, 0, &gauge(2)), Ok(()));
         assert_eq!(push(2, 0, &gauge(2)), Ok(()));
         assert_eq!(count(0), 3);
-        assert_eq!(push(1, 100, &gauge(2)), Err(PushRefused::TooEarly));
-        assert_eq!(push(2, 1_000, &gauge(1)[1..]), Err(PushRefused::Malformed));
+        assert_eq!(push(1, 100, &gauge(2)), Err(PushTelemetryError::TooEarly));
+        assert_eq!(push(2, 1_000, &gauge(1)[1..]), Err(PushTelemetryError::Malformed));
         assert_eq!(push(1, 2_000, &gauge(1)), Ok(()));
         assert_eq!(count(4_500), 1, "the second client is silent");
         assert_eq!(count(5_000), 0);

@@ -2,11 +2,11 @@
 
 use crate::request::answer::ReplyTo;
 use crate::request::authorization::Authorization;
-use crate::request::caller::{Caller, Identity, Principal, Proof};
-use crate::request::login::Login;
+use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal};
+use crate::request::login::SaslSessionState;
 use crate::request::throttle::Throttle;
 use coordinator_runtime::Coordinators;
-use network::{ProtocolError, Timers};
+use network::{ProtocolError, TimerPool};
 use partition::partition::Partition;
 use protocol::ApiKey;
 use record::Scratch;
@@ -20,7 +20,7 @@ use types::Monotonic;
 /// State shared by the connections of one event loop.
 pub struct LoopShared {
     scratch: RefCell<Scratch>,
-    timers: Timers,
+    timers: TimerPool,
     rights: Arc<Authorization>,
     pub(super) throttle: Arc<Throttle>,
     /// The memory address of the partition last produced to. Used only for comparison.
@@ -35,7 +35,13 @@ impl fmt::Debug for LoopShared {
 
 impl LoopShared {
     pub(crate) fn new(rights: Arc<Authorization>, throttle: Arc<Throttle>) -> Self {
-        Self { scratch: RefCell::default(), timers: Timers::default(), rights, throttle, last_produced: Cell::new(0) }
+        Self {
+            scratch: RefCell::default(),
+            timers: TimerPool::default(),
+            rights,
+            throttle,
+            last_produced: Cell::new(0),
+        }
     }
 
     /// Returns the authorizer for all callers.
@@ -55,7 +61,7 @@ impl LoopShared {
     }
 
     /// Returns the event loop's timers for delayed requests.
-    pub(crate) fn timers(&self) -> &Timers {
+    pub(crate) fn timers(&self) -> &TimerPool {
         &self.timers
     }
 }
@@ -65,7 +71,7 @@ impl LoopShared {
 pub struct Session {
     identity: Arc<Identity>,
     /// The SASL state, if the listener requires authentication.
-    login: Option<Box<Login>>,
+    login: Option<Box<SaslSessionState>>,
     /// The reason to reject every request: the client certificate maps to no principal.
     refusal: Option<Box<str>>,
     /// The share group members that fetch on this connection.
@@ -82,7 +88,7 @@ impl Session {
     ) -> Self {
         let identity = Identity {
             principal: Principal::ANONYMOUS,
-            proof: Proof::None,
+            proof: AuthenticationMethod::None,
             client_id: String::new(),
             host: format!("/{remote}"),
             address: remote.to_canonical(),
@@ -98,7 +104,7 @@ impl Session {
     }
 
     /// Returns the SASL state, if the listener requires authentication.
-    pub(crate) fn login(&mut self) -> Option<&mut Login> {
+    pub(crate) fn login(&mut self) -> Option<&mut SaslSessionState> {
         self.login.as_deref_mut()
     }
 
@@ -108,14 +114,14 @@ impl Session {
     }
 
     /// Attributes all further requests on the connection to `principal`.
-    pub(crate) fn become_user(&mut self, principal: Principal, proof: Proof) {
+    pub(crate) fn become_user(&mut self, principal: Principal, proof: AuthenticationMethod) {
         let identity = Arc::make_mut(&mut self.identity);
         (identity.principal, identity.proof) = (principal, proof);
     }
 
     /// Authorizes all further requests as `principal` at `address`. Such a connection cannot create delegation tokens.
     pub(crate) fn act_for(&mut self, principal: Principal, address: IpAddr) {
-        self.become_user(principal, Proof::Token);
+        self.become_user(principal, AuthenticationMethod::Token);
         let identity = Arc::make_mut(&mut self.identity);
         (identity.address, identity.host) = (address.to_canonical(), format!("/{}", address.to_canonical()));
     }

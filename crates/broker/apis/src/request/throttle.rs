@@ -8,11 +8,11 @@ use crate::Broker;
 use crate::request::caller::{Caller, Identity};
 use config::NodeConfig;
 use metadata::MetadataImage;
-use network::{Mute, Outgoing, Reply};
+use network::{Mute, OutgoingResponse, Reply};
 use node_context::quota_window;
 use parking_lot::Mutex;
 use protocol::ApiKey;
-use quota::{Entity, EntityKind, Meters, Quota, Table};
+use quota::{Entity, EntityKind, Quota, QuotaMeters, Table};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,7 @@ const MUTATIONS: [(ApiKey, i16); 3] =
 /// Client quotas and their usage on this node.
 pub struct Throttle {
     is_on: AtomicBool,
-    meters: Mutex<Meters>,
+    meters: Mutex<QuotaMeters>,
 }
 
 /// Builds the quota table from the cluster metadata.
@@ -45,7 +45,7 @@ pub fn table(image: &MetadataImage) -> Table {
 impl Throttle {
     /// Creates a throttle with no quotas.
     pub fn new(config: &NodeConfig) -> Self {
-        let meters = Meters::new(quota_window(config, ""), quota_window(config, "controller."));
+        let meters = QuotaMeters::new(quota_window(config, ""), quota_window(config, "controller."));
         Self { is_on: AtomicBool::new(false), meters: Mutex::new(meters) }
     }
 
@@ -94,7 +94,7 @@ impl Throttle {
 }
 
 /// The quota usage of one request.
-pub(crate) struct Charge {
+pub(crate) struct QuotaUsage {
     pub broker: Arc<Broker>,
     pub(crate) identity: Arc<Identity>,
     pub mute: Mute,
@@ -105,7 +105,7 @@ pub(crate) struct Charge {
     pub work: Duration,
 }
 
-impl Charge {
+impl QuotaUsage {
     /// Charges the bytes of a Produce request on arrival. Its response waits for the disk, and until then the
     /// connection's next requests would be accepted over the quota.
     pub(crate) fn count_produced(&mut self, now: Monotonic, bytes: usize) {
@@ -155,7 +155,7 @@ impl Charge {
         .await
     }
 
-    fn settle(&self, answer: Option<&mut Outgoing>) {
+    fn settle(&self, answer: Option<&mut OutgoingResponse>) {
         if answer.as_ref().is_some_and(|answer| answer.is_for_node) {
             return;
         }

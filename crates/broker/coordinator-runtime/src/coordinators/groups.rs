@@ -1,6 +1,6 @@
 //! The group coordinator: [`group_coordinator::Groups`] on `__consumer_offsets`.
 
-use super::{Coordinator, Driver, Hosted};
+use super::{Coordinator, Driver, HostedStateMachine};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
@@ -14,7 +14,7 @@ use types::{Clock, SeededRng, Uuid};
 
 use partition::Partitions;
 
-impl Hosted for Groups {
+impl HostedStateMachine for Groups {
     const TOPIC: &'static str = "__consumer_offsets";
 
     fn encode(record: &Record) -> (Vec<u8>, Option<Vec<u8>>) {

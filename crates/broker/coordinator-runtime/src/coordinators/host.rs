@@ -1,7 +1,7 @@
 //! Hosts one shard on its partition: the lock, the pending requests, and appending batches to the log.
 
-use super::{Answer, Hosted, Outbox, load};
-use coordinator_core::{BatchKind, Effects, Machine, Now, Shard, StagedBatch, Ticket};
+use super::{Answer, HostedStateMachine, Outbox, load};
+use coordinator_core::{BatchKind, Effects, Machine, Now, PendingRequestId, Shard, StagedBatch};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use partition::partition::{Observer, Partition, Signal, end_batch};
@@ -14,12 +14,12 @@ use tokio::sync::oneshot;
 use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Uuid};
 
 /// A request that waits for its reply.
-struct Asker<M: Machine> {
+struct ReplyWaiter<M: Machine> {
     sender: oneshot::Sender<Result<M::Reply, Refusal>>,
     told: Option<Arc<Signal>>,
 }
 
-type Released<M> = Vec<(Asker<M>, Result<<M as Machine>::Reply, Refusal>)>;
+type ReadyReplies<M> = Vec<(ReplyWaiter<M>, Result<<M as Machine>::Reply, Refusal>)>;
 
 /// The maximum number of batches whose commit latency is measured concurrently. Further batches are not measured.
 const TIMED_BATCHES_MAX: usize = 64;
@@ -33,7 +33,7 @@ const MIN_ISR_CHECK_MS: i64 = 250;
 /// The shard states reported in metrics.
 pub(super) const STATES: [&str; 3] = ["loading", "active", "closed"];
 
-enum Phase<M: Hosted> {
+enum Phase<M: HostedStateMachine> {
     /// Waiting to be loaded by the coordinator thread, no earlier than this time.
     Loading(Monotonic),
     Open(Box<Shard<M>>),
@@ -41,9 +41,9 @@ enum Phase<M: Hosted> {
     Closed,
 }
 
-struct Inner<M: Hosted> {
+struct Inner<M: HostedStateMachine> {
     phase: Phase<M>,
-    waiting: BTreeMap<Ticket, Asker<M>>,
+    waiting: BTreeMap<PendingRequestId, ReplyWaiter<M>>,
     next_ticket: u64,
     /// The end offset and append time of each uncommitted batch.
     uncommitted: VecDeque<(Offset, Monotonic)>,
@@ -52,13 +52,13 @@ struct Inner<M: Hosted> {
 }
 
 /// The latest metadata, and the changes not yet applied to the state machine.
-struct Untold {
+struct PendingMetadataUpdate {
     image: MetadataImage,
     topics: Vec<Uuid>,
     is_new: bool,
 }
 
-impl Untold {
+impl PendingMetadataUpdate {
     /// Returns the image and the changed topics, and marks them as applied.
     fn take(&mut self) -> (MetadataImage, Vec<Uuid>) {
         self.is_new = false;
@@ -67,7 +67,7 @@ impl Untold {
 }
 
 /// A shard on its partition.
-pub(super) struct Host<M: Hosted> {
+pub(super) struct ShardRuntime<M: HostedStateMachine> {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     clock: Arc<dyn Clock>,
@@ -75,13 +75,13 @@ pub(super) struct Host<M: Hosted> {
     inner: Mutex<Inner<M>>,
     /// Pending metadata. It has its own lock, taken after `inner`, so that publishing metadata never waits for the
     /// state machine.
-    untold: Mutex<Untold>,
+    untold: Mutex<PendingMetadataUpdate>,
     outbox: Arc<Outbox<M>>,
     /// The shard's next deadline, readable without the lock; `u64::MAX` if there is none.
     deadline: AtomicU64,
 }
 
-fn answer<M: Hosted>(released: Released<M>) {
+fn answer<M: HostedStateMachine>(released: ReadyReplies<M>) {
     for (asker, reply) in released {
         // A client that has disconnected needs no reply.
         drop(asker.sender.send(reply));
@@ -89,9 +89,9 @@ fn answer<M: Hosted>(released: Released<M>) {
     }
 }
 
-impl<M: Hosted> Inner<M> {
+impl<M: HostedStateMachine> Inner<M> {
     /// Fails all pending requests with the same error.
-    fn refuse_all(&mut self, refusal: &Refusal) -> Released<M> {
+    fn refuse_all(&mut self, refusal: &Refusal) -> ReadyReplies<M> {
         std::mem::take(&mut self.waiting).into_values().map(|asker| (asker, Err(refusal.clone()))).collect()
     }
 
@@ -105,7 +105,7 @@ impl<M: Hosted> Inner<M> {
     }
 }
 
-impl<M: Hosted> Host<M> {
+impl<M: HostedStateMachine> ShardRuntime<M> {
     pub(super) fn new(
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
@@ -118,7 +118,7 @@ impl<M: Hosted> Host<M> {
         let inner =
             Inner { phase: Phase::Loading(Monotonic(0)), waiting, next_ticket: 0, uncommitted, reload_backoff_ms: 0 };
         let deadline = AtomicU64::new(u64::MAX);
-        let untold = Mutex::new(Untold { image, topics: Vec::new(), is_new: false });
+        let untold = Mutex::new(PendingMetadataUpdate { image, topics: Vec::new(), is_new: false });
         Arc::new(Self { partition, epoch, clock, metrics, inner: Mutex::new(inner), untold, outbox, deadline })
     }
 
@@ -134,7 +134,7 @@ impl<M: Hosted> Host<M> {
         matches!(self.inner.lock().phase, Phase::Loading(at) if at <= self.clock.monotonic())
     }
 
-    /// Queues a metadata change for [`Host::follow_metadata`]. `topics` were created, changed or deleted.
+    /// Queues a metadata change for [`ShardRuntime::follow_metadata`]. `topics` were created, changed or deleted.
     pub(super) fn note_metadata(&self, image: &MetadataImage, topics: impl Iterator<Item = Uuid>) {
         let mut untold = self.untold.lock();
         (untold.image, untold.is_new) = (image.clone(), true);
@@ -187,13 +187,13 @@ impl<M: Hosted> Host<M> {
         &self,
         now: Now,
         check: impl FnOnce(&Partition) -> Result<T, Refusal>,
-        decide: impl FnOnce(&mut M, Now, Ticket, &mut Effects<M>, T),
+        decide: impl FnOnce(&mut M, Now, PendingRequestId, &mut Effects<M>, T),
         told: Option<Arc<Signal>>,
     ) -> Result<Answer<M>, Refusal> {
         self.follow_metadata(now);
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.inner.lock();
-        let ticket = Ticket(inner.next_ticket);
+        let ticket = PendingRequestId(inner.next_ticket);
         match &mut inner.phase {
             Phase::Open(shard) => {
                 let found = check(&self.partition)?;
@@ -206,7 +206,7 @@ impl<M: Hosted> Host<M> {
             Phase::Closed => return Err(Refusal::new(ErrorCode::NotCoordinator, "the coordinator has shut down")),
         }
         inner.next_ticket += 1;
-        inner.waiting.insert(ticket, Asker { sender, told });
+        inner.waiting.insert(ticket, ReplyWaiter { sender, told });
         let released = self.pump(&mut inner, now);
         drop(inner);
         answer::<M>(released);
@@ -243,7 +243,7 @@ impl<M: Hosted> Host<M> {
     }
 
     /// Appends the staged batches and collects the replies that can be sent.
-    fn pump(&self, inner: &mut Inner<M>, now: Now) -> Released<M> {
+    fn pump(&self, inner: &mut Inner<M>, now: Now) -> ReadyReplies<M> {
         let Phase::Open(shard) = &mut inner.phase else { return Vec::new() };
         while let Some(batch) = shard.take_batch() {
             let began = self.clock.monotonic();
@@ -288,7 +288,7 @@ impl<M: Hosted> Host<M> {
 
     /// Handles a failed append. The state machine is now ahead of its log, so it is discarded and reloaded, with
     /// back-off while appends keep failing. Waiting requests get a retriable error.
-    fn fail(&self, inner: &mut Inner<M>, now: Now, refusal: &Refusal) -> Released<M> {
+    fn fail(&self, inner: &mut Inner<M>, now: Now, refusal: &Refusal) -> ReadyReplies<M> {
         // A leader change reaches the partition before its coordinator.
         if refusal.code == ErrorCode::NotLeaderOrFollower || inner.reload_backoff_ms > 0 {
             tracing::debug!(partition = %self.partition.tp, %refusal, "coordinator append failed");
@@ -341,7 +341,7 @@ impl<M: Hosted> Host<M> {
     }
 }
 
-impl<M: Hosted> Observer for Host<M> {
+impl<M: HostedStateMachine> Observer for ShardRuntime<M> {
     fn high_watermark(&self, offset: Offset) {
         let now = Now { mono: self.clock.monotonic(), wall: self.clock.wall() };
         let mut inner = self.inner.lock();
@@ -359,7 +359,7 @@ impl<M: Hosted> Observer for Host<M> {
     }
 }
 
-fn encode<M: Hosted>(batch: &StagedBatch<M::Record>, now: Now) -> Vec<u8> {
+fn encode<M: HostedStateMachine>(batch: &StagedBatch<M::Record>, now: Now) -> Vec<u8> {
     let options = match batch.kind {
         BatchKind::Plain => BatchOptions::default(),
         BatchKind::InTransaction((producer_id, producer_epoch)) => {

@@ -1,6 +1,6 @@
 //! Replays a partition's log into a shard.
 
-use super::Hosted;
+use super::HostedStateMachine;
 use crate::error::InternalTopicError;
 use coordinator_core::{Origin, Outcome, Shard};
 use partition::partition::Partition;
@@ -15,7 +15,10 @@ const READ_BYTES: usize = 1 << 20;
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// Replays the entire log and returns the log end offset.
-pub(super) fn fold<M: Hosted>(partition: &Partition, shard: &mut Shard<M>) -> Result<Offset, InternalTopicError> {
+pub(super) fn fold<M: HostedStateMachine>(
+    partition: &Partition,
+    shard: &mut Shard<M>,
+) -> Result<Offset, InternalTopicError> {
     let end = partition.log_end();
     let mut at = partition.log_start_offset();
     let mut scratch = Scratch::default();
@@ -41,7 +44,7 @@ pub(super) fn fold<M: Hosted>(partition: &Partition, shard: &mut Shard<M>) -> Re
     Ok(end)
 }
 
-fn fold_batch<M: Hosted>(
+fn fold_batch<M: HostedStateMachine>(
     batch: &BatchView<'_>,
     scratch: &mut Scratch,
     shard: &mut Shard<M>,

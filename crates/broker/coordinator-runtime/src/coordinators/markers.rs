@@ -43,23 +43,23 @@ pub struct Marker {
 }
 
 /// A marker that is written but not yet committed.
-enum Waits {
+enum UncommittedMarker {
     Partition(Arc<Partition>, Awaited),
     /// A marker for `__consumer_offsets`, which is written through the group coordinator.
     Groups(super::Answer<Groups>),
 }
 
 /// Markers being written to this node's partitions.
-pub struct Writing {
-    open: Vec<(usize, Waits)>,
+pub struct LocalMarkerWrites {
+    open: Vec<(usize, UncommittedMarker)>,
     /// The result for each marker, in order.
     codes: Vec<ErrorCode>,
 }
 
-impl Writing {
-    /// Writes `markers`. Use [`Writing::settle`] to wait for them to be committed.
-    pub fn begin(coordinators: &Coordinators, markers: &[Marker], signal: &Arc<Signal>) -> Writing {
-        let mut writing = Writing { open: Vec::new(), codes: vec![ErrorCode::None; markers.len()] };
+impl LocalMarkerWrites {
+    /// Writes `markers`. Use [`LocalMarkerWrites::settle`] to wait for them to be committed.
+    pub fn begin(coordinators: &Coordinators, markers: &[Marker], signal: &Arc<Signal>) -> LocalMarkerWrites {
+        let mut writing = LocalMarkerWrites { open: Vec::new(), codes: vec![ErrorCode::None; markers.len()] };
         for (at, marker) in markers.iter().enumerate() {
             match write(coordinators, marker, signal) {
                 Ok(Some(waits)) => writing.open.push((at, waits)),
@@ -77,12 +77,14 @@ impl Writing {
         let codes = &mut self.codes;
         self.open.retain_mut(|(at, waits)| {
             let outcome = match waits {
-                Waits::Partition(partition, awaited) => match partition.wait_committed(*awaited, signal, group) {
-                    Ok(false) => return true,
-                    Ok(true) => Ok(()),
-                    Err(refusal) => Err(refusal.code),
-                },
-                Waits::Groups(answer) => match answer.try_recv() {
+                UncommittedMarker::Partition(partition, awaited) => {
+                    match partition.wait_committed(*awaited, signal, group) {
+                        Ok(false) => return true,
+                        Ok(true) => Ok(()),
+                        Err(refusal) => Err(refusal.code),
+                    }
+                }
+                UncommittedMarker::Groups(answer) => match answer.try_recv() {
                     Err(TryRecvError::Empty) => return true,
                     Ok(outcome) => outcome.map(drop).map_err(|refusal| refusal.code),
                     Err(TryRecvError::Closed) => Err(ErrorCode::NotLeaderOrFollower),
@@ -102,12 +104,16 @@ impl Writing {
     }
 }
 
-fn write(coordinators: &Coordinators, marker: &Marker, signal: &Arc<Signal>) -> Result<Option<Waits>, Refusal> {
+fn write(
+    coordinators: &Coordinators,
+    marker: &Marker,
+    signal: &Arc<Signal>,
+) -> Result<Option<UncommittedMarker>, Refusal> {
     let Marker { end, raised, topic, partition } = marker;
-    if **topic != *<Groups as super::Hosted>::TOPIC {
+    if **topic != *<Groups as super::HostedStateMachine>::TOPIC {
         let partition = coordinators.manager.partition_by_name(topic, *partition)?;
         let awaited = partition.append_marker(*end, *raised, coordinators.context.clock.wall())?;
-        return Ok(awaited.map(|awaited| Waits::Partition(partition, awaited)));
+        return Ok(awaited.map(|awaited| UncommittedMarker::Partition(partition, awaited)));
     }
     let answer = coordinators.groups.ask_if(
         *partition,
@@ -118,18 +124,18 @@ fn write(coordinators: &Coordinators, marker: &Marker, signal: &Arc<Signal>) -> 
         },
         Some(Arc::clone(signal)),
     );
-    Ok(Some(Waits::Groups(answer?)))
+    Ok(Some(UncommittedMarker::Groups(answer?)))
 }
 
 /// Identifies the transaction whose markers are being written, and the shard to report to.
 #[derive(Clone)]
-struct About {
+struct MarkerTransaction {
     index: i32,
     id: TransactionalId,
     transaction: Transaction,
 }
 
-impl About {
+impl MarkerTransaction {
     /// Reports to the shard which partitions' markers were written and which failed.
     fn report(&self, coordinators: &Coordinators, outcome: impl Iterator<Item = (Box<str>, i32, ErrorCode)>) {
         let (mut told, mut failed) = (Partitions::new(), Partitions::new());
@@ -153,10 +159,10 @@ impl About {
 }
 
 /// One transaction's uncommitted markers in this node's partitions.
-struct Telling {
-    about: About,
+struct InFlightTxnMarkers {
+    about: MarkerTransaction,
     partitions: Vec<(Box<str>, i32)>,
-    writing: Writing,
+    writing: LocalMarkerWrites,
     signal: Arc<Signal>,
     /// Set when the markers should be checked again.
     is_due: Arc<AtomicBool>,
@@ -164,25 +170,25 @@ struct Telling {
 
 /// The transactions whose markers are in flight.
 #[derive(Default)]
-pub struct PendingTxnMarkers(Mutex<Vec<Telling>>);
+pub struct PendingTxnMarkers(Mutex<Vec<InFlightTxnMarkers>>);
 
 /// The markers of one iteration that go to other nodes, by leader.
-type Elsewhere = BTreeMap<NodeId, Vec<(About, WritableTxnMarker<'static>)>>;
+type RemoteMarkersByLeader = BTreeMap<NodeId, Vec<(MarkerTransaction, WritableTxnMarker<'static>)>>;
 
 /// Runs one iteration: starts the marker writes that shards have requested and reports those that completed.
 pub fn go_on(coordinators: &Arc<Coordinators>) {
     let mut open = coordinators.pending_markers.0.lock();
-    let mut elsewhere = Elsewhere::new();
+    let mut elsewhere = RemoteMarkersByLeader::new();
     for errand in coordinators.transactions.take_errands() {
         open.extend(tell(coordinators, errand, &mut elsewhere));
     }
     let mut group = CommitGroup::default();
-    let is_done = |telling: &mut Telling| {
+    let is_done = |telling: &mut InFlightTxnMarkers| {
         telling.is_due.swap(false, Ordering::AcqRel) && telling.writing.settle(&telling.signal, &mut group)
     };
-    let done: Vec<Telling> = open.extract_if(.., is_done).collect();
+    let done: Vec<InFlightTxnMarkers> = open.extract_if(.., is_done).collect();
     drop((open, group));
-    for Telling { about, partitions, writing, .. } in done {
+    for InFlightTxnMarkers { about, partitions, writing, .. } in done {
         let codes = writing.codes().into_iter();
         about
             .report(coordinators, partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)));
@@ -191,9 +197,13 @@ pub fn go_on(coordinators: &Arc<Coordinators>) {
 }
 
 /// Writes one transaction's markers to local partitions and adds the rest to `elsewhere`.
-fn tell(coordinators: &Arc<Coordinators>, errand: Errand<Transactions>, elsewhere: &mut Elsewhere) -> Option<Telling> {
+fn tell(
+    coordinators: &Arc<Coordinators>,
+    errand: Errand<Transactions>,
+    elsewhere: &mut RemoteMarkersByLeader,
+) -> Option<InFlightTxnMarkers> {
     let Errand { index, epoch, what: markers } = errand;
-    let about = About { index, id: markers.id, transaction: markers.transaction };
+    let about = MarkerTransaction { index, id: markers.id, transaction: markers.transaction };
     let end = TransactionEnd { transaction: markers.transaction, outcome: markers.outcome, coordinator_epoch: epoch.0 };
     let image = coordinators.context.image();
     let mut own = Vec::new();
@@ -237,11 +247,11 @@ fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool 
 
 fn write_own(
     coordinators: &Arc<Coordinators>,
-    about: About,
+    about: MarkerTransaction,
     end: TransactionEnd,
     raised: bool,
     partitions: Vec<(Box<str>, i32)>,
-) -> Telling {
+) -> InFlightTxnMarkers {
     let is_due = Arc::new(AtomicBool::new(true));
     let (due, driver) = (Arc::clone(&is_due), Arc::clone(&coordinators.driver));
     let signal = Arc::new(Signal::calling(move || {
@@ -250,8 +260,8 @@ fn write_own(
     }));
     let markers =
         partitions.iter().map(|(topic, partition)| Marker { end, raised, topic: topic.clone(), partition: *partition });
-    let writing = Writing::begin(coordinators, &markers.collect::<Vec<_>>(), &signal);
-    Telling { about, partitions, writing, signal, is_due }
+    let writing = LocalMarkerWrites::begin(coordinators, &markers.collect::<Vec<_>>(), &signal);
+    InFlightTxnMarkers { about, partitions, writing, signal, is_due }
 }
 
 fn marker(end: TransactionEnd, version: i16, topics: BTreeMap<Box<str>, Vec<i32>>) -> WritableTxnMarker<'static> {
@@ -272,8 +282,8 @@ fn marker(end: TransactionEnd, version: i16, topics: BTreeMap<Box<str>, Vec<i32>
 }
 
 /// Sends WriteTxnMarkers to another node for the partitions that it leads.
-fn ask(coordinators: &Arc<Coordinators>, node: NodeId, markers: Vec<(About, WritableTxnMarker<'static>)>) {
-    let (about, markers): (Vec<About>, Vec<_>) = markers.into_iter().unzip();
+fn ask(coordinators: &Arc<Coordinators>, node: NodeId, markers: Vec<(MarkerTransaction, WritableTxnMarker<'static>)>) {
+    let (about, markers): (Vec<MarkerTransaction>, Vec<_>) = markers.into_iter().unzip();
     let asked: Vec<Vec<(Box<str>, i32)>> = markers.iter().map(partitions_of).collect();
     let answered = {
         let coordinators = Arc::downgrade(coordinators);
@@ -305,7 +315,7 @@ fn partitions_of(marker: &WritableTxnMarker<'_>) -> Vec<(Box<str>, i32)> {
 /// Reports another node's result for each partition. A partition missing from the response counts as failed.
 fn report_all(
     coordinators: &Weak<Coordinators>,
-    about: Vec<About>,
+    about: Vec<MarkerTransaction>,
     asked: Vec<Vec<(Box<str>, i32)>>,
     response: Option<&WriteTxnMarkersResponse<'_>>,
 ) {

@@ -1,12 +1,12 @@
 //! Queue of post-commit actions from shards, which the coordinator thread executes.
 
-use super::{Driver, Hosted};
+use super::{Driver, HostedStateMachine};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use types::LeaderEpoch;
 
 /// A post-commit action and the shard that it came from.
-pub struct Errand<M: Hosted> {
+pub struct Errand<M: HostedStateMachine> {
     /// The shard's partition.
     pub index: i32,
     /// The coordinator epoch in which the action was created.
@@ -15,12 +15,12 @@ pub struct Errand<M: Hosted> {
 }
 
 /// The post-commit actions of all shards of one type. Each shard has few: one per transaction that is ending.
-pub struct Outbox<M: Hosted> {
+pub struct Outbox<M: HostedStateMachine> {
     driver: Arc<Driver>,
     errands: Mutex<Vec<Errand<M>>>,
 }
 
-impl<M: Hosted> Outbox<M> {
+impl<M: HostedStateMachine> Outbox<M> {
     pub(crate) fn new(driver: Arc<Driver>) -> Self {
         Self { driver, errands: Mutex::default() }
     }

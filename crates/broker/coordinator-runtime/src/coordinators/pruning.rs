@@ -1,7 +1,7 @@
 //! Prunes the share coordinator's logs, which are not compacted. A shard periodically rewrites its entire state, and
 //! once that is committed, the earlier records are deleted.
 
-use super::{Answer, Hosted};
+use super::{Answer, HostedStateMachine};
 use crate::Coordinators;
 use parking_lot::Mutex;
 use share_coordinator::ShareStates;
@@ -15,7 +15,7 @@ const LOOK_EVERY_MS: i64 = 5 * 60 * 1000;
 const COMMITTED_EVERY_MS: i64 = 1000;
 
 /// A pending prune of a shard that has rewritten its state.
-struct Cut {
+struct PendingPrune {
     index: i32,
     /// The offset at which the rewrite started.
     end: Offset,
@@ -25,7 +25,7 @@ struct Cut {
 #[derive(Default)]
 struct State {
     due: Option<Monotonic>,
-    waiting: Vec<Cut>,
+    waiting: Vec<PendingPrune>,
 }
 
 /// The pruning state of all shards on this node.
@@ -54,7 +54,7 @@ impl StatePruning {
         state.due = Some(due);
         if due <= now {
             state.due = Some(now.plus_millis(LOOK_EVERY_MS));
-            let begun: Vec<Cut> = indexes.into_iter().filter_map(|index| begin(coordinators, index)).collect();
+            let begun: Vec<PendingPrune> = indexes.into_iter().filter_map(|index| begin(coordinators, index)).collect();
             state.waiting.extend(begun);
         }
         let committed = (!state.waiting.is_empty()).then(|| now.plus_millis(COMMITTED_EVERY_MS));
@@ -63,7 +63,7 @@ impl StatePruning {
 }
 
 /// Makes a shard rewrite its state, if its log is long enough.
-fn begin(coordinators: &Coordinators, index: i32) -> Option<Cut> {
+fn begin(coordinators: &Coordinators, index: i32) -> Option<PendingPrune> {
     let mut begun = None;
     let asked = coordinators.share_states.ask_if(
         index,
@@ -75,10 +75,10 @@ fn begin(coordinators: &Coordinators, index: i32) -> Option<Cut> {
         None,
     );
     let written = asked.ok()?;
-    Some(Cut { index, end: begun?, written })
+    Some(PendingPrune { index, end: begun?, written })
 }
 
-fn delete(coordinators: &Coordinators, cut: &Cut) {
+fn delete(coordinators: &Coordinators, cut: &PendingPrune) {
     let deleted = coordinators.manager.partition_by_name(ShareStates::TOPIC, cut.index).and_then(|partition| {
         partition.delete_records(Some(cut.end))?;
         Ok(partition.dir())

@@ -1,6 +1,6 @@
 //! The share coordinator: [`share_coordinator::ShareStates`] on `__share_group_state`.
 
-use super::{Coordinator, Driver, Hosted};
+use super::{Coordinator, Driver, HostedStateMachine};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
 use types::{Clock, Uuid};
 
-impl Hosted for ShareStates {
+impl HostedStateMachine for ShareStates {
     const TOPIC: &'static str = "__share_group_state";
 
     fn encode(record: &Record) -> (Vec<u8>, Option<Vec<u8>>) {

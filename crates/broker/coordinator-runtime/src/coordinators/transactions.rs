@@ -1,6 +1,6 @@
 //! The transaction coordinator: [`txn_coordinator::Transactions`] on `__transaction_state`.
 
-use super::{Coordinator, Driver, Hosted};
+use super::{Coordinator, Driver, HostedStateMachine};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
@@ -12,7 +12,7 @@ use telemetry::{CoordinatorMetrics, Metrics};
 use txn_coordinator::{Record, Settings, State, Transactions};
 use types::{Clock, Uuid};
 
-impl Hosted for Transactions {
+impl HostedStateMachine for Transactions {
     const TOPIC: &'static str = "__transaction_state";
 
     fn encode(record: &Record) -> (Vec<u8>, Option<Vec<u8>>) {

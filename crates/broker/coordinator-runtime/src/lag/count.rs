@@ -140,7 +140,7 @@ async fn ask_share_coordinator(coordinators: &Arc<Coordinators>, place: &mut Pla
 }
 
 /// The entries to query, by partition and then by offset.
-type Asked<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut Place>>>;
+type LagQueriesByPartition<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut Place>>>;
 
 /// Sends each leader one request for all its partitions, concurrently. Repeats if a partition has more offsets than fit
 /// in one query.
@@ -148,7 +148,7 @@ async fn ask_leaders(coordinators: &Coordinators, mut elsewhere: BTreeMap<NodeId
     while !elsewhere.is_empty() {
         let (mut answers, mut left) = (Vec::new(), BTreeMap::<NodeId, Vec<&mut Place>>::new());
         for (leader, places) in elsewhere {
-            let mut asked = Asked::new();
+            let mut asked = LagQueriesByPartition::new();
             for place in places {
                 let offsets = asked.entry((Arc::clone(&place.topic), place.partition)).or_default();
                 let offset = place.committed.unwrap_or(NO_COMMIT);
@@ -175,10 +175,15 @@ async fn ask_leaders(coordinators: &Coordinators, mut elsewhere: BTreeMap<NodeId
     }
 }
 
-type Answering = oneshot::Receiver<Result<ResponseBody, network::PeerError>>;
+type PendingPeerResponse = oneshot::Receiver<Result<ResponseBody, network::PeerError>>;
 
 /// Sends the ListOffsets request. Returns `None` if the leader's address is unknown.
-fn send(coordinators: &Coordinators, leader: NodeId, asked: &Asked<'_>, is_exact: bool) -> Option<Answering> {
+fn send(
+    coordinators: &Coordinators,
+    leader: NodeId,
+    asked: &LagQueriesByPartition<'_>,
+    is_exact: bool,
+) -> Option<PendingPeerResponse> {
     let address = coordinators.context.address_of(leader)?;
     let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
     for ((topic, partition), offsets) in asked {
@@ -214,7 +219,7 @@ fn send(coordinators: &Coordinators, leader: NodeId, asked: &Asked<'_>, is_exact
 
 /// Applies a leader's response. An Apache Kafka leader reports only its end offset, which gives an upper bound on the
 /// lag.
-fn take(body: &[u8], mut asked: Asked<'_>) {
+fn take(body: &[u8], mut asked: LagQueriesByPartition<'_>) {
     let Ok(response) = ListOffsetsResponse::decode(&mut Reader::new(body), VERSION) else { return };
     for topic in response.topics {
         let name: Arc<str> = (*topic.name).into();

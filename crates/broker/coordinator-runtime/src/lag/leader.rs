@@ -1,13 +1,13 @@
 //! Counts the unconsumed records of groups in a partition that this node leads.
 
-use consumer_lag::{Answer, Question, Readable, Walk};
+use consumer_lag::{Answer, Question, ReadableRecords, Walk};
 use partition::partition::{Isolation, Partition, ReadRequest};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Refusal};
 
 /// The log scan budget for one group.
 #[derive(Clone, Copy, Debug)]
-struct Effort {
+struct LagScanBudget {
     /// The maximum number of file reads.
     reads: usize,
     /// The size of each read in bytes.
@@ -17,9 +17,9 @@ struct Effort {
 }
 
 /// The budget for per-minute samples and metrics scrapes. Batch headers are enough, so reads can be short.
-const QUICK: Effort = Effort { reads: 16, bytes: 8 << 10, bytes_after_large: 1 << 10 };
+const QUICK: LagScanBudget = LagScanBudget { reads: 16, bytes: 8 << 10, bytes_after_large: 1 << 10 };
 /// The budget for describing a group. Reading a complete batch gives exact record timestamps.
-const EXACT: Effort = Effort { reads: 64, bytes: 64 << 10, bytes_after_large: 64 << 10 };
+const EXACT: LagScanBudget = LagScanBudget { reads: 64, bytes: 64 << 10, bytes_after_large: 64 << 10 };
 /// A range of up to this many offsets is scanned in any log, because its transactional producers may have expired.
 const NEAR: i64 = 10_000;
 /// The maximum bytes that one log read covers, including batches skipped by their headers.
@@ -36,14 +36,14 @@ pub fn answer(partition: &Arc<Partition>, question: &Question) -> Result<Answer,
     let effort = if question.is_exact { EXACT } else { QUICK };
     let readable = question.offsets.iter().map(|offset| {
         let from = consumer_lag::count::begin(Some(*offset), &log);
-        if from >= log.stable_end { Readable::default() } else { look(partition, from, log.stable_end, effort) }
+        if from >= log.stable_end { ReadableRecords::default() } else { look(partition, from, log.stable_end, effort) }
     });
     Ok(Answer { log, readable: readable.collect() })
 }
 
 /// Scans the batches between two offsets within the budget. Where the log cannot be read, each offset counts as a
 /// record.
-fn look(partition: &Arc<Partition>, from: i64, end: i64, effort: Effort) -> Readable {
+fn look(partition: &Arc<Partition>, from: i64, end: i64, effort: LagScanBudget) -> ReadableRecords {
     let mut walk = Walk::new(from, end);
     // If every offset has a record, only the first record's timestamp is needed.
     let is_plain = end - from > NEAR && !partition.may_have_gaps();
@@ -84,7 +84,7 @@ fn look(partition: &Arc<Partition>, from: i64, end: i64, effort: Effort) -> Read
     finish(partition, walk)
 }
 
-fn finish(partition: &Partition, walk: Walk) -> Readable {
+fn finish(partition: &Partition, walk: Walk) -> ReadableRecords {
     let may_have_gaps = !walk.is_done() && partition.may_have_gaps();
     walk.finish(may_have_gaps)
 }

@@ -2,7 +2,7 @@
 //! over in a migration to Kafka. A group's records have the same partition number as in `__consumer_offsets`.
 
 use crate::Coordinators;
-use crate::coordinators::Hosted;
+use crate::coordinators::HostedStateMachine;
 use crate::error::InternalTopicError;
 use consumer_lag::Record;
 use group_coordinator::Groups;
@@ -140,10 +140,14 @@ async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Resu
 }
 
 /// A callback that receives a record's key and value.
-type See<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
+type KeyValueVisitor<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
 /// Calls `see` with each record of a partition, in order.
-pub(super) async fn read(coordinators: &Coordinators, index: i32, see: &mut See<'_>) -> Result<(), InternalTopicError> {
+pub(super) async fn read(
+    coordinators: &Coordinators,
+    index: i32,
+    see: &mut KeyValueVisitor<'_>,
+) -> Result<(), InternalTopicError> {
     let (mut at, mut scratch, mut pace) =
         (Offset(0), Scratch::default(), YieldBudget::new(&coordinators.context.clock));
     loop {

@@ -32,7 +32,7 @@ const TURNS_MS: i64 = 50_000;
 
 /// The histories of the groups that this node coordinates.
 #[derive(Default)]
-pub struct Histories(Mutex<State>);
+pub struct GroupLagHistories(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -52,13 +52,13 @@ struct Shard {
 }
 
 /// A group that is due to be sampled.
-struct Due {
+struct GroupToSample {
     shard: i32,
     id: Arc<str>,
     reading: Reading,
 }
 
-impl Histories {
+impl GroupLagHistories {
     /// Calls `see` with a group's history, if this node has one.
     pub(super) fn see<T>(&self, group: &str, see: impl FnOnce(&GroupHistory) -> T) -> Option<T> {
         let state = self.0.lock();
@@ -119,7 +119,7 @@ fn turn_of(id: &str, now: Timestamp) -> i64 {
 impl State {
     /// Returns the groups that are due and the shards whose log must be read. Closes groups and shards that are no
     /// longer on this node.
-    fn look(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<Due>, Vec<i32>) {
+    fn look(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<GroupToSample>, Vec<i32>) {
         let (mut due, mut here) = (Vec::new(), BTreeSet::new());
         coordinators.groups.see(|index, groups| {
             here.insert(index);
@@ -130,7 +130,11 @@ impl State {
             for id in groups.ids() {
                 let last = shard.groups.get(id).map(|history| history.last().at);
                 if due.len() < GROUPS_A_TURN && last.is_none_or(|last| last.0 < turn_of(id, now) || last > now) {
-                    due.extend(groups.reading(id).map(|reading| Due { shard: index, id: Arc::clone(id), reading }));
+                    due.extend(groups.reading(id).map(|reading| GroupToSample {
+                        shard: index,
+                        id: Arc::clone(id),
+                        reading,
+                    }));
                 }
             }
         });
@@ -148,7 +152,7 @@ impl State {
         }
     }
 
-    fn sample(&mut self, due: &Due, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<Count>>) {
+    fn sample(&mut self, due: &GroupToSample, now: Timestamp, topics: &BTreeMap<Arc<str>, Vec<Count>>) {
         // Until the log has been read, a sample would overwrite the stored history.
         let Some(shard) = self.shards.get_mut(&due.shard).filter(|shard| shard.is_read) else { return };
         let history = shard.groups.entry(Arc::clone(&due.id)).or_default();

@@ -21,7 +21,7 @@ use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, 
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::wire::{Decode, Reader, Records};
 use record::{BatchBuilder, BatchOptions, BatchView, Header, NewRecord, Scratch};
-use share_coordinator::DeadLetters;
+use share_coordinator::DeadLetterRange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,9 +50,9 @@ pub struct Target {
     pub(crate) copies: bool,
 }
 
-struct Letter {
+struct PendingDeadLetter {
     held: Arc<Held>,
-    dead: DeadLetters,
+    dead: DeadLetterRange,
     attempts: u32,
     due: Monotonic,
     /// The local append that is not committed yet.
@@ -61,22 +61,28 @@ struct Letter {
 
 /// The dead-letter records waiting to be written.
 #[derive(Default)]
-pub(crate) struct Letters(Mutex<Vec<Letter>>);
+pub(crate) struct DeadLetterWriteQueue(Mutex<Vec<PendingDeadLetter>>);
 
 /// The key and value of a record.
-type Copied = (Option<Vec<u8>>, Option<Vec<u8>>);
+type DeadLetterPayload = (Option<Vec<u8>>, Option<Vec<u8>>);
 
-impl Letters {
+impl DeadLetterWriteQueue {
     /// Queues dead-letter records for writing.
     pub(super) fn add(
         &self,
         coordinators: &Coordinators,
         held: &Arc<Held>,
-        dead: impl IntoIterator<Item = DeadLetters>,
+        dead: impl IntoIterator<Item = DeadLetterRange>,
     ) {
         let due = coordinators.context.clock.monotonic();
-        let letter = |dead: DeadLetters| Letter { held: Arc::clone(held), dead, attempts: 0, due, appended: None };
-        let letters: Vec<Letter> = dead.into_iter().flat_map(portions).map(letter).collect();
+        let letter = |dead: DeadLetterRange| PendingDeadLetter {
+            held: Arc::clone(held),
+            dead,
+            attempts: 0,
+            due,
+            appended: None,
+        };
+        let letters: Vec<PendingDeadLetter> = dead.into_iter().flat_map(portions).map(letter).collect();
         if !letters.is_empty() {
             self.0.lock().extend(letters);
             coordinators.driver.wake_now();
@@ -86,17 +92,17 @@ impl Letters {
     /// Writes the records that are due and returns when the next ones are.
     pub(super) fn drive(&self, coordinators: &Arc<Coordinators>) -> Option<Monotonic> {
         let now = coordinators.context.clock.monotonic();
-        let due: Vec<Letter> = self.0.lock().extract_if(.., |letter| letter.due <= now).collect();
+        let due: Vec<PendingDeadLetter> = self.0.lock().extract_if(.., |letter| letter.due <= now).collect();
         due.into_iter().for_each(|letter| letter.write(coordinators));
         self.0.lock().iter().map(|letter| letter.due).min()
     }
 }
 
 /// Splits a range into parts that each fit in one request.
-fn portions(dead: DeadLetters) -> impl Iterator<Item = DeadLetters> {
+fn portions(dead: DeadLetterRange) -> impl Iterator<Item = DeadLetterRange> {
     let firsts = std::iter::successors(Some(dead.first), |first| Some(first + LETTERS_MAX));
     let firsts = firsts.take_while(move |first| *first <= dead.last);
-    firsts.map(move |first| DeadLetters { first, last: dead.last.min(first + LETTERS_MAX - 1), ..dead })
+    firsts.map(move |first| DeadLetterRange { first, last: dead.last.min(first + LETTERS_MAX - 1), ..dead })
 }
 
 /// Returns the reason that `topic` cannot be used as a dead-letter topic, if any.
@@ -117,7 +123,7 @@ pub(super) fn refusal(config: &NodeConfig, image: &MetadataImage, topic: &str) -
     (!is_allowed).then(|| format!("its {allows} config is not set to true"))
 }
 
-impl Letter {
+impl PendingDeadLetter {
     fn write(mut self, coordinators: &Arc<Coordinators>) {
         if let Some((partition, awaited)) = self.appended.take() {
             return self.await_commit(coordinators, partition, awaited);
@@ -198,7 +204,7 @@ impl Letter {
     }
 
     fn on_outcome(self, coordinators: &Arc<Coordinators>, code: ErrorCode) {
-        let DeadLetters { first, last, .. } = self.dead;
+        let DeadLetterRange { first, last, .. } = self.dead;
         match code {
             ErrorCode::None => self.done(coordinators, true),
             ErrorCode::NotLeaderOrFollower
@@ -210,7 +216,7 @@ impl Letter {
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if first < last => {
                 let middle = first + (last - first) / 2;
                 let halves =
-                    [DeadLetters { last: middle, ..self.dead }, DeadLetters { first: middle + 1, ..self.dead }];
+                    [DeadLetterRange { last: middle, ..self.dead }, DeadLetterRange { first: middle + 1, ..self.dead }];
                 coordinators.shares.letters.add(coordinators, &self.held, halves);
             }
             code => {
@@ -248,7 +254,7 @@ impl Letter {
     }
 
     /// Reads the keys and values of the original records that are still in the log.
-    fn copied(&self, coordinators: &Coordinators) -> BTreeMap<i64, Copied> {
+    fn copied(&self, coordinators: &Coordinators) -> BTreeMap<i64, DeadLetterPayload> {
         let (mut copied, mut at, mut scratch) = (BTreeMap::new(), self.dead.first, Vec::new());
         let mut left = coordinators.context.config.request_bytes_max / 2;
         while at <= self.dead.last {
@@ -312,7 +318,7 @@ impl Letter {
     }
 
     fn give_up(self, coordinators: &Arc<Coordinators>, why: &str) {
-        let DeadLetters { first, last, .. } = self.dead;
+        let DeadLetterRange { first, last, .. } = self.dead;
         tracing::error!(share = %self.held.key, first, last, "dropped dead-letter records: {why}");
         self.done(coordinators, false);
     }

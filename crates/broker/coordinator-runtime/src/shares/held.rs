@@ -2,7 +2,7 @@
 
 use super::persister;
 use super::persister::Ask;
-use super::settings::Reset;
+use super::settings::ShareAutoOffsetReset;
 use crate::Coordinators;
 use parking_lot::Mutex;
 use partition::partition::{Partition, Signal};
@@ -210,9 +210,9 @@ fn first_offset(coordinators: &Coordinators, held: &Held) -> Result<i64, Refusal
     let settings = coordinators.shares.settings(&coordinators.context.image(), &held.key.group);
     let latest = || held.partition.latest(held.epoch, settings.isolation).map(|found| found.offset);
     match settings.reset {
-        Reset::Latest => latest(),
-        Reset::Earliest => held.partition.earliest(held.epoch).map(|found| found.offset),
-        Reset::Ago(ms) => {
+        ShareAutoOffsetReset::Latest => latest(),
+        ShareAutoOffsetReset::Earliest => held.partition.earliest(held.epoch).map(|found| found.offset),
+        ShareAutoOffsetReset::Ago(ms) => {
             let since = Timestamp(coordinators.context.clock.wall().0.saturating_sub(ms).max(0));
             let found = held.partition.at_or_after(since, held.epoch, settings.isolation)?;
             found.map_or_else(latest, |found| Ok(found.offset))

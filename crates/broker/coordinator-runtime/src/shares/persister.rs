@@ -1,7 +1,7 @@
 //! Client for the share coordinator, on this node or another. Used by group coordinators and partition leaders.
 
 use crate::Coordinators;
-use crate::coordinators::{Answer, Hosted, ShareCoordinator};
+use crate::coordinators::{Answer, HostedStateMachine, ShareCoordinator};
 use network::{Address, Outbound, PeerError};
 use protocol::messages as m;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;

@@ -35,7 +35,7 @@ impl Bounded {
 
 /// The start position for a group that has not consumed anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reset {
+pub(crate) enum ShareAutoOffsetReset {
     Latest,
     Earliest,
     /// This many milliseconds before now (`by_duration`).
@@ -49,7 +49,7 @@ pub struct Settings {
     pub limits: Limits,
     /// `share.isolation.level`.
     pub isolation: Isolation,
-    pub(crate) reset: Reset,
+    pub(crate) reset: ShareAutoOffsetReset,
     /// Whether records with the same key are delivered in order.
     pub keeps_order: bool,
     /// The group's dead-letter topic, if it has one.
@@ -83,7 +83,7 @@ impl Defaults {
                 has_dead_letters: false,
             },
             isolation: Isolation::ReadUncommitted,
-            reset: Reset::Latest,
+            reset: ShareAutoOffsetReset::Latest,
             keeps_order: false,
             letters: None,
         };
@@ -106,9 +106,9 @@ impl Defaults {
                 "share.auto.offset.reset" => {
                     let ago = value.trim().strip_prefix("by_duration:").and_then(config::duration_ms);
                     settings.reset = match (value.trim(), ago) {
-                        (_, Some(ms)) => Reset::Ago(ms),
-                        ("earliest", None) => Reset::Earliest,
-                        (_, None) => Reset::Latest,
+                        (_, Some(ms)) => ShareAutoOffsetReset::Ago(ms),
+                        ("earliest", None) => ShareAutoOffsetReset::Earliest,
+                        (_, None) => ShareAutoOffsetReset::Latest,
                     };
                 }
                 _ => {}

@@ -23,7 +23,7 @@ const STRETCH_MAX: Duration = Duration::from_millis(50);
 const HURRIED: u32 = 16;
 
 /// The throttle for one compaction run.
-pub(super) struct Paced<'a> {
+pub(super) struct CleanerThrottle<'a> {
     clock: &'a dyn Clock,
     thread: Thread<'a>,
     bytes_per_second: f64,
@@ -37,7 +37,7 @@ pub(super) struct Paced<'a> {
     hurried: Cell<u32>,
 }
 
-impl<'a> Paced<'a> {
+impl<'a> CleanerThrottle<'a> {
     pub(super) fn new(manager: &'a ReplicaManager, thread: Thread<'a>) -> Self {
         let limit =
             manager.context.config.value("log.cleaner.io.max.bytes.per.second").and_then(|value| value.parse().ok());
@@ -73,7 +73,7 @@ impl<'a> Paced<'a> {
     }
 }
 
-impl Pace for Paced<'_> {
+impl Pace for CleanerThrottle<'_> {
     fn at_disk(&self) {
         let Some(since) = self.spare_since.take() else { return };
         (self.thread.in_spare_time)(false);
@@ -94,7 +94,7 @@ impl Pace for Paced<'_> {
     }
 }
 
-impl Drop for Paced<'_> {
+impl Drop for CleanerThrottle<'_> {
     fn drop(&mut self) {
         self.at_disk();
     }
@@ -102,8 +102,8 @@ impl Drop for Paced<'_> {
 
 #[cfg(test)]
 mod tests {
+    use super::CleanerThrottle;
     use super::HURRIED;
-    use super::Paced;
     use super::REST_MAX;
     use super::STRETCH_MAX;
     use super::Thread;
@@ -121,7 +121,7 @@ mod tests {
             waited.set(waited.get() + time);
             true
         };
-        let pace = Paced::within(&clock, Thread { pause: &pause, in_spare_time: &|_| () }, bytes_per_second);
+        let pace = CleanerThrottle::within(&clock, Thread { pause: &pause, in_spare_time: &|_| () }, bytes_per_second);
         for ms in work_ms {
             clock.advance(*ms);
             pace.rest(1_000);
@@ -148,7 +148,7 @@ mod tests {
             asked.set(asked.get() + 1);
             false
         };
-        let pace = Paced::within(&clock, Thread { pause: &pause, in_spare_time: &|_| () }, 0.001);
+        let pace = CleanerThrottle::within(&clock, Thread { pause: &pause, in_spare_time: &|_| () }, 0.001);
         pace.rest(1_000);
         assert_eq!((asked.get(), clock.monotonic().0), (1, 0));
     }
@@ -157,7 +157,8 @@ mod tests {
     fn cleaner_runs_at_idle_priority_unless_starved() {
         let (clock, told) = (ManualClock::default(), RefCell::new(Vec::new()));
         let in_spare_time = |only| told.borrow_mut().push(only);
-        let pace = Paced::within(&clock, Thread { pause: &|_| true, in_spare_time: &in_spare_time }, f64::MAX);
+        let pace =
+            CleanerThrottle::within(&clock, Thread { pause: &|_| true, in_spare_time: &in_spare_time }, f64::MAX);
         let stretch = |ms: u64| {
             pace.rest(1_000);
             clock.advance(ms);

@@ -1,9 +1,9 @@
 //! Appending to a partition: checking produced batches and requesting their commit.
 
-use super::{Event, Partition, Queued, State, offline, wake};
+use super::{CommitQueueStatus, Event, Partition, State, offline, wake};
 use config::CompressionType;
 use coordinator_core::{Outcome, Transaction, TransactionEnd};
-use partition_log::{AppendError, Appended, Log, NewTransaction, ProducerRefusal};
+use partition_log::{AppendError, Appended, Log, ProducerStateError, TxnVerificationGuard};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{Codec, Compression, DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy, TimestampType, ValidBatch};
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use types::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
 
 /// Specifies who requests the commit of records appended with acks=all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asks {
+pub(super) enum CommitRequester {
     /// The append itself.
     Append,
     /// The caller, once it has appended all its batches: see [`super::CommitGroup`].
     Caller,
-    /// Like [`Asks::Caller`], but the caller also requests the write of records with acks=1: see
+    /// Like [`CommitRequester::Caller`], but the caller also requests the write of records with acks=1: see
     /// [`Partition::write_out`].
     CallerWhoWrites,
 }
@@ -84,7 +84,7 @@ impl Partition {
         &self,
         (id, epoch): Transaction,
         own_epoch: bool,
-    ) -> Result<Option<NewTransaction>, Refusal> {
+    ) -> Result<Option<TxnVerificationGuard>, Refusal> {
         let state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         Ok(state.log.producers().new_transaction(id, epoch, own_epoch)?)
@@ -94,7 +94,11 @@ impl Partition {
     ///
     /// # Errors
     /// Returns INVALID_TXN_STATE if the transaction has ended since.
-    pub fn admit_transaction(&self, (id, epoch): Transaction, new: Option<NewTransaction>) -> Result<(), Refusal> {
+    pub fn admit_transaction(
+        &self,
+        (id, epoch): Transaction,
+        new: Option<TxnVerificationGuard>,
+    ) -> Result<(), Refusal> {
         let state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         Ok(state.log.producers().admit(id, epoch, new)?)
@@ -117,15 +121,15 @@ impl Partition {
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         acks: i16,
-        new: Option<NewTransaction>,
+        new: Option<TxnVerificationGuard>,
         now: Timestamp,
     ) -> Result<Written, Refusal> {
-        self.append_for_producer(batch, acks, Asks::Caller, new, now)
+        self.append_for_producer(batch, acks, CommitRequester::Caller, new, now)
     }
 
     /// Appends like [`Partition::append_produced`] with acks=all, and also requests the commit.
     pub fn append_and_commit(self: &Arc<Self>, batch: &ValidBatch<'_>, now: Timestamp) -> Result<Written, Refusal> {
-        self.append_for_producer(batch, -1, Asks::Append, None, now)
+        self.append_for_producer(batch, -1, CommitRequester::Append, None, now)
     }
 
     /// Appends like [`Partition::append_produced`] with acks=1, when more batches are about to follow. If
@@ -133,10 +137,10 @@ impl Partition {
     pub fn append_followed(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
-        new: Option<NewTransaction>,
+        new: Option<TxnVerificationGuard>,
         now: Timestamp,
     ) -> Result<Written, Refusal> {
-        self.append_for_producer(batch, 1, Asks::CallerWhoWrites, new, now)
+        self.append_for_producer(batch, 1, CommitRequester::CallerWhoWrites, new, now)
     }
 
     /// Writes the buffered batches to the log's file.
@@ -162,8 +166,8 @@ impl Partition {
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         acks: i16,
-        asks: Asks,
-        new: Option<NewTransaction>,
+        asks: CommitRequester,
+        new: Option<TxnVerificationGuard>,
         now: Timestamp,
     ) -> Result<Written, Refusal> {
         self.home.load().room.take(batch.header().size)?;
@@ -190,9 +194,9 @@ impl Partition {
         let mut is_repeated = false;
         let check = |log: &Log| {
             is_repeated = !log.producers().check_marker(id, epoch, coordinator_epoch, raised)?;
-            if is_repeated { Err(ProducerRefusal::NoTransaction { id }) } else { Ok(()) }
+            if is_repeated { Err(ProducerStateError::NoTransaction { id }) } else { Ok(()) }
         };
-        match self.append(&internal(&bytes)?, -1, Asks::Caller, check, now) {
+        match self.append(&internal(&bytes)?, -1, CommitRequester::Caller, check, now) {
             Ok(written) => Ok(written.awaited),
             Err(_) if is_repeated => Ok(self.uncommitted_end()),
             Err(refusal) => Err(refusal),
@@ -211,8 +215,8 @@ impl Partition {
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         acks: i16,
-        asks: Asks,
-        check: impl FnOnce(&Log) -> Result<(), ProducerRefusal>,
+        asks: CommitRequester,
+        check: impl FnOnce(&Log) -> Result<(), ProducerStateError>,
         now: Timestamp,
     ) -> Result<Written, Refusal> {
         let config = self.config.load();
@@ -228,7 +232,7 @@ impl Partition {
         }
         let (_, epoch) = state.replica.leader();
         // With `pagecache` durability a record counts as soon as it is appended, so it must be in the file by then.
-        let appended = match (acks == -1 || asks == Asks::CallerWhoWrites) && state.replica.is_fsync() {
+        let appended = match (acks == -1 || asks == CommitRequester::CallerWhoWrites) && state.replica.is_fsync() {
             true => state.log.append_buffered(now, batch, epoch),
             false => state.log.append(now, batch, epoch),
         };
@@ -256,8 +260,8 @@ impl Partition {
         let has_reader = state.readers.iter().any(|(_, event)| *event == Event::Visible);
         let is_waited_for = acks == -1 || !state.commits.is_empty() || has_reader;
         let enqueue = match asks {
-            Asks::Caller if acks == -1 => Queued::No,
-            _ => state.queue(if is_waited_for { Queued::Now } else { Queued::Later }),
+            CommitRequester::Caller if acks == -1 => CommitQueueStatus::No,
+            _ => state.queue(if is_waited_for { CommitQueueStatus::Now } else { CommitQueueStatus::Later }),
         };
         drop(state);
         self.enqueue(enqueue);
@@ -268,7 +272,7 @@ impl Partition {
     /// Appends a batch that the node itself produced and returns the new log end offset. Fails like a produce with
     /// acks=all.
     pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, Refusal> {
-        let written = self.append(&internal(bytes)?, -1, Asks::Append, |_| Ok(()), now)?;
+        let written = self.append(&internal(bytes)?, -1, CommitRequester::Append, |_| Ok(()), now)?;
         Ok(written.appended.last_offset.plus(1))
     }
 }

@@ -1,7 +1,7 @@
 //! The follower side of replication: appending the leader's batches and truncating the log.
 
 use super::append::append_refusal;
-use super::{Partition, Queued, offline, wake};
+use super::{CommitQueueStatus, Partition, offline, wake};
 use log_dirs::Commit;
 use partition_log::{AppendError, DiskError, Log, LogError};
 use record::{BatchHeader, Batches};
@@ -80,7 +80,8 @@ impl Partition {
         state.wanted_start = state.wanted_start.max(start);
         // The replica fetcher requests the commit itself, unless it is catching up. In that case the commit starts
         // here, immediately: small commits keep the disk available for others.
-        let enqueues = state.replica.fetch_from() == end && state.queue(Queued::Now) == Queued::Now;
+        let enqueues =
+            state.replica.fetch_from() == end && state.queue(CommitQueueStatus::Now) == CommitQueueStatus::Now;
         drop(state);
         if enqueues {
             self.home.load().committer.enqueue_unawaited(Arc::clone(self) as Arc<dyn Commit>);

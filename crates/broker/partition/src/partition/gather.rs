@@ -1,10 +1,10 @@
-//! Commit batching delays on the leader: see [`Gathering`]. During a delay the partition is not queued with the
+//! Commit batching delays on the leader: see [`CommitBatchingPolicy`]. During a delay the partition is not queued with the
 //! committer, and followers receive nothing above the high watermark. The committer's timer ends the delay. If the
 //! committer is busy with a slow sync, a follower's next fetch ends it instead.
 
-use super::{Partition, Queued, Signal, State, wake};
+use super::{CommitQueueStatus, Partition, Signal, State, wake};
 use log_dirs::Commit;
-use replication::Gathering;
+use replication::CommitBatchingPolicy;
 use std::sync::Arc;
 use types::Monotonic;
 
@@ -38,7 +38,7 @@ impl Partition {
         }
         let now = self.now();
         match &mut state.gathering {
-            None => state.gathering = Some(Box::new(Gathering::new(now))),
+            None => state.gathering = Some(Box::new(CommitBatchingPolicy::new(now))),
             Some(gathering) => {
                 if let Some(until) = gathering.on_commit(now, waited, state.commits.len()) {
                     self.home.load().committer.remind(until, Arc::clone(self) as Arc<dyn Commit>);
@@ -54,7 +54,7 @@ impl Partition {
         if !state.gathering.as_mut().is_some_and(|gathering| gathering.release(at, waiting)) {
             return;
         }
-        let (followers, enqueue) = (state.followers(), state.queue(Queued::Now));
+        let (followers, enqueue) = (state.followers(), state.queue(CommitQueueStatus::Now));
         drop(state);
         self.enqueue(enqueue);
         wake(followers);

@@ -26,7 +26,7 @@ pub struct Piece {
 
 /// The reason a partition was not moved.
 #[derive(Debug)]
-pub enum NotMoved {
+pub enum LogDirMoveError {
     /// The future log is too far behind, or the log start offset has changed. Retry later.
     NotYet,
     /// The future log contains records that the log has lost, or the partition is gone.
@@ -86,23 +86,23 @@ impl Partition {
         (topic_id, log_start): (Uuid, Offset),
         now: Timestamp,
         exchange: impl FnOnce(&Log) -> Result<Folder, DiskError>,
-    ) -> Result<(GivenUp, i64), (NotMoved, Box<Log>)> {
+    ) -> Result<(GivenUp, i64), (LogDirMoveError, Box<Log>)> {
         let mut state = self.lock();
         if state.deleted || state.log.offline().is_some() || state.copied_to.as_deref() != Some(&copy.log_end()) {
-            return Err((NotMoved::Useless, Box::new(copy)));
+            return Err((LogDirMoveError::Useless, Box::new(copy)));
         }
         if state.log.log_start() != log_start {
-            return Err((NotMoved::NotYet, Box::new(copy)));
+            return Err((LogDirMoveError::NotYet, Box::new(copy)));
         }
         let (end, log_end) = (copy.log_end(), state.log.log_end());
         let rest = state.log.read(end, log_end, REST_BYTES_MAX, false);
         let rest = rest.ok().and_then(|slice| state.log.read_slice(&slice).ok()).unwrap_or_default();
         if let Err(AppendError::Offline(error)) = append_batches(&mut copy, now, &rest) {
-            return Err((NotMoved::Failed(error), Box::new(copy)));
+            return Err((LogDirMoveError::Failed(error), Box::new(copy)));
         }
         if copy.log_end() != log_end {
             state.copied_to = Some(Box::new(copy.log_end()));
-            return Err((NotMoved::NotYet, Box::new(copy)));
+            return Err((LogDirMoveError::NotYet, Box::new(copy)));
         }
         let synced = copy.ticket().and_then(|ticket| {
             partition_log::commit(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
@@ -111,12 +111,12 @@ impl Partition {
         });
         let folder = match synced {
             Ok(folder) => folder,
-            Err(error) => return Err((NotMoved::Failed(error), Box::new(copy))),
+            Err(error) => return Err((LogDirMoveError::Failed(error), Box::new(copy))),
         };
         copy.succeed(&mut state.log, folder, Arc::clone(&to.write_ahead), topic_id);
         let mut old = std::mem::replace(&mut state.log, copy);
         state.copied_to = None;
-        state.queued = super::Queued::No;
+        state.queued = super::CommitQueueStatus::No;
         self.home.store(home);
         let before = state.replica.high_watermark();
         state.replica.on_durable(log_end);

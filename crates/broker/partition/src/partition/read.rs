@@ -1,6 +1,6 @@
 //! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
-use super::{Event, Isolation, Moved, Partition, State, offline};
+use super::{Event, HighWatermarkWakeups, Isolation, Partition, State, offline};
 use partition_log::{ReadError, Slice, TxnEntry};
 use remote_storage::Records;
 use replication::Follower;
@@ -111,7 +111,11 @@ impl State {
     }
 
     /// Records that a follower fetched from `offset` and therefore has all earlier records.
-    fn fetched_by(&mut self, (follower, now, start): (Follower, Monotonic, Offset), offset: Offset) -> Moved {
+    fn fetched_by(
+        &mut self,
+        (follower, now, start): (Follower, Monotonic, Offset),
+        offset: Offset,
+    ) -> HighWatermarkWakeups {
         let before = self.replica.high_watermark();
         self.replica.on_fetched(now, follower, offset);
         let has_deleted = self.replica.on_start_told(follower.node, start);
@@ -274,7 +278,7 @@ impl Partition {
         let waited = state.commits.len();
         let moved = match request.follower.filter(|_| is_prefix) {
             Some(follower) => state.fetched_by(follower, request.offset),
-            None => Moved::default(),
+            None => HighWatermarkWakeups::default(),
         };
         self.gather_next(&mut state, waited);
         let is_follower = request.follower.is_some();

@@ -2,7 +2,7 @@
 
 use crate::partition::{Home, Partition, log_config};
 use config::TopicConfig;
-use log_dirs::{Committer, Room};
+use log_dirs::{Committer, DiskSpaceBudget};
 use partition_log::{FaultyMemDisk, Log, LogOptions, commit};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use replication::{Decision, Replica};
@@ -29,7 +29,7 @@ pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -
         dir: 0,
         committer: Arc::clone(committer),
         flusher: Arc::default(),
-        room: Arc::new(Room::new(0)),
+        room: Arc::new(DiskSpaceBudget::new(0)),
     });
     let partition = Partition::new(TopicPartition::new("t", index), home, log, replica, topic, Arc::default());
     let partition = Arc::new(partition);

@@ -1,6 +1,6 @@
 mod gather;
 
-use super::append::Asks;
+use super::append::CommitRequester;
 use super::{CommitGroup, Event, Partition, Signal, log_config};
 use crate::partition::testing::{batch, elect, partition, replace_log, settle};
 use config::TopicConfig;
@@ -24,14 +24,14 @@ fn use_page_cache(partition: &Arc<Partition>) {
 #[test]
 fn append_errors_never_reset_idempotent_producer_sequences() {
     use super::append::append_refusal;
-    use partition_log::{AppendError, ProducerRefusal};
+    use partition_log::{AppendError, ProducerStateError};
     let damaged = || AppendError::Damaged(record::BatchError::InvalidLength(-1));
-    let fenced = ProducerRefusal::Fenced {
+    let fenced = ProducerStateError::Fenced {
         id: types::ProducerId(7),
         current: types::ProducerEpoch(2),
         got: types::ProducerEpoch(1),
     };
-    let gap = ProducerRefusal::OutOfOrder { id: types::ProducerId(7), last: 5, got: 9 };
+    let gap = ProducerStateError::OutOfOrder { id: types::ProducerId(7), last: 5, got: 9 };
     for error in [damaged(), AppendError::Producer(fenced), AppendError::Producer(gap)] {
         assert_ne!(append_refusal(error).code, ErrorCode::UnknownServerError);
     }
@@ -179,7 +179,9 @@ fn acks_1_records_commit_when_awaited_or_at_lag_bound() {
     let partition = partition(&disk, &committer, 0);
     let append = |acks| {
         let bytes = batch();
-        partition.append(&ValidBatch::internal(&bytes).unwrap(), acks, Asks::Append, |_| Ok(()), Timestamp(0)).unwrap();
+        partition
+            .append(&ValidBatch::internal(&bytes).unwrap(), acks, CommitRequester::Append, |_| Ok(()), Timestamp(0))
+            .unwrap();
     };
     append(1);
     assert!(!round(&disk, &committer), "nobody waits");

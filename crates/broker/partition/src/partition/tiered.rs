@@ -4,7 +4,7 @@
 use super::{FoundOffset, Partition, State};
 use config::Origin;
 use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
-use remote_log::{Lineage, LocalLog, LocalSegment, Policy, RemoteLog};
+use remote_log::{LeaderEpochHistory, LocalLog, LocalSegment, RemoteLog, TieringPolicy};
 use types::{LeaderEpoch, Offset, Refusal, Timestamp};
 
 impl State {
@@ -14,8 +14,8 @@ impl State {
         self.awaits_tiers && self.log.log_end() == Offset::ZERO
     }
 
-    fn lineage(&self) -> Lineage {
-        Lineage::new(self.log.epochs().entries().iter().map(|entry| (entry.epoch, entry.start)).collect())
+    fn lineage(&self) -> LeaderEpochHistory {
+        LeaderEpochHistory::new(self.log.epochs().entries().iter().map(|entry| (entry.epoch, entry.start)).collect())
     }
 }
 
@@ -45,7 +45,7 @@ impl Partition {
     ///
     /// # Errors
     /// Fails on disk errors or corruption.
-    pub fn for_tiers(&self) -> Result<Option<(LocalLog, Policy)>, ReadError> {
+    pub fn for_tiers(&self) -> Result<Option<(LocalLog, TieringPolicy)>, ReadError> {
         let config = self.config.load();
         let Some(tiers) = config.tiers else { return Ok(None) };
         let mut state = self.lock();
@@ -68,7 +68,7 @@ impl Partition {
             bytes: state.log.size_bytes(),
             lineage: state.lineage(),
         };
-        let policy = Policy {
+        let policy = TieringPolicy {
             deletes: config.delete,
             retention_ms: config.retention_ms,
             retention_bytes: config.retention_bytes,
@@ -118,7 +118,7 @@ impl Partition {
     }
 
     /// Returns the leader epoch history and the local log start offset.
-    pub fn lineage(&self) -> (Lineage, Offset) {
+    pub fn lineage(&self) -> (LeaderEpochHistory, Offset) {
         let state = self.lock();
         (state.lineage(), state.log.local_start())
     }

@@ -1,7 +1,7 @@
 //! Requests waiting on partitions. A request that waits for several partitions is woken once, and its commits are
 //! requested together.
 
-use super::{Event, Partition, Queued, wake};
+use super::{CommitQueueStatus, Event, Partition, wake};
 use log_dirs::{Commit, Committer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -77,14 +77,14 @@ impl Partition {
     ) -> Result<bool, Refusal> {
         let mut state = self.lock();
         let committed = state.is_committed(awaited)?;
-        let (mut enqueue, mut followers) = (Queued::No, Vec::new());
+        let (mut enqueue, mut followers) = (CommitQueueStatus::No, Vec::new());
         if !committed {
             state.commits.push((awaited, Arc::clone(signal)));
             followers = self.gather_request(&mut state);
-            enqueue = state.queue(Queued::Now);
+            enqueue = state.queue(CommitQueueStatus::Now);
         }
         drop(state);
-        if enqueue != Queued::No {
+        if enqueue != CommitQueueStatus::No {
             group.add(self);
         }
         wake(followers);
@@ -97,7 +97,8 @@ impl Partition {
         if !state.readers.iter().any(|(known, of)| Arc::ptr_eq(known, signal) && *of == event) {
             state.readers.push((Arc::clone(signal), event));
         }
-        let enqueue = if event == Event::Appended { Queued::No } else { state.queue(Queued::Now) };
+        let enqueue =
+            if event == Event::Appended { CommitQueueStatus::No } else { state.queue(CommitQueueStatus::Now) };
         drop(state);
         self.enqueue(enqueue);
     }
@@ -110,9 +111,9 @@ impl Partition {
             return false;
         }
         state.readers.push((Arc::clone(signal), Event::Durable));
-        let enqueue = state.queue(Queued::Now);
+        let enqueue = state.queue(CommitQueueStatus::Now);
         drop(state);
-        if enqueue != Queued::No {
+        if enqueue != CommitQueueStatus::No {
             group.add(self);
         }
         true

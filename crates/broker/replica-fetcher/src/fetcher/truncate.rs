@@ -13,7 +13,7 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use remote_log_runtime::StateAfter;
+use remote_log_runtime::DerivedLogState;
 use std::borrow::Cow;
 use types::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
@@ -123,7 +123,7 @@ impl Fetcher {
                 continue;
             }
             let end = copied.segment.end();
-            let StateAfter { epochs, producers } = tiers.fetch_state(copied).await?;
+            let DerivedLogState { epochs, producers } = tiers.fetch_state(copied).await?;
             partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
             self.checkpoint(partition, RECOVERY_POINT)?;
             partition.begin_tiered(epoch, (end, log_start), &epochs, &producers)?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use types::Monotonic;
 
 /// The active partitions, identified by their positions in the session.
-pub(super) struct Awake {
+pub(super) struct ActivePartitions {
     positions: BTreeSet<usize>,
     /// The positions woken since a fetch last took its partitions.
     woken: Vec<usize>,
@@ -22,7 +22,7 @@ pub(super) struct Awake {
     sweep: (usize, Monotonic),
 }
 
-impl Awake {
+impl ActivePartitions {
     /// Creates a set with all `len` partitions active.
     pub(super) fn new(len: usize, now: Monotonic, period: Duration) -> Self {
         Self { positions: (0..len).collect(), woken: Vec::new(), len, period, sweep: (0, now) }

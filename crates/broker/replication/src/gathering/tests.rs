@@ -1,4 +1,4 @@
-use super::{Gathering, HOLD_MAX};
+use super::{CommitBatchingPolicy, HOLD_MAX};
 use std::time::Duration;
 use types::{Monotonic, SeededRng};
 
@@ -10,7 +10,7 @@ fn at(micros: u64) -> Monotonic {
 
 #[test]
 fn delay_ends_when_as_many_requests_wait_as_before_commit() {
-    let mut gathering = Gathering::new(at(0));
+    let mut gathering = CommitBatchingPolicy::new(at(0));
     assert_eq!(gathering.on_commit(at(ROUND_US), 5, 0), Some(at(3 * ROUND_US)));
     assert!(!gathering.release(at(ROUND_US + 100), 4) && gathering.holds());
     assert_eq!(gathering.on_commit(at(ROUND_US + 150), 4, 0), None, "a commit within a hold does not lengthen it");
@@ -20,15 +20,15 @@ fn delay_ends_when_as_many_requests_wait_as_before_commit() {
 
 #[test]
 fn producer_with_one_request_in_flight_is_never_delayed() {
-    let mut gathering = Gathering::new(at(0));
+    let mut gathering = CommitBatchingPolicy::new(at(0));
     assert!((1..100).all(|round| gathering.on_commit(at(round * ROUND_US), 1, 0).is_none()));
 }
 
 #[test]
 fn delay_is_bounded_and_excludes_idle_time() {
-    let mut slow = Gathering::new(at(0));
+    let mut slow = CommitBatchingPolicy::new(at(0));
     assert_eq!(slow.on_commit(at(1_000_000), 2, 0), Some(at(1_000_000).plus(HOLD_MAX)));
-    let mut rested = Gathering::new(at(0));
+    let mut rested = CommitBatchingPolicy::new(at(0));
     rested.on_first_request(at(1_000_000));
     assert_eq!(rested.on_commit(at(1_000_100), 2, 0), Some(at(1_000_300)));
 }
@@ -37,7 +37,7 @@ fn delay_is_bounded_and_excludes_idle_time() {
 /// had its own sync, and the other 63 shared the next.
 #[test]
 fn deep_pipeline_gets_longer_delay_unless_requests_keep_arriving() {
-    let hold = |waited, left| Gathering::new(at(0)).on_commit(at(100), waited, left);
+    let hold = |waited, left| CommitBatchingPolicy::new(at(0)).on_commit(at(100), waited, left);
     assert_eq!([hold(64, 0), hold(64, 1)], [Some(at(900)); 2]);
     assert_eq!([hold(64, 8), hold(5, 0)], [Some(at(300)); 2]);
 }
@@ -45,7 +45,7 @@ fn deep_pipeline_gets_longer_delay_unless_requests_keep_arriving() {
 #[test]
 fn only_miss_that_delayed_a_request_lengthens_next_pause() {
     let holds_in_twenty_rounds = |waiting| {
-        let mut gathering = Gathering::new(at(0));
+        let mut gathering = CommitBatchingPolicy::new(at(0));
         let misses = |round: &u64| {
             let until = gathering.on_commit(at(round * 10 * ROUND_US), 5, 0);
             until.is_some_and(|until| gathering.release(until, waiting))
@@ -58,7 +58,7 @@ fn only_miss_that_delayed_a_request_lengthens_next_pause() {
 /// Regression test: a producer that was descheduled a few times was not batched for hundreds of rounds.
 #[test]
 fn late_deep_pipeline_is_batched_again_immediately() {
-    let mut gathering = Gathering::new(at(0));
+    let mut gathering = CommitBatchingPolicy::new(at(0));
     let mut until = gathering.on_commit(at(100), 64, 0).expect("a hold");
     for _ in 0..5 {
         assert!(gathering.release(until, 8));
@@ -68,7 +68,7 @@ fn late_deep_pipeline_is_batched_again_immediately() {
 
 #[test]
 fn pause_ends_when_pipeline_reaches_its_depth_twice() {
-    let mut gathering = Gathering::new(at(0));
+    let mut gathering = CommitBatchingPolicy::new(at(0));
     let mut until = gathering.on_commit(at(100), 64, 0).expect("a hold");
     for _ in 0..2 {
         assert!(gathering.release(until, 8));
@@ -80,7 +80,7 @@ fn pause_ends_when_pipeline_reaches_its_depth_twice() {
 
 #[test]
 fn batching_backs_off_for_bursts_of_varying_size() {
-    let (mut rng, mut gathering) = (SeededRng::new(1), Gathering::new(at(0)));
+    let (mut rng, mut gathering) = (SeededRng::new(1), CommitBatchingPolicy::new(at(0)));
     let (rounds, mut burst, mut misses) = (50_000, 64, 0);
     for round in 1..=rounds {
         let until = gathering.on_commit(at(round * 10 * ROUND_US), burst, 0);
@@ -95,7 +95,7 @@ fn batching_backs_off_for_bursts_of_varying_size() {
 /// In small groups, a slow producer looks like one that does not wait for responses.
 #[test]
 fn deep_pipeline_keeps_long_delay_after_one_miss_but_not_two() {
-    let mut gathering = Gathering::new(at(0));
+    let mut gathering = CommitBatchingPolicy::new(at(0));
     let mut until = gathering.on_commit(at(100), 64, 0).expect("a hold");
     let mut hold_after_a_miss = || {
         assert!(gathering.release(until, 8));
@@ -114,7 +114,7 @@ fn deep_pipeline_keeps_long_delay_after_one_miss_but_not_two() {
 /// Simulates open-loop load: requests arrive at random times, `per_round` on average, regardless of responses. Returns
 /// the number of rounds and of delays.
 fn open_load(per_round: u64) -> (u64, u64) {
-    let (mut rng, mut gathering) = (SeededRng::new(per_round), Gathering::new(at(0)));
+    let (mut rng, mut gathering) = (SeededRng::new(per_round), CommitBatchingPolicy::new(at(0)));
     let mut comes = || usize::from(rng.next_u64() % 100 < per_round);
     let (rounds, mut holds, mut now, mut waiting) = (50_000, 0, 0, 0);
     for _ in 0..rounds {

@@ -1,6 +1,6 @@
 mod three_logs;
 
-use super::{Decision, Follower, IsrWish, Replica};
+use super::{Decision, Follower, IsrProposal, Replica};
 use types::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset};
 
 const LAG_MAX_MS: i64 = 30_000;
@@ -126,7 +126,8 @@ fn isr_shrinks_and_expands_one_proposal_at_a_time() {
     assert_eq!(replica.wish(at(2), LAG_MAX_MS, |_| true), None, "it lacks records from before this leader's epoch");
     replica.on_fetched(at(3), follower(2), Offset(15));
     replica.on_fetched(at(3), follower(3), Offset(15));
-    let wish = IsrWish { followers: vec![follower(2), follower(3)], leader_epoch: LeaderEpoch(4), partition_epoch: 1 };
+    let wish =
+        IsrProposal { followers: vec![follower(2), follower(3)], leader_epoch: LeaderEpoch(4), partition_epoch: 1 };
     assert_eq!(replica.wish(at(3), LAG_MAX_MS, |_| true), Some(wish));
     assert_eq!(replica.wish(at(3), LAG_MAX_MS, |_| true), None, "it is under way");
     replica.on_fetched(at(4), follower(2), Offset(20));

@@ -28,7 +28,7 @@ pub(crate) fn remove_due(broker: &Broker, goes_on: &dyn Fn() -> bool) {
 }
 
 /// The state of the housekeeping thread.
-pub(crate) struct Background {
+pub(crate) struct HousekeepingState {
     broker: Arc<Broker>,
     /// Whether the broker has yet to be unfenced.
     is_starting: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Background {
     lagging: Interval,
 }
 
-impl Background {
+impl HousekeepingState {
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         let now = broker.context.clock.monotonic();
         let every = |name: &str| Interval::new(now, broker.context.config.number(name));

@@ -13,26 +13,26 @@ use apis::api::service::ConnectionMetrics;
 use apis::authentication::{Authentication, token_key};
 use apis::request::authorization::Authorization;
 use apis::request::liveness::LivenessProbes;
-use apis::request::pushed::Pushed;
+use apis::request::pushed::ClientTelemetryStore;
 use config::{Endpoint, Listener, NodeConfig};
-use controller::{Controller, Settings, TokenRules};
+use controller::{Controller, DelegationTokenConfig, Settings};
 use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
 use coordinator_runtime::coordinators::{
     Driver, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator, group_settings,
     share_settings, transaction_settings,
 };
-use coordinator_runtime::lag::Histories;
+use coordinator_runtime::lag::GroupLagHistories;
 use coordinator_runtime::shares::Shares;
 use coordinator_runtime::{Coordinators, GroupProtocols};
 use log_dirs::{ColdReads, LogDirHandle, RecoveryProgress};
-use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeers};
+use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeerTransport};
 use node_context::{Halt, NodeContext, NodeEndpoint, PeerConnections, stage};
 use parking_lot::Mutex;
-use partition::{Folders, Partitions, Preloader, ReplicaManager};
+use partition::{FoundPartitionDirs, Partitions, Preloader, ReplicaManager};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{self as registration, BrokerRegistrationRequest};
 use protocol::messages::controller_registration_request::{self, ControllerRegistrationRequest};
-use raft_runtime::{ControllerLink, MetadataQuorum, Surroundings, Ways};
+use raft_runtime::{ControllerConnections, ControllerLink, MetadataQuorum, QuorumDependencies};
 use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::Replicas;
 use replication::FetchSessions;
@@ -49,7 +49,7 @@ use types::{BrokerEpoch, Clock, ConfigError, NodeId, SeededRng, Uuid};
 pub(super) type Addresses = Vec<(Listener, SocketAddr)>;
 
 /// A node without its threads. Nothing happens until the caller runs its components.
-pub(super) struct Built {
+pub(super) struct UnstartedNode {
     pub(super) broker: Arc<Broker>,
     pub(super) addresses: Addresses,
     /// The sockets, bound but not yet listening, in the order of `addresses`. Empty if the node's owner passes it
@@ -65,7 +65,7 @@ pub(super) fn build(
     config: NodeConfig,
     environment: &Environment,
     progress: &Arc<RecoveryProgress>,
-) -> Result<Built, StartError> {
+) -> Result<UnstartedNode, StartError> {
     let mut rng = SeededRng::new(environment.seed);
     let dirs = Dirs::open(&config, environment, &mut rng)?;
     let handles = Arc::clone(&dirs.handles);
@@ -83,7 +83,7 @@ fn partitions(
     config: &Arc<NodeConfig>,
     environment: &Environment,
     progress: &Arc<RecoveryProgress>,
-    (handles, found): (&Arc<Vec<LogDirHandle>>, Folders),
+    (handles, found): (&Arc<Vec<LogDirHandle>>, FoundPartitionDirs),
     rng: SeededRng,
 ) -> Arc<Partitions> {
     let ahead = Preloader::new(Arc::clone(&environment.workers), Arc::clone(progress));
@@ -116,7 +116,7 @@ fn assemble(
     progress: &Arc<RecoveryProgress>,
     mut dirs: Dirs,
     rng: &mut SeededRng,
-) -> Result<Built, StartError> {
+) -> Result<UnstartedNode, StartError> {
     let (clock, metrics) = (&environment.clock, Arc::clone(progress.metrics()));
     let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
     let found = (&dirs.handles, std::mem::take(&mut dirs.found));
@@ -170,12 +170,12 @@ fn assemble(
         request_memory: memory,
         sessions,
         follower_fetches: FollowerFetches::default(),
-        pushed: Pushed::new(usize::try_from(config.number("thalweg.metrics.series.max")).unwrap_or(0)),
+        pushed: ClientTelemetryStore::new(usize::try_from(config.number("thalweg.metrics.series.max")).unwrap_or(0)),
         living: LivenessProbes::default(),
         departed: policies.departed,
         schemas: OnceLock::new(),
     });
-    Ok(Built { broker, addresses, sockets, registration, is_cluster })
+    Ok(UnstartedNode { broker, addresses, sockets, registration, is_cluster })
 }
 
 /// Loads the metadata log and checks that the configuration is consistent with it.
@@ -214,7 +214,7 @@ fn link(
     partitions: &Arc<Partitions>,
     lanes: &PeerConnections,
 ) -> ControllerLink {
-    let ways = Ways {
+    let ways = ControllerConnections {
         heartbeats: Arc::clone(&lanes.heartbeats),
         own: Arc::clone(&lanes.controller),
         forwarded: Arc::clone(&lanes.forwarded),
@@ -240,7 +240,7 @@ impl CoordinatorParts {
             driver: self.driver,
             groups: self.groups,
             group_protocols: group_protocols(&manager.context.config),
-            histories: Histories::default(),
+            histories: GroupLagHistories::default(),
             transactions: self.transactions,
             pending_markers: PendingTxnMarkers::default(),
             producer_ids: ProducerIds::default(),
@@ -277,12 +277,12 @@ fn around_metadata(
     handles: &[LogDirHandle],
     clock: &Arc<dyn Clock>,
     lanes: &PeerConnections,
-) -> Surroundings {
+) -> QuorumDependencies {
     let metadata_dir = handles.iter().find(|handle| handle.dir.path() == config.metadata_log_dir);
     let metadata_dir = metadata_dir.expect("the metadata dir is one of the node's");
     let (committer, write_ahead) = (Arc::clone(&metadata_dir.committer), Arc::clone(&metadata_dir.write_ahead));
     let (peers, errands) = (Arc::clone(&lanes.quorum), Arc::clone(&lanes.forwarded));
-    Surroundings { committer, write_ahead, clock: Arc::clone(clock), peers, errands }
+    QuorumDependencies { committer, write_ahead, clock: Arc::clone(clock), peers, errands }
 }
 
 /// Creates the connections to the other nodes. Handling a response for replicas, markers or shares can wait for a disk,
@@ -293,8 +293,8 @@ fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authen
     }
     let id = config.node_id;
     let (controllers, brokers) = (|| authentication.to_controllers.clone(), || authentication.to_brokers.clone());
-    let quorum = SocketPeers::on_demand(id.to_string(), controllers());
-    let markers = SocketPeers::on_demand(format!("{id}-markers"), brokers());
+    let quorum = SocketPeerTransport::on_demand(id.to_string(), controllers());
+    let markers = SocketPeerTransport::on_demand(format!("{id}-markers"), brokers());
     PeerConnections {
         heartbeats: quorum.beside(format!("{id}-heartbeats"), controllers()),
         controller: quorum.beside(format!("{id}-controller"), controllers()),
@@ -304,7 +304,7 @@ fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authen
         transactions: quorum.beside(format!("{id}-transactions"), brokers()),
         shares: markers.beside(format!("{id}-shares"), brokers()),
         observation: quorum.beside(format!("{id}-observation"), brokers()),
-        replicas: SocketPeers::on_demand(format!("broker-{id}-fetcher-0"), brokers()),
+        replicas: SocketPeerTransport::on_demand(format!("broker-{id}-fetcher-0"), brokers()),
         markers,
         quorum,
     }
@@ -325,7 +325,7 @@ fn controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) -> Con
         delete_topic_enable: config.delete_topic_enable,
         session_timeout_ms: config.number("broker.session.timeout.ms"),
         node_configs: config.set.clone(),
-        tokens: token_key(config).map(|key| TokenRules {
+        tokens: token_key(config).map(|key| DelegationTokenConfig {
             key,
             lifetime_ms_max: config.number("delegation.token.max.lifetime.ms"),
             renewal_ms: config.number("delegation.token.expiry.time.ms"),
@@ -389,7 +389,7 @@ fn bind(
     let idle_ms = config.number("connections.max.idle.ms");
     let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
     // Outgoing responses may use as much memory as incoming requests.
-    let reply_memory = network::ReplyMemory::new(config.request_memory_bytes);
+    let reply_memory = network::ResponseMemory::new(config.request_memory_bytes);
     for listener in &config.listeners {
         let mut options = ListenerOptions::new(&listener.name, Arc::clone(quotas));
         options.tls = authentication.tls(&listener.name);

@@ -4,7 +4,7 @@ use super::{StartError, without_logs};
 use crate::node::environment::Environment;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
-use partition::{Folders, Found, Left};
+use partition::{Found, FoundPartitionDirs, Left};
 use partition_log::{DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAhead};
 use raft_runtime::{METADATA_DIR, METADATA_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ const PASSED_BY_LINES_MAX: usize = 10;
 /// A node's locked log directories and their contents.
 pub(super) struct Dirs {
     pub(super) handles: Arc<Vec<LogDirHandle>>,
-    pub(super) found: Folders,
+    pub(super) found: FoundPartitionDirs,
     pub(super) cluster_id: String,
     pub(super) metadata: raft_runtime::Found,
     /// The broker epoch of the last clean shutdown, if all log directories agree on it; otherwise -1.
@@ -46,7 +46,7 @@ impl Dirs {
         let (directory_id, recovery_point, clean) = (Uuid::ZERO, Offset::ZERO, false);
         let mut dirs = Dirs {
             handles: Arc::new(Vec::new()),
-            found: Folders::default(),
+            found: FoundPartitionDirs::default(),
             metadata: raft_runtime::Found { cluster_id: cluster_id.clone(), directory_id, recovery_point, clean },
             last_epoch,
             cluster_id,
@@ -200,13 +200,13 @@ fn refuse_copies<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> R
 }
 
 /// Distinguishes a log directory failure from an error that prevents startup.
-trait OrFault<T> {
+trait OrLogDirFailure<T> {
     /// Returns a directory failure as the inner `Err`. Any error in the metadata directory is returned as the outer
     /// `Err`, which prevents startup.
     fn or_fault(self, is_metadata_dir: bool) -> Result<Result<T, DiskError>, LogError>;
 }
 
-impl<T> OrFault<T> for Result<T, LogError> {
+impl<T> OrLogDirFailure<T> for Result<T, LogError> {
     fn or_fault(self, is_metadata_dir: bool) -> Result<Result<T, DiskError>, LogError> {
         match self {
             Ok(done) => Ok(Ok(done)),
@@ -260,7 +260,7 @@ fn take_back(dir: &LogDir, clean: bool) -> Result<(), LogError> {
         }
         return Ok(());
     }
-    let partition_log::Replayed { blocks, bytes, segments, passed_by } = dir.recover()?;
+    let partition_log::WalReplayStats { blocks, bytes, segments, passed_by } = dir.recover()?;
     if blocks > 0 {
         tracing::info!(dir = %shown, blocks, bytes, segments, "put back what was durable in the write-ahead file only");
     }

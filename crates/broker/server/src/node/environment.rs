@@ -1,6 +1,6 @@
 //! A node's injected dependencies: the clock, the disk, the network, startup threads and a random seed.
 
-use network::Peers;
+use network::PeerTransport;
 use node_context::PeerConnections;
 use partition::{DisabledSafetyChecks, Workers};
 use partition_log::{BoundedDisk, Disk, RealDisk};
@@ -22,7 +22,7 @@ pub struct Environment {
     /// The connections to other nodes. If `None`, the node opens its own sockets.
     pub lanes: Option<PeerConnections>,
     /// The tiered storage dependencies. If `None`, they come from the node's config.
-    pub tiers: Option<TiersOutside>,
+    pub tiers: Option<TieredStorageDeps>,
     /// The threads that open logs at startup.
     pub workers: Arc<dyn Workers>,
     /// The seed for all of the node's randomness.
@@ -39,11 +39,11 @@ pub struct Environment {
 
 /// The external dependencies of tiered storage.
 #[derive(Clone, Debug)]
-pub struct TiersOutside {
+pub struct TieredStorageDeps {
     /// The object store.
     pub objects: Arc<dyn ObjectStore>,
     /// The transport that the node's client uses to reach its own cluster.
-    pub peers: Arc<dyn Peers>,
+    pub peers: Arc<dyn PeerTransport>,
 }
 
 /// Runs all tasks sequentially on the calling thread, for deterministic tests.

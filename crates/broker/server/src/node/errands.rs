@@ -7,16 +7,16 @@
 use std::pin::Pin;
 use std::task::{Context, Waker};
 
-type Errand = Pin<Box<dyn Future<Output = ()> + Send>>;
+type BackgroundRequest = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The requests in flight. Each has its own timeout.
 #[derive(Default)]
-pub(crate) struct Errands(Vec<Errand>);
+pub(crate) struct BackgroundRequests(Vec<BackgroundRequest>);
 
-impl Errands {
+impl BackgroundRequests {
     /// Starts a request immediately.
     pub(crate) fn add(&mut self, errand: impl Future<Output = ()> + Send + 'static) {
-        let mut errand: Errand = Box::pin(errand);
+        let mut errand: BackgroundRequest = Box::pin(errand);
         if errand.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             self.0.push(errand);
         }

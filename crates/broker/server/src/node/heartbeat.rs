@@ -4,11 +4,11 @@
 //! Nothing here may block: no disk or network I/O, and no lock that another thread holds during I/O. A late tick gets
 //! a healthy broker fenced, or leaves a dead one in charge. Everything else belongs in [`super::background`].
 
-use super::errands::Errands;
+use super::errands::BackgroundRequests;
 use super::interval::Interval;
 use super::lifecycle::{Lifecycle, Registration};
 use super::pending_listeners::PendingListeners;
-use super::watches::Watches;
+use super::watches::BrokerLivenessWatches;
 use apis::Broker;
 use controller::{Controller, VersionedRecord};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
@@ -29,10 +29,10 @@ type ControllerTask = fn(&Controller, Timestamp) -> Vec<VersionedRecord>;
 pub(super) struct Heartbeat {
     broker: Arc<Broker>,
     lifecycle: Lifecycle,
-    requests: Errands,
+    requests: BackgroundRequests,
     /// A token that has a second owner while AssignReplicasToDirs requests are in flight.
     assigning: Arc<()>,
-    watches: Watches,
+    watches: BrokerLivenessWatches,
     controller_tasks: [(Interval, ControllerTask); 4],
 }
 
@@ -52,9 +52,9 @@ impl Heartbeat {
                 (every(config.number("delegation.token.expiry.check.interval.ms")), Controller::remove_old_tokens),
             ],
             lifecycle: Lifecycle::new(Arc::clone(&broker), registration, listeners),
-            requests: Errands::default(),
+            requests: BackgroundRequests::default(),
             assigning: Arc::default(),
-            watches: Watches::default(),
+            watches: BrokerLivenessWatches::default(),
             broker,
         }
     }

@@ -10,13 +10,13 @@
 mod listing;
 mod patience;
 
-use crate::node::errands::Errands;
+use crate::node::errands::BackgroundRequests;
 use crate::node::pending_listeners::PendingListeners;
 use apis::Broker;
-use listing::{Listing, register_controller};
+use listing::{ControllerRegistrar, register_controller};
 use metadata::BrokerRegistration;
 use node_context::stage;
-use patience::{Patience, Verdict};
+use patience::{RegistrationDeadlines, Verdict};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
@@ -70,8 +70,8 @@ pub(crate) struct Lifecycle {
     told_offset: i64,
     /// The error of the last registration or heartbeat, if it failed.
     failure: Option<Refusal>,
-    patience: Patience,
-    listing: Listing,
+    patience: RegistrationDeadlines,
+    listing: ControllerRegistrar,
     listeners: PendingListeners,
     /// When the next heartbeat to all voters may be sent.
     next_broadcast: Monotonic,
@@ -88,8 +88,8 @@ impl Lifecycle {
             told_offline: 0,
             told_offset: -1,
             failure: None,
-            patience: Patience::default(),
-            listing: Listing::default(),
+            patience: RegistrationDeadlines::default(),
+            listing: ControllerRegistrar::default(),
             listeners,
             next_broadcast: broker.context.clock.monotonic(),
             registration,
@@ -98,7 +98,7 @@ impl Lifecycle {
     }
 
     /// Handles any response that has arrived and sends the requests that are due.
-    pub(crate) fn step(&mut self, now: Monotonic, offline: &[Uuid], errands: &mut Errands) {
+    pub(crate) fn step(&mut self, now: Monotonic, offline: &[Uuid], errands: &mut BackgroundRequests) {
         let reached = self.broker.context.stage.load(Ordering::Acquire);
         if reached == stage::FREE {
             // The broker is fenced. Another heartbeat would unfence it and leave other nodes waiting for it until its
@@ -156,7 +156,7 @@ impl Lifecycle {
     /// Warns when the node has had no controller for a while, and halts a startup that is permanently rejected.
     fn report_failure(&mut self, now: Monotonic, is_starting: bool) {
         let Some(failure) = self.broker.context.quorum.why_leaderless().or_else(|| self.failure.clone()) else {
-            self.patience = Patience::default();
+            self.patience = RegistrationDeadlines::default();
             return;
         };
         let limit_ms = is_starting.then(|| self.broker.context.config.number("initial.broker.registration.timeout.ms"));
@@ -200,7 +200,7 @@ impl Lifecycle {
         image.provenance().offset.0 > self.told_offset && image.brokers().any(leaves)
     }
 
-    fn register(&mut self, now: Monotonic, errands: &mut Errands) {
+    fn register(&mut self, now: Monotonic, errands: &mut BackgroundRequests) {
         let (sender, receiver) = oneshot::channel();
         let (broker, request) = (Arc::clone(&self.broker), self.registration.clone());
         errands.add(async move {
@@ -253,7 +253,7 @@ impl Lifecycle {
         }
     }
 
-    fn beat(&mut self, now: Monotonic, offline: &[Uuid], want_shut_down: bool, errands: &mut Errands) {
+    fn beat(&mut self, now: Monotonic, offline: &[Uuid], want_shut_down: bool, errands: &mut BackgroundRequests) {
         self.told_offline = offline.len();
         let request = BrokerHeartbeatRequest { want_shut_down, ..self.broker.manager.heartbeat(offline) };
         self.told_offset = request.current_metadata_offset;

@@ -22,14 +22,14 @@ const CONNECTIONS_MAX: usize = 64;
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 16;
 
 /// The node that the listener reports on: recovery progress during startup, and the broker afterward.
-pub(crate) struct Observed {
+pub(crate) struct MonitoredNode {
     progress: Arc<RecoveryProgress>,
     pub(crate) broker: OnceLock<Arc<Broker>>,
     pub(crate) services: Mutex<Vec<Box<dyn Fn() -> ServiceStatus + Send + Sync>>>,
 }
 
 /// Serves `address` until the result is dropped. Does nothing if `address` is empty.
-pub(super) fn start(address: &str, observed: Arc<Observed>) -> Result<Option<Service>, StartError> {
+pub(super) fn start(address: &str, observed: Arc<MonitoredNode>) -> Result<Option<Service>, StartError> {
     if address.is_empty() {
         return Ok(None);
     }
@@ -50,9 +50,9 @@ pub(super) fn start(address: &str, observed: Arc<Observed>) -> Result<Option<Ser
     Service::start("observation", listener.allowing_any_host(), serve).map(Some).map_err(StartError::Threads)
 }
 
-impl Observed {
-    pub(crate) fn new(progress: Arc<RecoveryProgress>) -> Observed {
-        Observed { progress, broker: OnceLock::new(), services: Mutex::default() }
+impl MonitoredNode {
+    pub(crate) fn new(progress: Arc<RecoveryProgress>) -> MonitoredNode {
+        MonitoredNode { progress, broker: OnceLock::new(), services: Mutex::default() }
     }
 
     async fn respond(self: Arc<Self>, mut request: Request) -> Answer {
@@ -102,7 +102,7 @@ mod tests {
     #[tokio::test]
     async fn s49_idle_connections_do_not_block_health_probes() {
         let (clock, metrics) = (crate::Environment::real().clock, Arc::default());
-        let observed = Observed::new(Arc::new(RecoveryProgress::new(clock, metrics)));
+        let observed = MonitoredNode::new(Arc::new(RecoveryProgress::new(clock, metrics)));
         let service = start("127.0.0.1:0", Arc::new(observed)).expect("loopback").expect("a listener");
         let mut silent = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {

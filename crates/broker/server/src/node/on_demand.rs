@@ -20,15 +20,15 @@ enum State {
 }
 
 /// A thread that runs from when it is first needed until the node stops.
-pub(super) struct OnDemand(Mutex<State>);
+pub(super) struct OnDemandThread(Mutex<State>);
 
-impl OnDemand {
+impl OnDemandThread {
     pub(super) fn new(
         name: String,
         is_needed: impl FnMut(&Broker) -> bool + Send + 'static,
         body: impl FnOnce() + Send + 'static,
-    ) -> OnDemand {
-        OnDemand(Mutex::new(State::Unneeded { name, is_needed: Box::new(is_needed), body: Box::new(body) }))
+    ) -> OnDemandThread {
+        OnDemandThread(Mutex::new(State::Unneeded { name, is_needed: Box::new(is_needed), body: Box::new(body) }))
     }
 
     /// Starts the thread if it is now needed. Halts the node if the thread cannot be spawned.

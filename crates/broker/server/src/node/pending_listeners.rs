@@ -8,14 +8,14 @@
 //! 2. They accept once the broker is unfenced.
 
 use super::StartError;
-use network::{Listener, Opener};
+use network::{Listener, ReservedSocket};
 use tokio::sync::watch;
 
 /// The listeners that are not open yet.
 #[derive(Default)]
 pub(super) struct PendingListeners {
     /// The name, address and opener of each reserved listener.
-    reserved: Vec<(String, String, Opener)>,
+    reserved: Vec<(String, String, ReservedSocket)>,
     accepting: watch::Sender<bool>,
 }
 

@@ -138,7 +138,7 @@ fn of_traffic(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
 }
 
 /// A partition that this node leads.
-struct Led<'i> {
+struct LeaderPartitionStats<'i> {
     topic: &'i str,
     index: i32,
     /// The topic's partition count.
@@ -154,14 +154,14 @@ struct Led<'i> {
 }
 
 /// Returns the partitions that this node leads, sorted by topic and index.
-fn led<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<Led<'i>> {
+fn led<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<LeaderPartitionStats<'i>> {
     let mut led = Vec::new();
     for topic in image.topics().iter() {
         for (index, registration) in topic.partitions_from(0).filter(|(_, one)| one.leader == broker.context.node_id) {
             // A partition whose log cannot be opened will soon get another leader.
             let Some(partition) = broker.manager.partitions.get(topic.id(), index) else { continue };
             let view = partition.view(topic.id());
-            led.push(Led {
+            led.push(LeaderPartitionStats {
                 topic: topic.name(),
                 index,
                 siblings: topic.partition_count(),
@@ -179,10 +179,10 @@ fn led<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<Led<'i>> {
     led
 }
 
-fn of_partitions(led: &[Led<'_>], out: &mut Exposition) {
+fn of_partitions(led: &[LeaderPartitionStats<'_>], out: &mut Exposition) {
     let first = led.iter().filter(|one| one.index == 0);
     out.write("kafka_topic_partitions", first.map(|one| ([&one.topic as _], one.siblings)));
-    type Value = fn(&Led<'_>) -> i64;
+    type Value = fn(&LeaderPartitionStats<'_>) -> i64;
     let rows: [(&str, Value); 10] = [
         ("kafka_topic_partition_current_offset", |one| one.high_watermark),
         ("kafka_topic_partition_oldest_offset", |one| one.log_start),

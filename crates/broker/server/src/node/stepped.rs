@@ -4,9 +4,9 @@
 //! Each method performs one iteration of one of a node's threads. This module knows nothing about the simulation and
 //! makes no scheduling decisions. Timeouts use tokio, so futures must be polled within a runtime.
 
-use super::build::{Addresses, Built, build};
+use super::build::{Addresses, UnstartedNode, build};
 use super::{StartError, close, failed, fence, has_successor};
-use crate::node::background::{Background, remove_due};
+use crate::node::background::{HousekeepingState, remove_due};
 use crate::node::environment::Environment;
 use crate::node::heartbeat::Heartbeat;
 use crate::node::lifecycle::Registration;
@@ -15,18 +15,18 @@ use apis::Broker;
 use apis::api::service::NodeService;
 use apis::request::session::Session;
 use config::NodeConfig;
-use coordinator_runtime::coordinators::{GroupCoordinator, Hosted, TransactionCoordinator};
+use coordinator_runtime::coordinators::{GroupCoordinator, HostedStateMachine, TransactionCoordinator};
 use log_dirs::{LogDirHandle, RecoveryProgress, Round};
 use metadata::MetadataImage;
-use network::{ClientSoftware, ConnContext, Mute, Peer, Reply, SendFile, Service, Warming};
+use network::{ClientSoftware, ConnContext, Mute, Peer, PrefetchFuture, Reply, SendFile, Service};
 use node_context::stage;
 use partition::flush::sync_round;
 use partition::partition::PartitionView;
 use partition::{cleaner, flush};
-use partition_log::SyncTicket;
+use partition_log::PendingLogSync;
 use remote_log_runtime as tiers;
-use remote_log_runtime::OwnCluster;
-use replica_fetcher::Syncs;
+use remote_log_runtime::LocalClusterAccess;
+use replica_fetcher::FollowerSyncMode;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -45,7 +45,7 @@ pub struct SteppedNode {
     service: Rc<NodeService>,
     tasks: Rc<Tasks>,
     heartbeat: Heartbeat,
-    background: Background,
+    background: HousekeepingState,
     /// The group commit in progress for each log directory.
     rounds: Vec<Option<Round>>,
     connections: u64,
@@ -54,13 +54,13 @@ pub struct SteppedNode {
 /// The tasks that a node's event loops run in addition to connections.
 struct Tasks {
     set: RefCell<LocalSet>,
-    woken: Arc<Woken>,
+    woken: Arc<TaskReadyFlag>,
 }
 
 /// Set when a task is ready to be polled.
-struct Woken(AtomicBool);
+struct TaskReadyFlag(AtomicBool);
 
-impl Wake for Woken {
+impl Wake for TaskReadyFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Release);
     }
@@ -68,7 +68,7 @@ impl Wake for Woken {
 
 impl Tasks {
     fn new() -> Rc<Self> {
-        Rc::new(Self { set: RefCell::default(), woken: Arc::new(Woken(AtomicBool::new(true))) })
+        Rc::new(Self { set: RefCell::default(), woken: Arc::new(TaskReadyFlag(AtomicBool::new(true))) })
     }
 }
 
@@ -86,7 +86,7 @@ impl SteppedNode {
     /// See [`StartError`].
     pub fn start(config: NodeConfig, environment: &Environment) -> Result<SteppedNode, StartError> {
         let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
-        let Built { broker, addresses, registration, is_cluster, .. } = build(config, environment, &progress)?;
+        let UnstartedNode { broker, addresses, registration, is_cluster, .. } = build(config, environment, &progress)?;
         let tasks = Tasks::new();
         if is_cluster {
             broker.context.quorum.begin()?;
@@ -95,13 +95,13 @@ impl SteppedNode {
         }
         if is_cluster || !broker.context.controllers.is_empty() {
             let (replicas, manager) = (Arc::clone(&broker.replicas), Arc::clone(&broker.manager));
-            tasks.set.borrow().spawn_local(replicas.run(manager, broker.tiers.clone(), Syncs::ByCommitters));
+            tasks.set.borrow().spawn_local(replicas.run(manager, broker.tiers.clone(), FollowerSyncMode::ByCommitters));
         }
         if let Some((tiers, outside)) = broker.tiers.clone().zip(environment.tiers.as_ref()) {
             tiers.serve_reads();
             let for_clients = addresses.iter().find(|(listener, _)| !listener.is_controller);
             let bootstrap = for_clients.map(|(_, address)| address.to_string()).unwrap_or_default();
-            let cluster = OwnCluster { bootstrap, security: None, peers: Some(Arc::clone(&outside.peers)) };
+            let cluster = LocalClusterAccess { bootstrap, security: None, peers: Some(Arc::clone(&outside.peers)) };
             tasks.set.borrow().spawn_local(tiers::run(Arc::clone(&broker.manager), tiers, cluster));
         }
         Ok(SteppedNode {
@@ -110,7 +110,7 @@ impl SteppedNode {
             service: Rc::new(NodeService::new(Arc::clone(&broker))),
             tasks,
             heartbeat: Heartbeat::new(Arc::clone(&broker), registration, PendingListeners::default()),
-            background: Background::new(Arc::clone(&broker)),
+            background: HousekeepingState::new(Arc::clone(&broker)),
             rounds: broker.manager.log_dirs.iter().map(|_| None).collect(),
             connections: 0,
             broker,
@@ -243,7 +243,7 @@ impl SteppedNode {
         if let Some(round) = &mut self.rounds[dir] {
             let broker = &self.broker;
             let handle = &broker.manager.log_dirs[dir];
-            round.sync(&|tickets: &[SyncTicket]| {
+            round.sync(&|tickets: &[PendingLogSync]| {
                 sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
             });
         }
@@ -393,7 +393,7 @@ impl SteppedConnection {
 
     /// Returns the read that must complete before a file range can be sent, or `None` if the range is in memory.
     #[must_use]
-    pub fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
+    pub fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<PrefetchFuture> {
         self.service.before_send(file, position, len)
     }
 }

@@ -1,23 +1,23 @@
 //! A node's threads: what each one runs and how it stops. `node.rs` starts and joins them in order.
 
-use super::background::{Background, remove_due};
+use super::background::{HousekeepingState, remove_due};
 use super::heartbeat::Heartbeat;
 use super::lifecycle::Registration;
-use super::on_demand::OnDemand;
+use super::on_demand::OnDemandThread;
 use super::pending_listeners::PendingListeners;
 use super::{Node, StartError, priority};
 use apis::Broker;
 use apis::api::service::NodeService;
-use coordinator_runtime::coordinators::Hosted;
+use coordinator_runtime::coordinators::HostedStateMachine;
 use coordinator_runtime::lag;
 use group_coordinator::Groups;
 use network::{ConnectionLoop, Shutdown, ShutdownTrigger};
 use node_context::stage;
 use partition::flush::sync_round;
 use partition::{cleaner, flush};
-use partition_log::SyncTicket;
+use partition_log::PendingLogSync;
 use remote_log_runtime as tiers;
-use replica_fetcher::Syncs;
+use replica_fetcher::FollowerSyncMode;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -111,7 +111,7 @@ impl Node {
         for at in 0..self.broker.manager.log_dirs.len() {
             self.committers.push(self.spawn_vital(format!("committer-{at}"), move |broker| {
                 let handle = &broker.manager.log_dirs[at];
-                let sync = |tickets: &[SyncTicket]| {
+                let sync = |tickets: &[PendingLogSync]| {
                     sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
                 };
                 handle.committer.run(&sync, &|error| handle.set_offline(error));
@@ -145,7 +145,7 @@ impl Node {
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 tokio::select! {
-                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.manager), broker.tiers.clone(), Syncs::MayBlock) => {}
+                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.manager), broker.tiers.clone(), FollowerSyncMode::MayBlock) => {}
                     _ = ended => {}
                 }
             });
@@ -160,7 +160,8 @@ impl Node {
     pub(super) fn start_tiers(&mut self) -> Result<(), StartError> {
         let Some(tiers) = self.broker.tiers.clone() else { return Ok(()) };
         let (bootstrap, security) = self.for_own_clients()?;
-        let (broker, cluster) = (Arc::clone(&self.broker), tiers::OwnCluster { bootstrap, security, peers: None });
+        let (broker, cluster) =
+            (Arc::clone(&self.broker), tiers::LocalClusterAccess { bootstrap, security, peers: None });
         let copying = Arc::clone(&tiers);
         self.start_tier_thread("tier-copies", async move || {
             tiers::run(Arc::clone(&broker.manager), copying, cluster).await
@@ -189,7 +190,7 @@ impl Node {
         };
         let has_groups =
             |broker: &Broker| broker.context.quorum.borrowed_image().topics().by_name(Groups::TOPIC).is_some();
-        self.lag = Some((end, Arc::new(OnDemand::new("lag".into(), has_groups, body))));
+        self.lag = Some((end, Arc::new(OnDemandThread::new("lag".into(), has_groups, body))));
     }
 
     /// Runs `work` on a dedicated thread until the node stops.
@@ -216,7 +217,7 @@ impl Node {
 
     /// Starts the housekeeping thread, which also starts the on-demand threads when they are needed.
     pub(super) fn start_housekeeping(&mut self) -> std::io::Result<()> {
-        let mut background = Background::new(Arc::clone(&self.broker));
+        let mut background = HousekeepingState::new(Arc::clone(&self.broker));
         let broker = Arc::clone(&self.broker);
         let prepared: Vec<_> = self.chores.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
         let body = self.each_tick(move |_| {
@@ -257,7 +258,7 @@ impl Node {
             TICK
         });
         let has_deleted = |broker: &Broker| broker.manager.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
-        self.chores.push(Arc::new(OnDemand::new("deletions".into(), has_deleted, body)));
+        self.chores.push(Arc::new(OnDemandThread::new("deletions".into(), has_deleted, body)));
         (0..self.broker.manager.log_dirs.len()).for_each(|at| self.prepare_cleaner(at));
     }
 
@@ -305,7 +306,7 @@ impl Node {
             }
             is_due && broker.manager.partitions.may_be_compacted()
         };
-        self.chores.push(Arc::new(OnDemand::new(format!("cleaner-{at}"), has_compacted, body)));
+        self.chores.push(Arc::new(OnDemandThread::new(format!("cleaner-{at}"), has_compacted, body)));
     }
 
     /// Returns a thread body that calls `work` repeatedly until the node stops. `work` receives a function that reports

@@ -59,9 +59,9 @@ struct Watched {
 
 /// The watched brokers. `None` unless this node is the active controller.
 #[derive(Default)]
-pub(super) struct Watches(Option<BTreeMap<NodeId, Watched>>);
+pub(super) struct BrokerLivenessWatches(Option<BTreeMap<NodeId, Watched>>);
 
-impl Watches {
+impl BrokerLivenessWatches {
     /// Updates the watches to cover the currently unfenced brokers, if this node is the active controller.
     pub(super) fn look(&mut self, broker: &Arc<Broker>) {
         if !broker.context.quorum.is_active() {

@@ -4,7 +4,7 @@ use super::nodes::{Cluster, until};
 use crate::client;
 use client::{
     Admin, Client, CommittedOffset, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic, Producer,
-    ProducerOptions, Start, ToSend,
+    ProducerOptions, ProducerRecord, Start,
 };
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -33,7 +33,7 @@ async fn fill(client: &Client, topic: &str, segments: u64) -> u64 {
         let mut value = VALUE;
         value[..8].copy_from_slice(&number.to_be_bytes());
         let key = [u8::try_from(number % 10).expect("small")];
-        let record = ToSend { key: Some(&key), value: Some(&value), ..ToSend::default() };
+        let record = ProducerRecord { key: Some(&key), value: Some(&value), ..ProducerRecord::default() };
         producer.send(topic, &record).await.expect("it is taken");
     }
     producer.flush().await.expect("all is appended");

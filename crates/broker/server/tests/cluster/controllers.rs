@@ -1,7 +1,7 @@
 //! Controllers that lag, change address or are removed, as reported by DescribeQuorum (KIP-836, KIP-853).
 
 use super::nodes::{Cluster, Quorum, until};
-use super::tapped::{Lost, run_tapped};
+use super::tapped::{FetchDropFilter, run_tapped};
 use super::voters::{ids, quorum, until_voters_are};
 use client::{Admin, Client, NewTopic, QuorumDescription, QuorumReplica};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -118,12 +118,12 @@ async fn election_succeeds_when_a_voter_lacks_the_last_voter_change() {
         until_registered(&admin, 3).await;
         make_voter(&admin, 2).await;
         let record = voters_record(&quorum(&admin).await, &[1, 2, 3]);
-        lane.lose(Lost::With(record.clone()));
+        lane.lose(FetchDropFilter::With(record.clone()));
         make_voter(&admin, 3).await;
         until_voters_are(&admin, &[1, 2, 3]).await;
         cluster.kill(1).await;
         assert_eq!([2, 3].map(|node| has_record(&cluster, node, &record)), [lacks_it != 2, lacks_it != 3]);
-        lane.lose(Lost::Nothing);
+        lane.lose(FetchDropFilter::Nothing);
         until("another one leads", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id > 1)).await;
     }
 }

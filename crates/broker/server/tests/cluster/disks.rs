@@ -2,7 +2,7 @@
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, begin, consume, produce};
-use client::{Admin, Producer, ProducerOptions, ToSend};
+use client::{Admin, Producer, ProducerOptions, ProducerRecord};
 use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
 use std::io;
 use std::path::Path;
@@ -39,7 +39,7 @@ async fn new_replica_persists_log_start_offset_before_joining_isr() {
     let in_one_batch = ProducerOptions { linger: PATIENCE, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), in_one_batch).await.expect("a producer");
     for _ in 0..10 {
-        drop(producer.send("t", &ToSend::default()).await.expect("it is taken"));
+        drop(producer.send("t", &ProducerRecord::default()).await.expect("it is taken"));
     }
     producer.flush().await.expect("all are confirmed");
     assert_eq!(Admin::new(client).delete_records("t", 0, 7).await.expect("they are deleted"), 7);
@@ -49,7 +49,7 @@ async fn new_replica_persists_log_start_offset_before_joining_isr() {
 
 /// A disk with slow write-back. Records the most bytes by which a segment was ahead of its last write-back.
 #[derive(Debug, Default)]
-struct Slow {
+struct SlowWriteBackDisk {
     disk: RealDisk,
     ahead_max: Arc<AtomicU64>,
 }
@@ -60,7 +60,7 @@ struct SlowFile {
     ahead_max: Arc<AtomicU64>,
 }
 
-impl DiskWrapper for Slow {
+impl DiskWrapper for SlowWriteBackDisk {
     fn target(&self) -> &dyn Disk {
         &self.disk
     }
@@ -90,12 +90,12 @@ async fn catching_up_follower_bounds_its_unsynced_bytes() {
     let (mut cluster, _, producer) = begin(Cluster::start_with("ahead", 3, 1, &[]), 1).await;
     let value = vec![7; 500 << 10];
     for _ in 0..48 {
-        let delivery = producer.send("t", &ToSend { value: Some(&value), ..ToSend::default() }).await;
+        let delivery = producer.send("t", &ProducerRecord { value: Some(&value), ..ProducerRecord::default() }).await;
         delivery.expect("it is taken").wait().await.expect("it is confirmed");
     }
     cluster.kill(3).await;
     cluster.replace_disk(3);
-    let disk = Arc::new(Slow::default());
+    let disk = Arc::new(SlowWriteBackDisk::default());
     cluster.run_on(3, Arc::clone(&disk) as Arc<dyn Disk>);
     cluster.wait_ready().await;
     cluster.wait_in_sync("t", 3).await;

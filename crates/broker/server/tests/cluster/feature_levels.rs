@@ -3,7 +3,7 @@
 use super::nodes::{Cluster, Features, Quorum, SINGLE_NODE, features_of, values};
 use super::{shares, transactions};
 use crate::{PATIENCE, client, create, read};
-use client::{Admin, Client, GroupConsumer, GroupOptions, Isolation, NewTopic, Polled, ToSend};
+use client::{Admin, Client, GroupConsumer, GroupConsumerEvent, GroupOptions, Isolation, NewTopic, ProducerRecord};
 use metadata::{MetadataVersion, SHARE_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ async fn consume_in_group(client: &Client, count: usize) -> Vec<u32> {
     let (mut member, mut read, mut offsets) = (GroupConsumer::new(client.clone(), options), vec![], BTreeMap::new());
     while read.len() < count {
         let polled = tokio::time::timeout(PATIENCE, member.poll()).await.expect("in time").expect("it can be read");
-        let Polled::Records(polled) = polled else { continue };
+        let GroupConsumerEvent::Records(polled) = polled else { continue };
         for records in polled {
             read.extend(values(&records));
             offsets.insert(("t".to_owned(), records.partition), records.next_offset());
@@ -113,7 +113,7 @@ async fn transaction_version_can_change_while_a_transaction_is_open() {
         let producer = transactions::producer(&client).await;
         let open = async |topic: &str, value: &[u8]| {
             producer.begin().expect("nothing is open");
-            let record = ToSend { partition: Some(0), value: Some(value), ..ToSend::default() };
+            let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
             producer.send(topic, &record).await.expect("it is buffered");
             producer.flush().await.expect("it is appended");
         };

@@ -20,13 +20,13 @@ type Hold = mpsc::SyncSender<Infallible>;
 
 /// A disk on which one sync of the metadata log directory hangs.
 #[derive(Debug, Default)]
-struct Hanging {
+struct HangingSyncDisk {
     disk: RealDisk,
     /// The name of the thread whose next sync will hang, and the channel that notifies the test.
     armed: Mutex<Option<(&'static str, oneshot::Sender<Hold>)>>,
 }
 
-impl Hanging {
+impl HangingSyncDisk {
     /// Makes a thread's next sync hang. The future completes once the sync is blocked.
     fn arm(&self, thread: &'static str) -> impl Future<Output = Hold> + use<> {
         let (test, hangs) = oneshot::channel();
@@ -35,7 +35,7 @@ impl Hanging {
     }
 }
 
-impl DiskWrapper for Hanging {
+impl DiskWrapper for HangingSyncDisk {
     fn target(&self) -> &dyn Disk {
         &self.disk
     }
@@ -58,7 +58,7 @@ async fn the_cluster_goes_on_beside(thread: &'static str) {
         [("log.flush.offset.checkpoint.interval.ms", "100"), ("metadata.log.max.record.bytes.between.snapshots", "1")];
     let mut cluster = Cluster::start_with(&format!("hanging-{thread}"), 3, 1, &often);
     cluster.stop(1).await;
-    let disk = Arc::new(Hanging::default());
+    let disk = Arc::new(HangingSyncDisk::default());
     cluster.run_on(1, Arc::clone(&disk) as Arc<dyn Disk>);
     let (_cluster, client, producer) = begin(cluster, 1).await;
     let hangs = disk.arm(thread);
@@ -89,7 +89,7 @@ async fn persisting_a_vote_does_not_block_event_loops() {
     for node in 1..=3 {
         cluster.kill(node).await;
     }
-    let disk = Arc::new(Hanging::default());
+    let disk = Arc::new(HangingSyncDisk::default());
     // With node 1 down, every election involves node 3.
     let hangs = disk.arm("quorum");
     cluster.run_on(3, Arc::clone(&disk) as Arc<dyn Disk>);

@@ -2,10 +2,10 @@
 
 use super::nodes::{Cluster, Quorum, features_of, until};
 use crate::{PATIENCE, begin, client, create, produce};
-use client::{Admin, Client, ToSend};
+use client::{Admin, Client, ProducerRecord};
 use metadata::MetadataVersion;
 use parking_lot::{Condvar, Mutex};
-use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk, Space};
+use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskSpace, DiskWrapper, OpenMode, RealDisk};
 use std::io;
 use std::net::TcpListener;
 use std::path::Path;
@@ -65,7 +65,7 @@ impl DiskWrapper for GatedDisk {
         Ok(Arc::new(GatedFile(self.target().open(path, mode)?, Arc::clone(&self.all))))
     }
 
-    fn space(&self, path: &Path) -> io::Result<Space> {
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.space.pass();
         self.target().space(path)
     }
@@ -103,7 +103,7 @@ async fn no_broker_is_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) -> b
     let closed: Vec<Closed> = hanging.map(|(disk, _)| disk.all.close()).collect();
     let since = Instant::now();
     for partition in 0..3 {
-        let record = ToSend { partition: Some(partition), value: Some(b"1"), ..ToSend::default() };
+        let record = ProducerRecord { partition: Some(partition), value: Some(b"1"), ..ProducerRecord::default() };
         producer.send("t", &record).await.expect("it is buffered");
     }
     let hang = async {

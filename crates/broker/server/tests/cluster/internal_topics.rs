@@ -4,8 +4,8 @@ use super::nodes::{Cluster, Quorum, SINGLE_NODE, features_of, until};
 use super::transactions;
 use crate::{PATIENCE, begin, client, create, set_config};
 use client::{
-    Admin, CommittedOffset, ConfigResource, Fold, PartitionRecords, Producer, ProducerOptions, StateTopic, ToSend,
-    Transactional,
+    Admin, CommittedOffset, ConfigResource, Fold, PartitionRecords, Producer, ProducerOptions, ProducerRecord,
+    StateTopic, TransactionOptions,
 };
 use metadata::MetadataVersion;
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,11 +113,14 @@ async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
     let (mut cluster, client, _) = begin(Cluster::start_with("below-min-isr", 3, 1, &configs), 3).await;
     transactions::write(&transactions::producer(&client).await, 0, true).await;
     let timeout = Duration::from_secs(3);
-    let transactional = Some(Transactional { id: "abandoned".to_owned(), timeout });
+    let transactional = Some(TransactionOptions { id: "abandoned".to_owned(), timeout });
     let options = ProducerOptions { transactional, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), options).await.expect("a producer");
     producer.begin().expect("nothing is open");
-    producer.send("t", &ToSend { partition: Some(0), ..ToSend::default() }).await.expect("it is buffered");
+    producer
+        .send("t", &ProducerRecord { partition: Some(0), ..ProducerRecord::default() })
+        .await
+        .expect("it is buffered");
     producer.flush().await.expect("it is appended");
     let since = tokio::time::Instant::now();
     cluster.kill(2).await;

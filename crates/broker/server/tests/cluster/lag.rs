@@ -5,7 +5,7 @@ use super::nodes::{Cluster, until};
 use crate::{PATIENCE, client};
 use client::{
     Admin, Client, CommittedOffset, ConfigResource, Fate, GroupExtras, GroupMetadata, NewTopic, Producer,
-    ProducerOptions, ShareConsumer, ShareOptions, ToSend, Transactional,
+    ProducerOptions, ProducerRecord, ShareConsumer, ShareOptions, TransactionOptions,
 };
 use network::{Channel, ChannelOptions};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
@@ -71,7 +71,7 @@ impl World {
     }
 
     async fn transactional(&self, id: &str) -> Producer {
-        let transactional = Transactional { id: id.to_owned(), timeout: Duration::from_secs(600) };
+        let transactional = TransactionOptions { id: id.to_owned(), timeout: Duration::from_secs(600) };
         let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
         let producer = Producer::new(self.client.clone(), options).await.expect("a producer");
         producer.begin().expect("nothing is open");
@@ -99,12 +99,12 @@ impl World {
 
 async fn write(producer: &Producer, topic: &str, partition: i32, records: i64) {
     for _ in 0..records {
-        let record = ToSend {
+        let record = ProducerRecord {
             partition: Some(partition),
             key: Some(b"k"),
             value: Some(b"v"),
             timestamp_ms: WRITTEN,
-            ..ToSend::default()
+            ..ProducerRecord::default()
         };
         producer.send(topic, &record).await.expect("it is taken");
     }
@@ -276,7 +276,12 @@ async fn groups_have_left_what_can_be_read() {
     let compacts = [("cleanup.policy", "compact"), ("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01")];
     world.make("compacted", 1, &compacts).await;
     write(&world.producer, "compacted", 0, 1_001).await;
-    let last = ToSend { key: Some(b"k"), value: Some(b"v"), timestamp_ms: WRITTEN + 60_000, ..ToSend::default() };
+    let last = ProducerRecord {
+        key: Some(b"k"),
+        value: Some(b"v"),
+        timestamp_ms: WRITTEN + 60_000,
+        ..ProducerRecord::default()
+    };
     world.producer.send("compacted", &last).await.expect("it is taken").wait().await.expect("it is appended");
     world.commit("compacted", 0).await;
     let mut expected = situations(&world).await;

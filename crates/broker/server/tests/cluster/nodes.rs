@@ -58,9 +58,9 @@ pub(crate) enum Quorum {
 
 /// A real clock whose wall time can be moved ahead.
 #[derive(Debug)]
-struct Ahead(Arc<dyn Clock>, Arc<AtomicI64>);
+struct AdvanceableClock(Arc<dyn Clock>, Arc<AtomicI64>);
 
-impl Clock for Ahead {
+impl Clock for AdvanceableClock {
     fn wall(&self) -> Timestamp {
         self.0.wall().plus_millis(self.1.load(Ordering::Relaxed))
     }
@@ -181,7 +181,8 @@ impl Cluster {
         let member = self.member(id);
         member.starts += 1;
         let seed = u64::try_from(id).expect("small") * 1_000 + member.starts;
-        let environment = Environment { seed, clock: Arc::new(Ahead(Arc::clone(&real.clock), ahead)), ..real };
+        let environment =
+            Environment { seed, clock: Arc::new(AdvanceableClock(Arc::clone(&real.clock), ahead)), ..real };
         member.node = Some(Node::start(startup.config, environment).expect("the node starts"));
     }
 

@@ -2,7 +2,9 @@
 
 use super::nodes::{Cluster, until};
 use crate::{client, read};
-use client::{Admin, Client, Isolation, Producer, ProducerOptions, QuorumDescription, ToSend, Transactional};
+use client::{
+    Admin, Client, Isolation, Producer, ProducerOptions, ProducerRecord, QuorumDescription, TransactionOptions,
+};
 use protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
 use std::convert::Infallible;
 use std::sync::{OnceLock, mpsc};
@@ -60,12 +62,12 @@ async fn i13_new_coordinator_writes_markers_to_unpublished_topic() {
 
     make(&client, "new", 1, &[1]).await;
     make(&client, "second-hold", MANY, &[2]).await;
-    let transactional = Some(Transactional { id: "id".to_owned(), timeout: Duration::from_secs(600) });
+    let transactional = Some(TransactionOptions { id: "id".to_owned(), timeout: Duration::from_secs(600) });
     let producer = Producer::new(client.clone(), ProducerOptions { transactional, ..ProducerOptions::default() });
     let producer = producer.await.expect("a producer");
     producer.begin().expect("nothing is open");
     for topic in ["old", "new"] {
-        let record = ToSend { partition: Some(0), value: Some(b"7"), ..ToSend::default() };
+        let record = ProducerRecord { partition: Some(0), value: Some(b"7"), ..ProducerRecord::default() };
         producer.send(topic, &record).await.expect("it is taken");
     }
     producer.flush().await.expect("both are appended");

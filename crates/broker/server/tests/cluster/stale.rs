@@ -1,9 +1,11 @@
 //! A node that serves clients but receives no updates must not present its stale state as current.
 
 use super::nodes::{Cluster, until};
-use super::tapped::{Lost, Tapped, run_tapped};
+use super::tapped::{FetchDropFilter, InterceptingPeers, run_tapped};
 use crate::produce;
-use client::{Acks, Admin, Client, ClientOptions, CommittedOffset, Lane, NewTopic, Producer, ProducerOptions, ToSend};
+use client::{
+    Acks, Admin, Client, ClientOptions, CommittedOffset, Lane, NewTopic, Producer, ProducerOptions, ProducerRecord,
+};
 use protocol::ApiKey;
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -18,7 +20,7 @@ use types::ErrorCode;
 const OFFSETS: &str = "__consumer_offsets";
 
 /// Starts three brokers, with node 1 as the only controller and node 3's connections intercepted.
-async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Arc<Tapped>) {
+async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Arc<InterceptingPeers>) {
     let configs = [configs, &[("broker.session.timeout.ms", "3600000")]].concat();
     let mut cluster = Cluster::start_with(name, 3, 1, &configs);
     cluster.wait_ready().await;
@@ -69,7 +71,7 @@ async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
     commit(&admin, 5).await;
     assert_eq!(committed_at(admin.client(), 3, true).await, Ok(5));
 
-    lane.lose(Lost::All);
+    lane.lose(FetchDropFilter::All);
     // A new replica cannot fetch from node 3, which does not know about it, so remove node 3 first.
     for replicas in [&before[1..], after] {
         let refused = admin.reassign(&[(OFFSETS.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
@@ -114,10 +116,10 @@ async fn i11_low_watermark_is_the_lowest_log_start_in_the_isr() {
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
     produce(&producer, "t", 0..9).await;
     assert_eq!(admin.delete_records("t", 0, 2).await.expect("both replicas delete"), 2);
-    lane.lose(Lost::All);
+    lane.lose(FetchDropFilter::All);
     assert_eq!(delete_before(admin.client(), 7).await, (ErrorCode::RequestTimedOut.code(), -1));
     assert_eq!(delete_before(admin.client(), 1).await, (0, 2));
-    lane.lose(Lost::Nothing);
+    lane.lose(FetchDropFilter::Nothing);
     until("node 3 has deleted them too", async || delete_before(admin.client(), 1).await == (0, 7)).await;
 }
 
@@ -135,7 +137,7 @@ async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
         make(&admin, topic, &[2, 3]).await;
         produce(&producer, topic, 0..1).await;
     }
-    lane.lose(Lost::All);
+    lane.lose(FetchDropFilter::All);
     for (topic, uncommitted) in topics {
         for value in 100..100 + uncommitted {
             let written = || cluster.log_bytes(2, &format!("{topic}-0"));
@@ -145,12 +147,12 @@ async fn i5_follower_drops_uncommitted_records_below_leader_log_start() {
         }
     }
     cluster.kill(2).await;
-    lane.lose(Lost::Nothing);
+    lane.lose(FetchDropFilter::Nothing);
     for (topic, _) in topics {
         // An active segment is deleted along with its records only if it is at least 1 MiB.
         let value = vec![0; 600_000];
         for _ in 1..3 {
-            let record = ToSend { partition: Some(0), value: Some(&value), ..ToSend::default() };
+            let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
             producer.send(topic, &record).await.expect("it is taken").wait().await.expect("it is confirmed");
         }
         assert_eq!(admin.delete_records(topic, 0, 3).await.expect("node 3 deletes them"), 3);
@@ -251,10 +253,10 @@ async fn follower_serves_nothing_beyond_its_high_watermark() {
         (data.error_code, data.records.len() as u64)
     };
     // Node 3 stays in the ISR but replicates nothing, so nothing is committed.
-    lane.lose(Lost::All);
+    lane.lose(FetchDropFilter::All);
     produce(&producer, "t", 0..1).await;
     until("node 2 has the record", async || cluster.log_bytes(2, "t-0") > 0).await;
     assert_eq!(shown().await, (0, 0));
-    lane.lose(Lost::Nothing);
+    lane.lose(FetchDropFilter::Nothing);
     until("node 2 shows it", async || shown().await == (0, cluster.log_bytes(2, "t-0"))).await;
 }

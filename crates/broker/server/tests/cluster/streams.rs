@@ -2,7 +2,9 @@
 
 use super::nodes::{Cluster, until};
 use crate::{PATIENCE, client};
-use client::{Admin, Client, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend};
+use client::{
+    Admin, Client, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord, Start,
+};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -90,7 +92,7 @@ async fn write_to(client: &Client, topic: &str, times: i32) {
     for at in 0..times {
         for word in WORDS {
             let (partition, value) = (Some(at % PARTITIONS), Some(word.as_bytes()));
-            let record = ToSend { partition, value, timestamp_ms: 1, ..ToSend::default() };
+            let record = ProducerRecord { partition, value, timestamp_ms: 1, ..ProducerRecord::default() };
             producer.send(topic, &record).await.expect("it is taken");
         }
     }
@@ -234,7 +236,8 @@ async fn application_supports_queries_pausing_and_skipping_bad_records() {
     let (cluster, client) = begin("streams-asked", "words").await;
     let folder = Scratch::new("streams-state");
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
-    let no_text = ToSend { partition: Some(1), value: Some(&[0xff]), timestamp_ms: 1, ..ToSend::default() };
+    let no_text =
+        ProducerRecord { partition: Some(1), value: Some(&[0xff]), timestamp_ms: 1, ..ProducerRecord::default() };
     producer.send("lines", &no_text).await.expect("it is taken");
     producer.flush().await.expect("it is written");
     let options = Options { state_dir: folder.to_path_buf(), ..Options::at(&cluster.bootstrap()) };
@@ -315,7 +318,7 @@ async fn global_table_is_restored_once_across_threads_and_restarts() {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for word in WORDS {
         let (key, value) = (Some(word.as_bytes()), (word.len() as i64).to_be_bytes());
-        let record = ToSend { key, value: Some(&value), timestamp_ms: 1, ..ToSend::default() };
+        let record = ProducerRecord { key, value: Some(&value), timestamp_ms: 1, ..ProducerRecord::default() };
         producer.send("lengths", &record).await.expect("it is taken");
     }
     producer.flush().await.expect("all are written");
@@ -525,7 +528,12 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
     };
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for word in ["to", "be", "panic", "or", "not", "large", "to", "be"] {
-        let record = ToSend { partition: Some(0), value: Some(word.as_bytes()), timestamp_ms: 1, ..ToSend::default() };
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(word.as_bytes()),
+            timestamp_ms: 1,
+            ..ProducerRecord::default()
+        };
         producer.send("lines", &record).await.expect("it is taken");
     }
     producer.flush().await.expect("all are written");
@@ -568,7 +576,8 @@ async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
         for _ in 0..20 {
             producer.begin().expect("nothing is open");
             for partition in 0..PARTITIONS {
-                let record = ToSend { partition: Some(partition), key: Some(b"to"), ..ToSend::default() };
+                let record =
+                    ProducerRecord { partition: Some(partition), key: Some(b"to"), ..ProducerRecord::default() };
                 producer.send(topic, &record).await.expect("it is buffered");
             }
             producer.flush().await.expect("it is appended");

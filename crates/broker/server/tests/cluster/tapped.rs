@@ -1,7 +1,7 @@
 //! Intercepts a node's connections to other nodes, so that tests can observe, capture and drop messages.
 
 use super::nodes::Cluster;
-use network::{Address, Answered, Gone, Outbound, PeerError, Peers, ResponseBody, SocketPeers, Watch};
+use network::{Address, Answered, Gone, Outbound, PeerError, PeerTransport, ResponseBody, SocketPeerTransport, Watch};
 use parking_lot::Mutex;
 use protocol::ApiKey;
 use std::collections::BTreeSet;
@@ -11,16 +11,16 @@ use tokio::sync::mpsc;
 
 /// A connection pool that records its destinations and can drop fetch responses.
 #[derive(Debug)]
-pub(crate) struct Tapped {
-    sockets: Arc<SocketPeers>,
+pub(crate) struct InterceptingPeers {
+    sockets: Arc<SocketPeerTransport>,
     asked: Mutex<BTreeSet<String>>,
-    lost: Arc<Mutex<Lost>>,
-    trap: Arc<Mutex<Option<Trap>>>,
+    lost: Arc<Mutex<FetchDropFilter>>,
+    trap: Arc<Mutex<Option<RequestInterceptor>>>,
 }
 
 /// Selects the fetch responses to drop.
 #[derive(Debug, Default)]
-pub(crate) enum Lost {
+pub(crate) enum FetchDropFilter {
     #[default]
     Nothing,
     All,
@@ -29,15 +29,20 @@ pub(crate) enum Lost {
 }
 
 /// Hands the next request of an API to the test instead of sending it.
-type Trap = (ApiKey, mpsc::Sender<Answered>);
+type RequestInterceptor = (ApiKey, mpsc::Sender<Answered>);
 
 /// Starts a node with intercepted connection pools. Returns the quorum pool; faults set on it apply to all pools.
-pub(crate) fn run_tapped(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
-    let sockets = SocketPeers::on_demand(node.to_string(), None);
+pub(crate) fn run_tapped(cluster: &mut Cluster, node: i32) -> Arc<InterceptingPeers> {
+    let sockets = SocketPeerTransport::on_demand(node.to_string(), None);
     let (lost, trap) = (Arc::default(), Arc::default());
     let lane = || {
         let sockets = sockets.beside(node.to_string(), None);
-        Arc::new(Tapped { sockets, asked: Mutex::default(), lost: Arc::clone(&lost), trap: Arc::clone(&trap) })
+        Arc::new(InterceptingPeers {
+            sockets,
+            asked: Mutex::default(),
+            lost: Arc::clone(&lost),
+            trap: Arc::clone(&trap),
+        })
     };
     let quorum = lane();
     let lanes = PeerConnections {
@@ -57,14 +62,14 @@ pub(crate) fn run_tapped(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
     quorum
 }
 
-impl Tapped {
+impl InterceptingPeers {
     pub(crate) fn catch_next(&self, key: ApiKey) -> mpsc::Receiver<Answered> {
         let (sender, caught) = mpsc::channel(1);
         *self.trap.lock() = Some((key, sender));
         caught
     }
 
-    pub(crate) fn lose(&self, lost: Lost) {
+    pub(crate) fn lose(&self, lost: FetchDropFilter) {
         *self.lost.lock() = lost;
     }
 
@@ -74,17 +79,19 @@ impl Tapped {
     }
 }
 
-impl Lost {
+impl FetchDropFilter {
     fn includes(&self, outcome: &Result<ResponseBody, PeerError>) -> bool {
         match self {
-            Lost::Nothing => false,
-            Lost::All => true,
-            Lost::With(bytes) => outcome.as_ref().is_ok_and(|body| body.windows(bytes.len()).any(|part| part == bytes)),
+            FetchDropFilter::Nothing => false,
+            FetchDropFilter::All => true,
+            FetchDropFilter::With(bytes) => {
+                outcome.as_ref().is_ok_and(|body| body.windows(bytes.len()).any(|part| part == bytes))
+            }
         }
     }
 }
 
-impl Peers for Tapped {
+impl PeerTransport for InterceptingPeers {
     fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
         self.asked.lock().insert(to.to_string());
         if let Some((_, test)) = self.trap.lock().take_if(|(key, _)| *key == request.key) {

@@ -2,7 +2,9 @@
 
 use super::nodes::{Cluster, until};
 use crate::{PATIENCE, client, consume, read};
-use client::{Admin, Client, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ToSend, Transactional};
+use client::{
+    Admin, Client, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord, TransactionOptions,
+};
 use parking_lot::Mutex;
 use partition_log::{Disk, DiskWrapper, RealDisk};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
@@ -60,7 +62,12 @@ async fn fill(client: &Client, values: std::ops::Range<u32>) {
     for value in values {
         let text = format!("{value:0>VALUE$}");
         let timestamp_ms = FIRST_MS + i64::from(value);
-        let record = ToSend { partition: Some(0), value: Some(text.as_bytes()), timestamp_ms, ..ToSend::default() };
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(text.as_bytes()),
+            timestamp_ms,
+            ..ProducerRecord::default()
+        };
         producer.send("t", &record).await.expect("it is taken");
     }
     tokio::time::timeout(PATIENCE, producer.flush()).await.expect("in time").expect("all are confirmed");
@@ -199,14 +206,18 @@ async fn read_committed_skips_aborted_records_in_tiered_storage() {
     let client = client(&cluster).await;
     make_tiered(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
     fill(&client, 0..100).await;
-    let transactional = Some(Transactional { id: "t".to_owned(), timeout: PATIENCE });
+    let transactional = Some(TransactionOptions { id: "t".to_owned(), timeout: PATIENCE });
     let options = ProducerOptions { transactional, ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), options).await.expect("a producer");
     producer.begin().expect("a transaction begins");
     for value in 900_000..902_500 {
         let text = format!("{value:0>VALUE$}");
-        let record =
-            ToSend { partition: Some(0), value: Some(text.as_bytes()), timestamp_ms: FIRST_MS, ..ToSend::default() };
+        let record = ProducerRecord {
+            partition: Some(0),
+            value: Some(text.as_bytes()),
+            timestamp_ms: FIRST_MS,
+            ..ProducerRecord::default()
+        };
         producer.send("t", &record).await.expect("it is taken");
     }
     producer.flush().await.expect("all are written");
@@ -297,13 +308,13 @@ async fn undelete(nodes: i32) {
 
 /// A disk that blocks the creation of one directory until the sender of `release` is dropped.
 #[derive(Debug)]
-struct Holding {
+struct BlockingMkdirDisk {
     disk: RealDisk,
     folder: &'static str,
     release: Mutex<mpsc::Receiver<Infallible>>,
 }
 
-impl DiskWrapper for Holding {
+impl DiskWrapper for BlockingMkdirDisk {
     fn target(&self) -> &dyn Disk {
         &self.disk
     }
@@ -327,7 +338,10 @@ async fn partition_is_restored_while_its_topic_is_still_being_created() {
     cluster.wait_ready().await;
     cluster.stop(1).await;
     let (hold, release) = mpsc::sync_channel(0);
-    cluster.run_on(1, Arc::new(Holding { disk: RealDisk::new(), folder: "t-512", release: Mutex::new(release) }));
+    cluster.run_on(
+        1,
+        Arc::new(BlockingMkdirDisk { disk: RealDisk::new(), folder: "t-512", release: Mutex::new(release) }),
+    );
     cluster.wait_ready().await;
     let client = client(&cluster).await;
     make_tiered(&client, BTreeMap::from([(0, vec![1])]), &[]).await;

@@ -128,9 +128,9 @@ async fn kafka_4_4_0_session_expires_with_its_token() {
 }
 
 /// Alice's ACLs on other users' tokens, as `(type, name, operation)`. A `!` before the operation means deny.
-type Rights<'a> = &'a [(ResourceType, &'a str, &'a str)];
+type TokenAcls<'a> = &'a [(ResourceType, &'a str, &'a str)];
 
-async fn grant(admin: &Client, rights: Rights<'_>) {
+async fn grant(admin: &Client, rights: TokenAcls<'_>) {
     let channel = admin.channel(Lane::COMMON, 1).await.expect("the node answers");
     let all = DeleteAclsFilter {
         resource_type_filter: 1,

@@ -5,7 +5,7 @@ use super::nodes::{Cluster, values};
 use crate::{PATIENCE, client, make, read};
 use client::{
     Admin, Client, CommittedOffset, Consumer, ConsumerOptions, GroupMetadata, Isolation, Producer, ProducerOptions,
-    Start, ToSend, Transactional,
+    ProducerRecord, Start, TransactionOptions,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use types::ErrorCode;
 const PARTITIONS: i32 = 3;
 
 pub(super) async fn producer(client: &Client) -> Producer {
-    let transactional = Transactional { id: "mover".to_owned(), timeout: Duration::from_secs(60) };
+    let transactional = TransactionOptions { id: "mover".to_owned(), timeout: Duration::from_secs(60) };
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
     Producer::new(client.clone(), options).await.expect("a producer")
 }
@@ -24,7 +24,8 @@ pub(super) async fn write(producer: &Producer, value: u32, commits: bool) {
     producer.begin().expect("nothing is open");
     let text = value.to_string();
     for partition in 0..PARTITIONS {
-        let record = ToSend { partition: Some(partition), value: Some(text.as_bytes()), ..ToSend::default() };
+        let record =
+            ProducerRecord { partition: Some(partition), value: Some(text.as_bytes()), ..ProducerRecord::default() };
         producer.send("t", &record).await.expect("it is taken");
     }
     let committed = CommittedOffset { offset: i64::from(value) + 1, leader_epoch: -1, metadata: String::new() };
@@ -87,7 +88,7 @@ async fn new_producer_with_same_transactional_id_fences_the_old_one() {
     make(&client, "t", PARTITIONS).await;
     let first = producer(&client).await;
     first.begin().expect("nothing is open");
-    let record = ToSend { partition: Some(0), value: Some(b"1"), ..ToSend::default() };
+    let record = ProducerRecord { partition: Some(0), value: Some(b"1"), ..ProducerRecord::default() };
     first.send("t", &record).await.expect("it is taken");
     first.flush().await.expect("it is appended");
     let second = producer(&client).await;
@@ -104,7 +105,7 @@ const BETWEEN_KILLS: u32 = 10;
 const STARTED_AGAIN: u32 = 6;
 
 /// Reads from `in` at the group's offset and writes the records to `out` in one transaction.
-async fn move_on(client: &Client, producer: &Producer, ends: Ends) -> Result<bool, client::Error> {
+async fn move_on(client: &Client, producer: &Producer, ends: TxnEnding) -> Result<bool, client::Error> {
     let place = ("in".to_owned(), 0);
     let offsets = Admin::new(client.clone()).group_offsets("movers", Isolation::ReadCommitted).await?;
     let from = offsets.get(&place).map_or(0, |committed| committed.offset);
@@ -122,22 +123,24 @@ async fn move_on(client: &Client, producer: &Producer, ends: Ends) -> Result<boo
     producer.begin()?;
     for value in &read {
         let (value, partition) = (value.to_string(), Some((value % 3).cast_signed()));
-        producer.send("out", &ToSend { partition, value: Some(value.as_bytes()), ..ToSend::default() }).await?;
+        producer
+            .send("out", &ProducerRecord { partition, value: Some(value.as_bytes()), ..ProducerRecord::default() })
+            .await?;
     }
     let offset = from + i64::try_from(read.len()).expect("a few");
     let next = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
     producer.commit_offsets(&GroupMetadata::without_members("movers"), &BTreeMap::from([(place, next)])).await?;
     match ends {
-        Ends::Commits => producer.commit().await?,
-        Ends::Aborts => producer.abort().await?,
-        Ends::Dies => producer.flush().await?,
+        TxnEnding::Commits => producer.commit().await?,
+        TxnEnding::Aborts => producer.abort().await?,
+        TxnEnding::Dies => producer.flush().await?,
     }
     Ok(true)
 }
 
 /// How a transaction ends. The producer may also die before ending it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ends {
+enum TxnEnding {
     Commits,
     Aborts,
     Dies,
@@ -154,7 +157,7 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
     let count = KILLS * BETWEEN_KILLS * 20;
     let source = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for value in (0..count).map(|value| value.to_string()) {
-        let record = ToSend { partition: Some(0), value: Some(value.as_bytes()), ..ToSend::default() };
+        let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
         source.send("in", &record).await.expect("it is taken");
     }
     source.flush().await.expect("all is appended");
@@ -175,13 +178,13 @@ async fn consume_transform_produce_is_exactly_once_under_kills() {
             cluster.wait_in_sync("out", 3).await;
         }
         let ends = match step % 7 {
-            3 => Ends::Aborts,
-            5 => Ends::Dies,
-            _ => Ends::Commits,
+            3 => TxnEnding::Aborts,
+            5 => TxnEnding::Dies,
+            _ => TxnEnding::Commits,
         };
         step += 1;
         match tokio::time::timeout(PATIENCE, move_on(&client, &mover, ends)).await.expect("in time") {
-            Ok(true) if ends != Ends::Dies => {}
+            Ok(true) if ends != TxnEnding::Dies => {}
             Ok(false) => break,
             // A new producer takes over the transactional ID, and with it any open transaction.
             _ => mover = producer(&client).await,

@@ -4,8 +4,8 @@
 //! The list of APIs that Kafka supports requires a live Kafka (`cargo xtask diff`), so it is parsed from the page
 //! itself.
 
-use crate::report::{self, Lines, Served};
-use crate::{Answers, heard};
+use crate::report::{self, AdvertisedApis, Lines};
+use crate::{BrokerResponses, heard};
 use protocol::ApiKey;
 use std::path::PathBuf;
 
@@ -20,7 +20,7 @@ fn path() -> PathBuf {
 }
 
 /// Checks the committed page, or rewrites it if `THALWEG_DIFFERENTIAL_RENEW` is set.
-pub(crate) fn check(kafka: &Answers, ours: &Answers, we_serve: &Served) {
+pub(crate) fn check(kafka: &BrokerResponses, ours: &BrokerResponses, we_serve: &AdvertisedApis) {
     let there = std::fs::read_to_string(path()).expect("the page is there");
     let wanted = renewed(&there, &kafka.lines, &ours.lines, we_serve).expect("the page has a part about requests");
     let wanted = wanted + &heard::page(&kafka.heard, &ours.heard);
@@ -34,14 +34,14 @@ pub(crate) fn check(kafka: &Answers, ours: &Answers, we_serve: &Served) {
 }
 
 /// Returns the page with its Requests section regenerated.
-fn renewed(page: &str, kafka: &Lines, ours: &Lines, we_serve: &Served) -> Option<String> {
+fn renewed(page: &str, kafka: &Lines, ours: &Lines, we_serve: &AdvertisedApis) -> Option<String> {
     let at = page.find(BEGINNING)?;
     Some(page[..at].to_owned() + &report::page(kafka, ours, &kafka_serves(&page[at..]), we_serve))
 }
 
 /// Parses Kafka's supported APIs and versions from the non-empty table cells.
-fn kafka_serves(part: &str) -> Served {
-    let mut served = Served::new();
+fn kafka_serves(part: &str) -> AdvertisedApis {
+    let mut served = AdvertisedApis::new();
     for line in part.lines().filter_map(|line| line.strip_prefix("| ")) {
         let mut cells = line.split('|').map(str::trim);
         let name = cells.next().unwrap_or_default();
@@ -79,10 +79,12 @@ fn a_stale_page_is_noticed() {
     };
     let kafka = lines(&[("Produce.null", 9, "a"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
     let ours = lines(&[("Produce.null", 9, "x"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
-    let (kafka_serves, we_serve) =
-        (Served::from([(0, (9, 9)), (1, (4, 5)), (24, (0, 1))]), Served::from([(0, (9, 9)), (1, (4, 5))]));
+    let (kafka_serves, we_serve) = (
+        AdvertisedApis::from([(0, (9, 9)), (1, (4, 5)), (24, (0, 1))]),
+        AdvertisedApis::from([(0, (9, 9)), (1, (4, 5))]),
+    );
     let page = "# Title\n\n## Clients\n\n".to_owned() + &report::page(&kafka, &ours, &kafka_serves, &we_serve);
-    let stale = |page: &str, kafka: &Lines, ours: &Lines, we_serve: &Served| {
+    let stale = |page: &str, kafka: &Lines, ours: &Lines, we_serve: &AdvertisedApis| {
         first_difference(page, &renewed(page, kafka, ours, we_serve).expect("a part about requests")).is_some()
     };
     assert!(!stale(&page, &kafka, &ours, &we_serve), "a fresh page is left alone");

@@ -17,22 +17,22 @@ const WAITED: Duration = Duration::from_millis(300);
 
 /// The latency and error messages of one response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Heard {
+pub(crate) struct ResponseDetails {
     after: Duration,
     /// The response's error messages, in order.
     texts: Vec<String>,
 }
 
-impl Heard {
-    pub(crate) fn of(debug: &str, version: i16, after: Duration) -> Heard {
+impl ResponseDetails {
+    pub(crate) fn of(debug: &str, version: i16, after: Duration) -> ResponseDetails {
         let mut texts = Vec::new();
         find_texts(&tree(debug), &mut texts);
-        Heard { after, texts: texts.iter().map(|text| without_version(text, version)).collect() }
+        ResponseDetails { after, texts: texts.iter().map(|text| without_version(text, version)).collect() }
     }
 }
 
 /// Observations by step label and version.
-pub(crate) type All = BTreeMap<(String, i16), Heard>;
+pub(crate) type All = BTreeMap<(String, i16), ResponseDetails>;
 
 fn find_texts(value: &Value, found: &mut Vec<String>) {
     match value {
@@ -57,7 +57,7 @@ fn find_texts(value: &Value, found: &mut Vec<String>) {
 /// Formats the responses that were delayed or have error messages, in the committed file format. Messages are separated
 /// by tabs.
 pub(crate) fn recording(all: &All) -> String {
-    let has_text = |heard: &Heard| heard.texts.iter().any(|text| !text.is_empty());
+    let has_text = |heard: &ResponseDetails| heard.texts.iter().any(|text| !text.is_empty());
     let worth_it = all.iter().filter(|(_, heard)| heard.after > WAITED || has_text(heard));
     let lines = worth_it.map(|((label, version), heard)| {
         let when = if heard.after > WAITED { "waited" } else { "at-once" };
@@ -71,7 +71,7 @@ pub(crate) fn recorded(text: &str) -> All {
     let heard = |line: String| {
         let mut cells = line.split('\t');
         let after = if cells.next() == Some("waited") { 2 * WAITED } else { Duration::ZERO };
-        Heard { after, texts: cells.map(str::to_owned).collect() }
+        ResponseDetails { after, texts: cells.map(str::to_owned).collect() }
     };
     parse(text).into_iter().map(|(step, line)| (step, heard(line))).collect()
 }
@@ -113,7 +113,10 @@ pub(crate) fn page(kafka: &All, ours: &All) -> String {
 fn early_response_or_changed_error_message_is_detected() {
     let heard = |text: &str, millis: u64| {
         let debug = format!("R {{ responses: [P {{ error_message: Some({text:?}) }}] }}");
-        All::from([(("Fetch.deleted-topic".to_owned(), 13), Heard::of(&debug, 13, Duration::from_millis(millis)))])
+        All::from([(
+            ("Fetch.deleted-topic".to_owned(), 13),
+            ResponseDetails::of(&debug, 13, Duration::from_millis(millis)),
+        )])
     };
     let kafka = recorded(&recording(&heard("No such topic.", 505)));
     let (same, other) = (heard("No such topic.", 502), heard("topic is gone", 1));

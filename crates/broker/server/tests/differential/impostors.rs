@@ -2,11 +2,11 @@
 
 use crate::batches::batch;
 use crate::limits::look;
-use crate::node::OwnNode;
+use crate::node::ThalwegTestNode;
 use crate::rights::streams::joining;
 use crate::rights::{ASKER, STANDARD, begin, first_rights, grant};
 use crate::script::Script;
-use crate::wire::Wire;
+use crate::wire::ReconnectingConnection;
 use protocol::extension::GROUP_LAG;
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::end_txn_request::EndTxnRequest;
@@ -30,9 +30,9 @@ fn rights(of: &[&str]) -> BTreeSet<String> {
     of.iter().map(ToString::to_string).collect()
 }
 
-fn secured(name: &str) -> (OwnNode, Script, Wire) {
-    let node = OwnNode::start_with(name, &[("authorizer.class.name", STANDARD)], &first_rights());
-    let (admin, asker) = (Script::new(&node.address()), Wire::from_host(&node.address(), ASKER));
+fn secured(name: &str) -> (ThalwegTestNode, Script, ReconnectingConnection) {
+    let node = ThalwegTestNode::start_with(name, &[("authorizer.class.name", STANDARD)], &first_rights());
+    let (admin, asker) = (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), ASKER));
     (node, admin, asker)
 }
 

@@ -1,10 +1,10 @@
 //! ACLs and quotas on a single node: behavior observed in Apache Kafka 4.4.0 that goes beyond individual responses.
 
 use crate::batches::batch;
-use crate::node::OwnNode;
+use crate::node::ThalwegTestNode;
 use crate::rights::{ANONYMOUS, ASKER, STANDARD, first_rights, grant};
 use crate::script::Script;
-use crate::wire::{Answer, Wire, body};
+use crate::wire::{Answer, ReconnectingConnection, body};
 use protocol::messages::alter_client_quotas_request as quota;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -29,7 +29,7 @@ const UNKNOWN_ID: i16 = 100;
 const THROTTLED: i16 = 89;
 
 pub(crate) fn look<R: Request + Encode, T>(
-    wire: &mut Wire,
+    wire: &mut ReconnectingConnection,
     version: i16,
     request: &R,
     see: impl FnOnce(R::Response<'_>) -> T,
@@ -40,7 +40,7 @@ pub(crate) fn look<R: Request + Encode, T>(
     }
 }
 
-fn error_of_topic(wire: &mut Wire, topic: &'static str) -> i16 {
+fn error_of_topic(wire: &mut ReconnectingConnection, topic: &'static str) -> i16 {
     let topics = vec![MetadataRequestTopic { name: Some(topic.into()), ..MetadataRequestTopic::default() }];
     let request =
         MetadataRequest { topics: Some(topics), allow_auto_topic_creation: false, ..MetadataRequest::default() };
@@ -53,8 +53,9 @@ fn rights(of: &[&str]) -> BTreeSet<String> {
 
 #[test]
 fn s41_deleting_an_acl_leaves_the_others_intact() {
-    let mut node = OwnNode::start_with("s41", &[("authorizer.class.name", STANDARD)], &first_rights());
-    let (mut admin, mut asker) = (Script::new(&node.address()), Wire::from_host(&node.address(), ASKER));
+    let mut node = ThalwegTestNode::start_with("s41", &[("authorizer.class.name", STANDARD)], &first_rights());
+    let (mut admin, mut asker) =
+        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), ASKER));
     admin.topic("own", 1, &[]);
     admin.topic("other", 1, &[]);
     assert_eq!(error_of_topic(&mut asker, "own"), TOPIC_DENIED);
@@ -65,7 +66,7 @@ fn s41_deleting_an_acl_leaves_the_others_intact() {
         assert_eq!((error_of_topic(&mut asker, "own"), error_of_topic(&mut asker, "other")), (0, TOPIC_DENIED));
         node.kill();
         admin = Script::new(&node.address());
-        asker = Wire::from_host(&node.address(), ASKER);
+        asker = ReconnectingConnection::from_host(&node.address(), ASKER);
     }
     let everything = DescribeAclsRequest {
         resource_type_filter: 1,
@@ -103,7 +104,7 @@ fn envelope(principal: &str) -> EnvelopeRequest<'static> {
 }
 
 /// Returns the error code of the enveloped CreateTopics request, or `Err` with that of the envelope itself.
-fn outcome(wire: &mut Wire, principal: &str) -> Result<i16, i16> {
+fn outcome(wire: &mut ReconnectingConnection, principal: &str) -> Result<i16, i16> {
     look(wire, 0, &envelope(principal), |response| {
         let inner = response.response_data.ok_or(response.error_code)?;
         let mut reader = Reader::new(&inner);
@@ -119,10 +120,10 @@ fn outcome(wire: &mut Wire, principal: &str) -> Result<i16, i16> {
 
 #[test]
 fn s43_envelope_needs_cluster_action_and_uses_client_acls() {
-    let node = OwnNode::start_with("s43", &[("authorizer.class.name", STANDARD)], &first_rights());
+    let node = ThalwegTestNode::start_with("s43", &[("authorizer.class.name", STANDARD)], &first_rights());
     let mut admin = Script::new(&node.address());
     let controller = controller(&mut admin);
-    let mut asker = Wire::from_host(&controller, ASKER);
+    let mut asker = ReconnectingConnection::from_host(&controller, ASKER);
     assert_eq!(outcome(&mut asker, ANONYMOUS), Err(CLUSTER_DENIED), "no broker, though the principal may");
     grant(&mut admin, &rights(&["CLUSTER:CLUSTER_ACTION"]));
     assert_eq!(outcome(&mut asker, ANONYMOUS), Ok(0), "the client's rights count, by its own address");
@@ -146,16 +147,16 @@ fn controller(admin: &mut Script) -> String {
 /// S44: inter-node requests are accepted only from nodes, and only on their own listener.
 #[test]
 fn s44_clients_cannot_send_inter_node_requests() {
-    let node = OwnNode::start_with("s44", &[("authorizer.class.name", STANDARD)], &first_rights());
+    let node = ThalwegTestNode::start_with("s44", &[("authorizer.class.name", STANDARD)], &first_rights());
     let mut admin = Script::new(&node.address());
     grant(&mut admin, &rights(&["CLUSTER:ALTER", "CLUSTER:DESCRIBE", "TOPIC:ALL any"]));
     let address = controller(&mut admin);
-    let mut asker = Wire::from_host(&address, ASKER);
+    let mut asker = ReconnectingConnection::from_host(&address, ASKER);
     assert_eq!(look(&mut asker, 1, &BrokerHeartbeatRequest::default(), |said| said.error_code), CLUSTER_DENIED);
     assert_eq!(look(&mut asker, 2, &VoteRequest::default(), |said| said.error_code), CLUSTER_DENIED);
     assert_eq!(look(&mut asker, 17, &FetchRequest::default(), |said| said.error_code), CLUSTER_DENIED);
     // The client listener neither advertises nor responds to these requests.
-    let mut client = Wire::new(&node.address());
+    let mut client = ReconnectingConnection::new(&node.address());
     let told = look(&mut client, 4, &ApiVersionsRequest::default(), |said| {
         said.api_keys.iter().any(|api| api.api_key == ApiKey::Vote.code())
     });
@@ -167,8 +168,9 @@ fn s44_clients_cannot_send_inter_node_requests() {
 /// cannot be guessed, and the name is not revealed.
 #[test]
 fn s39_unauthorized_topic_looks_like_a_missing_one() {
-    let node = OwnNode::start_with("s39", &[("authorizer.class.name", STANDARD)], &first_rights());
-    let (mut admin, mut asker) = (Script::new(&node.address()), Wire::from_host(&node.address(), ASKER));
+    let node = ThalwegTestNode::start_with("s39", &[("authorizer.class.name", STANDARD)], &first_rights());
+    let (mut admin, mut asker) =
+        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), ASKER));
     let there = admin.topic("there", 1, &[]);
     assert_eq!((error_of_topic(&mut asker, "there"), error_of_topic(&mut asker, "missing")), {
         (TOPIC_DENIED, TOPIC_DENIED)
@@ -185,10 +187,11 @@ fn s39_unauthorized_topic_looks_like_a_missing_one() {
 /// produce, and the topic is not listed.
 #[test]
 fn kafka_4_4_0_denied_describe_hides_a_writable_topic() {
-    let node = OwnNode::start_with("blind-writer", &[("authorizer.class.name", STANDARD)], &first_rights());
-    let (mut admin, mut asker) = (Script::new(&node.address()), Wire::from_host(&node.address(), ASKER));
+    let node = ThalwegTestNode::start_with("blind-writer", &[("authorizer.class.name", STANDARD)], &first_rights());
+    let (mut admin, mut asker) =
+        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), ASKER));
     admin.topic("own", 1, &[]);
-    let listed = |asker: &mut Wire| {
+    let listed = |asker: &mut ReconnectingConnection| {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
         look(asker, 12, &request, |response| response.topics.len())
     };
@@ -213,7 +216,7 @@ fn limit(admin: &mut Script, name: &'static str, value: f64) {
 /// time of 90 s. In Thalweg a consumer's first batch always gets through, whereas Kafka can withhold one forever.
 #[test]
 fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
-    let node = OwnNode::start("throttled");
+    let node = ThalwegTestNode::start("throttled");
     let mut admin = Script::new(&node.address());
     admin.topic("t", 1, &[]);
     limit(&mut admin, "producer_byte_rate", 1_000.0);
@@ -226,7 +229,8 @@ fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() };
     // One second per thousand bytes, minus the ten-second rate window.
     let owed = |bytes: usize| i32::try_from(bytes).expect("few") - 10_000;
-    let (mut producer, mut consumer) = (Wire::new(&node.address()), Wire::new(&node.address()));
+    let (mut producer, mut consumer) =
+        (ReconnectingConnection::new(&node.address()), ReconnectingConnection::new(&node.address()));
     let (code, wait) = look(&mut producer, 9, &request, |response| {
         (response.responses[0].partition_responses[0].error_code, response.throttle_time_ms)
     });
@@ -245,21 +249,21 @@ fn kafka_4_4_0_large_request_is_served_and_then_throttled() {
     assert_eq!(read, records.len());
     assert!((owed(read)..owed(read) + 200).contains(&wait), "{wait} for {read} bytes");
     // Other clients are not blocked.
-    assert_eq!(error_of_topic(&mut Wire::new(&node.address()), "t"), 0);
+    assert_eq!(error_of_topic(&mut ReconnectingConnection::new(&node.address()), "t"), 0);
 }
 
 /// As in Kafka 4.4.0: with `controller_mutation_rate=1`, creating 100 partitions succeeds, and the next creation is
 /// throttled.
 #[test]
 fn kafka_4_4_0_the_last_tokens_buy_any_change() {
-    let node = OwnNode::start("mutations");
+    let node = ThalwegTestNode::start("mutations");
     let mut admin = Script::new(&node.address());
     limit(&mut admin, "controller_mutation_rate", 1.0);
     let create = |name: &'static str, num_partitions: i32| {
         let topic =
             CreatableTopic { name: name.into(), num_partitions, replication_factor: 1, ..CreatableTopic::default() };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..CreateTopicsRequest::default() };
-        let mut client = Wire::new(&node.address());
+        let mut client = ReconnectingConnection::new(&node.address());
         look(&mut client, 7, &request, |response| (response.topics[0].error_code, response.throttle_time_ms))
     };
     let (code, wait) = create("hundred", 100);
@@ -274,7 +278,7 @@ fn kafka_4_4_0_the_last_tokens_buy_any_change() {
 /// one, the first is created and the others are throttled. Validate-only requests are throttled too.
 #[test]
 fn kafka_4_4_0_mutation_quota_is_charged_per_topic() {
-    let node = OwnNode::start("prices");
+    let node = ThalwegTestNode::start("prices");
     let mut admin = Script::new(&node.address());
     limit(&mut admin, "controller_mutation_rate", 1.0);
     let topic = |(name, num_partitions): (&'static str, i32)| CreatableTopic {
@@ -290,11 +294,13 @@ fn kafka_4_4_0_mutation_quota_is_charged_per_topic() {
         validate_only,
         ..CreateTopicsRequest::default()
     };
-    let mut client = Wire::new(&node.address());
+    let mut client = ReconnectingConnection::new(&node.address());
     let codes = look(&mut client, 7, &request(false), |response| {
         response.topics.iter().map(|topic| topic.error_code).collect::<Vec<_>>()
     });
     assert_eq!(codes, [0, THROTTLED, THROTTLED]);
-    let tried = look(&mut Wire::new(&node.address()), 7, &request(true), |response| response.topics[1].error_code);
+    let tried = look(&mut ReconnectingConnection::new(&node.address()), 7, &request(true), |response| {
+        response.topics[1].error_code
+    });
     assert_eq!(tried, THROTTLED);
 }

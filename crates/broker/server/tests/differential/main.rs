@@ -58,20 +58,20 @@ const HEADER: &str =
     "# What Apache Kafka 4.4.0 answers to the steps in this folder; recorded as main.rs says, not written.\n";
 
 /// All responses from one broker.
-struct Answers {
+struct BrokerResponses {
     lines: report::Lines,
     heard: heard::All,
 }
 
-impl Answers {
-    fn of(address: &str) -> Answers {
+impl BrokerResponses {
+    fn of(address: &str) -> BrokerResponses {
         let script = played(address);
-        Answers { lines: parse(&transcript(&script.lines)), heard: script.heard }
+        BrokerResponses { lines: parse(&transcript(&script.lines)), heard: script.heard }
     }
 
-    fn recorded() -> Answers {
+    fn recorded() -> BrokerResponses {
         let read = |name| std::fs::read_to_string(golden(name)).expect("Kafka's answers are checked in");
-        Answers { lines: parse(&read(LINES)), heard: heard::recorded(&read(HEARD)) }
+        BrokerResponses { lines: parse(&read(LINES)), heard: heard::recorded(&read(HEARD)) }
     }
 }
 
@@ -134,15 +134,15 @@ fn every_api_and_version_answers_as_kafka_does() {
     if let Ok(page) = std::env::var("THALWEG_DIFFERENTIAL_PAGE") {
         return live(&page);
     }
-    let kafka = Answers::recorded();
+    let kafka = BrokerResponses::recorded();
     if let Ok(address) = std::env::var("THALWEG_DIFFERENTIAL_KAFKA") {
-        assert!(kafka.lines == Answers::of(&address).lines, "Kafka does not answer as it was recorded");
+        assert!(kafka.lines == BrokerResponses::of(&address).lines, "Kafka does not answer as it was recorded");
         return;
     }
-    let ask = |address: &str| (Answers::of(address), report::served(address));
+    let ask = |address: &str| (BrokerResponses::of(address), report::served(address));
     let (ours, we_serve) = match std::env::var("THALWEG_DIFFERENTIAL_TARGET") {
         Ok(address) => ask(&address),
-        Err(_) => ask(&node::OwnNode::start("differential").address()),
+        Err(_) => ask(&node::ThalwegTestNode::start("differential").address()),
     };
     if std::env::var_os("THALWEG_DIFFERENTIAL_RENEW").is_some() {
         pinned::renew(&compare(&kafka.lines, &ours.lines).wanted);
@@ -156,7 +156,7 @@ fn every_api_and_version_answers_as_kafka_does() {
 fn live(page: &str) {
     let address = |name: &str| std::env::var(name).expect("the address of a fresh broker");
     let (kafka, target) = (address("THALWEG_DIFFERENTIAL_KAFKA"), address("THALWEG_DIFFERENTIAL_TARGET"));
-    let (theirs, ours) = (Answers::of(&kafka), Answers::of(&target));
+    let (theirs, ours) = (BrokerResponses::of(&kafka), BrokerResponses::of(&target));
     let text = report::page(&theirs.lines, &ours.lines, &report::served(&kafka), &report::served(&target))
         + &heard::page(&theirs.heard, &ours.heard);
     std::fs::write(page, text).expect("the page is written");
@@ -167,8 +167,8 @@ fn live(page: &str) {
 
 /// Asserts that there are no unexpected differences, and that every expected difference occurs and matches its pinned
 /// response.
-fn judge(kafka: &Answers, ours: &Answers) {
-    let Compared { found, used, wanted } = compare(&kafka.lines, &ours.lines);
+fn judge(kafka: &BrokerResponses, ours: &BrokerResponses) {
+    let ResponseComparison { found, used, wanted } = compare(&kafka.lines, &ours.lines);
     let stale: Vec<_> = (0..differences::WANTED.len()).filter(|at| !used.contains(at)).collect();
     let stale: Vec<_> = stale.iter().map(|at| differences::WANTED[*at].0).collect();
     assert!(found.is_empty(), "{} steps differ:\n{}", found.len(), found.join("\n"));
@@ -195,7 +195,7 @@ const UNRECORDED: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs
 
 #[test]
 fn every_version_of_every_api_has_steps() {
-    let kafka = Answers::recorded().lines;
+    let kafka = BrokerResponses::recorded().lines;
     for (key, versions) in thalweg_server::served_apis().into_iter().filter(|(key, _)| !UNRECORDED.contains(key)) {
         let (named, frames) = (format!("{}.", key.name()), format!("{}.frame.", key.name()));
         let is_of = |label: &str| label.starts_with(&named) && !label.starts_with(&frames);
@@ -207,7 +207,7 @@ fn every_version_of_every_api_has_steps() {
 }
 
 /// The result of comparing our responses with Kafka's.
-struct Compared {
+struct ResponseComparison {
     /// Unexpected differences.
     found: Vec<String>,
     /// Indexes of the expected differences that occurred.
@@ -216,8 +216,8 @@ struct Compared {
     wanted: BTreeMap<(String, i16), String>,
 }
 
-fn compare(kafka: &BTreeMap<(String, i16), String>, ours: &BTreeMap<(String, i16), String>) -> Compared {
-    let mut compared = Compared { found: Vec::new(), used: BTreeSet::new(), wanted: BTreeMap::new() };
+fn compare(kafka: &BTreeMap<(String, i16), String>, ours: &BTreeMap<(String, i16), String>) -> ResponseComparison {
+    let mut compared = ResponseComparison { found: Vec::new(), used: BTreeSet::new(), wanted: BTreeMap::new() };
     let keys: BTreeSet<_> = kafka.keys().chain(ours.keys()).collect();
     for key in keys {
         let (theirs, own) = (kafka.get(key), ours.get(key));

@@ -17,9 +17,9 @@ pub(crate) const BIRTHDAY: Timestamp = Timestamp(1_790_000_000_000);
 
 /// A real clock with a fixed start date, so that responses do not depend on when the test runs.
 #[derive(Debug)]
-struct SameDay(Arc<dyn Clock>);
+struct FixedDateClock(Arc<dyn Clock>);
 
-impl Clock for SameDay {
+impl Clock for FixedDateClock {
     fn wall(&self) -> Timestamp {
         let since = self.monotonic().since(Monotonic(0)).as_millis();
         BIRTHDAY.plus_millis(i64::try_from(since).unwrap_or(i64::MAX))
@@ -30,7 +30,7 @@ impl Clock for SameDay {
 }
 
 /// A running node. Its directory is deleted on drop.
-pub(crate) struct OwnNode {
+pub(crate) struct ThalwegTestNode {
     /// Dropped first, because it writes to the directory until it stops.
     node: Option<Node>,
     folder: Scratch,
@@ -39,8 +39,8 @@ pub(crate) struct OwnNode {
     settings: &'static [(&'static str, &'static str)],
 }
 
-impl OwnNode {
-    pub(crate) fn start(name: &str) -> OwnNode {
+impl ThalwegTestNode {
+    pub(crate) fn start(name: &str) -> ThalwegTestNode {
         Self::start_with(name, &[], &[])
     }
 
@@ -49,11 +49,11 @@ impl OwnNode {
         name: &str,
         settings: &'static [(&'static str, &'static str)],
         records: &[VersionedRecord],
-    ) -> OwnNode {
-        let clock = Arc::new(SameDay(Environment::real().clock));
+    ) -> ThalwegTestNode {
+        let clock = Arc::new(FixedDateClock(Environment::real().clock));
         let folder = Scratch::within(Path::new(env!("CARGO_TARGET_TMPDIR")), name);
         format(&folder, records);
-        let mut own = OwnNode { node: None, folder, clock, starts: 0, settings };
+        let mut own = ThalwegTestNode { node: None, folder, clock, starts: 0, settings };
         own.run();
         own
     }

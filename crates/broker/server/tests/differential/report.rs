@@ -1,7 +1,7 @@
 //! Renders the section of `docs/book/differences.md` that `cargo xtask diff` generates from two live brokers: an
 //! API-by-version table, and the differences with their reasons.
 
-use crate::wire::{Answer, Wire, body};
+use crate::wire::{Answer, ReconnectingConnection, body};
 use crate::{compare, differences};
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -11,22 +11,24 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) type Lines = BTreeMap<(String, i16), String>;
 
 /// The APIs that a broker advertises, with their version ranges.
-pub(crate) type Served = BTreeMap<i16, (i16, i16)>;
+pub(crate) type AdvertisedApis = BTreeMap<i16, (i16, i16)>;
 
 /// Queries a broker's supported APIs.
-pub(crate) fn served(address: &str) -> Served {
+pub(crate) fn served(address: &str) -> AdvertisedApis {
     let software = ApiVersionsRequest {
         client_software_name: "rig".into(),
         client_software_version: "1".into(),
         ..ApiVersionsRequest::default()
     };
-    let Answer::Frame(frame) = Wire::new(address).ask(4, &software) else { panic!("ApiVersions is not answered") };
+    let Answer::Frame(frame) = ReconnectingConnection::new(address).ask(4, &software) else {
+        panic!("ApiVersions is not answered")
+    };
     let response = body::<ApiVersionsRequest<'_>>(4, &frame);
     response.api_keys.iter().map(|row| (row.api_key, (row.min_version, row.max_version))).collect()
 }
 
 /// Renders the Requests section of the page.
-pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &Served, we_serve: &Served) -> String {
+pub(crate) fn page(kafka: &Lines, ours: &Lines, kafka_serves: &AdvertisedApis, we_serve: &AdvertisedApis) -> String {
     let differing: BTreeMap<&(String, i16), &str> = kafka
         .keys()
         .chain(ours.keys())
@@ -66,8 +68,8 @@ fn same(kafka: &Lines, ours: &Lines, key: &(String, i16)) -> bool {
 fn versions(
     steps: &BTreeSet<&(String, i16)>,
     differing: &BTreeMap<&(String, i16), &str>,
-    kafka_serves: &Served,
-    we_serve: &Served,
+    kafka_serves: &AdvertisedApis,
+    we_serve: &AdvertisedApis,
 ) -> String {
     let last = kafka_serves.values().map(|(_, last)| *last).max().unwrap_or(0);
     let mut out = "`=` every answer is the same, `≠N` N answers differ, `-` Kafka serves it and Thalweg does not, `+` served and not compared, or always refused; \
@@ -142,8 +144,8 @@ fn page_distinguishes_equal_different_and_unsupported() {
         lines(&[("Produce.null", 9, "a"), ("Produce.plain", 9, "b"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "c")]);
     let ours =
         lines(&[("Produce.null", 9, "x"), ("Produce.plain", 9, "b"), ("Fetch.plain", 4, "c"), ("Fetch.plain", 5, "d")]);
-    let served = Served::from([(0, (9, 9)), (1, (4, 5)), (24, (0, 1))]);
-    let page = page(&kafka, &ours, &served, &Served::from([(0, (9, 9)), (1, (4, 5))]));
+    let served = AdvertisedApis::from([(0, (9, 9)), (1, (4, 5)), (24, (0, 1))]);
+    let page = page(&kafka, &ours, &served, &AdvertisedApis::from([(0, (9, 9)), (1, (4, 5))]));
     assert!(page.contains("| Produce |  |  |  |  |  |  |  |  |  | ≠1 |"), "{page}");
     assert!(page.contains("| Fetch |  |  |  |  | = | ≠1 |  |  |  |  |"), "{page}");
     assert!(page.contains("| AddPartitionsToTxn | - | - |"), "{page}");

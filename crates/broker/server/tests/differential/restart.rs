@@ -3,9 +3,9 @@
 
 use crate::canon::canonical;
 use crate::configs::{BROKER, DELETE, GROUP, SET, TOPIC, change, describe};
-use crate::node::OwnNode;
+use crate::node::ThalwegTestNode;
 use crate::script::Script;
-use crate::wire::Wire;
+use crate::wire::ReconnectingConnection;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;
@@ -79,7 +79,7 @@ fn fill(script: &mut Script) {
 
 #[test]
 fn metadata_survives_clean_shutdown_and_kill() {
-    let mut node = OwnNode::start("restart");
+    let mut node = ThalwegTestNode::start("restart");
     let mut script = Script::new(&node.address());
     fill(&mut script);
     let first = new_producer_id(&mut script);
@@ -96,21 +96,28 @@ fn metadata_survives_clean_shutdown_and_kill() {
 
 #[test]
 fn connection_limit_takes_effect_without_restart() {
-    let mut node = OwnNode::start("limits");
+    let mut node = ThalwegTestNode::start("limits");
     let mut script = Script::new(&node.address());
     change_now(&mut script, BROKER, "", &[("max.connections.per.ip", SET, Some("1"))]);
-    assert!(!Wire::new(&node.address()).answers(), "the script has the one connection that may be");
+    assert!(!ReconnectingConnection::new(&node.address()).answers(), "the script has the one connection that may be");
     change_now(&mut script, BROKER, "1", &[("max.connections.per.ip", SET, Some("2"))]);
-    assert!(Wire::new(&node.address()).answers(), "a broker's own value goes before that of all brokers");
+    assert!(
+        ReconnectingConnection::new(&node.address()).answers(),
+        "a broker's own value goes before that of all brokers"
+    );
     drop(script);
     node.restart();
-    let mut open = [Wire::new(&node.address()), Wire::new(&node.address()), Wire::new(&node.address())];
-    assert_eq!(open.each_mut().map(Wire::answers), [true, true, false], "also after a restart");
+    let mut open = [
+        ReconnectingConnection::new(&node.address()),
+        ReconnectingConnection::new(&node.address()),
+        ReconnectingConnection::new(&node.address()),
+    ];
+    assert_eq!(open.each_mut().map(ReconnectingConnection::answers), [true, true, false], "also after a restart");
 }
 
 #[test]
 fn topic_defaults_take_effect_without_restart() {
-    let node = OwnNode::start("defaults");
+    let node = ThalwegTestNode::start("defaults");
     let mut script = Script::new(&node.address());
     script.topic("t", 1, &[]);
     change_now(&mut script, BROKER, "", &[("message.max.bytes", SET, Some("100"))]);

@@ -16,16 +16,16 @@ mod seen;
 mod shares;
 pub(crate) mod streams;
 
-use crate::node::OwnNode;
+use crate::node::ThalwegTestNode;
 use crate::script::Script;
-use crate::wire::Wire;
+use crate::wire::ReconnectingConnection;
 use authorizer::{Operation, ResourceType};
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use protocol::metadata_record::MetadataRecord;
 pub(crate) use questions::begin;
-use questions::{Question, World};
+use questions::{AuthorizationProbe, World};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ADMIN: &str = "127.0.0.1";
@@ -87,15 +87,15 @@ fn table() -> Vec<Line> {
 }
 
 /// One of the client's ACLs: `TYPE:OPERATION`, optionally preceded by `deny` and followed by `any` or `prefixed`.
-type Right = String;
+type AclSpec = String;
 
 /// Expands a line's ACL sets: `A:X + B:Y|Z any; C:V` yields three. `None` means a super user.
-fn sets(rights: &str) -> Vec<Option<BTreeSet<Right>>> {
-    let expand = |part: &str| -> Vec<Right> {
+fn sets(rights: &str) -> Vec<Option<BTreeSet<AclSpec>>> {
+    let expand = |part: &str| -> Vec<AclSpec> {
         let (start, operations) = part.rsplit_once(':').expect("a type and operations");
         operations.split('|').map(|operation| format!("{start}:{operation}")).collect()
     };
-    let one = |alternative: &str| -> Vec<Option<BTreeSet<Right>>> {
+    let one = |alternative: &str| -> Vec<Option<BTreeSet<AclSpec>>> {
         match alternative {
             "none" | "any" => vec![Some(BTreeSet::new())],
             "super user" => vec![None],
@@ -103,7 +103,7 @@ fn sets(rights: &str) -> Vec<Option<BTreeSet<Right>>> {
                 let mut sets = vec![BTreeSet::new()];
                 for part in parts.split(" + ") {
                     let expanded = expand(part);
-                    let with = |set: &BTreeSet<Right>| {
+                    let with = |set: &BTreeSet<AclSpec>| {
                         expanded
                             .iter()
                             .map(|right| set.iter().cloned().chain([right.clone()]).collect())
@@ -119,12 +119,12 @@ fn sets(rights: &str) -> Vec<Option<BTreeSet<Right>>> {
 }
 
 /// Applies `any` to all allow ACLs of a set if one of them has it.
-fn everywhere(set: BTreeSet<Right>) -> BTreeSet<Right> {
-    let is_any = |right: &Right| right.ends_with(" any");
+fn everywhere(set: BTreeSet<AclSpec>) -> BTreeSet<AclSpec> {
+    let is_any = |right: &AclSpec| right.ends_with(" any");
     if !set.iter().any(|right| !right.starts_with("deny ") && is_any(right)) {
         return set;
     }
-    let wide = |right: Right| if right.starts_with("deny ") || is_any(&right) { right } else { right + " any" };
+    let wide = |right: AclSpec| if right.starts_with("deny ") || is_any(&right) { right } else { right + " any" };
     set.into_iter().map(wide).collect()
 }
 
@@ -180,7 +180,7 @@ fn creations(right: &str) -> Vec<AclCreation<'static>> {
 }
 
 /// Replaces the client's ACLs with exactly these. They are in effect when this returns.
-pub(crate) fn grant(admin: &mut Script, rights: &BTreeSet<Right>) {
+pub(crate) fn grant(admin: &mut Script, rights: &BTreeSet<AclSpec>) {
     remove_those(admin, None);
     let creations: Vec<_> = rights.iter().flat_map(|right| creations(right)).collect();
     let request = CreateAclsRequest { creations, ..CreateAclsRequest::default() };
@@ -225,12 +225,13 @@ pub(crate) fn first_rights() -> Vec<controller::VersionedRecord> {
 
 #[test]
 fn s38_every_api_matches_kafka_under_every_acl() {
-    let node = OwnNode::start_with("rights", &[("authorizer.class.name", STANDARD)], &first_rights());
-    let (mut admin, mut asker) = (Script::new(&node.address()), Wire::from_host(&node.address(), ASKER));
+    let node = ThalwegTestNode::start_with("rights", &[("authorizer.class.name", STANDARD)], &first_rights());
+    let (mut admin, mut asker) =
+        (Script::new(&node.address()), ReconnectingConnection::from_host(&node.address(), ASKER));
     let mut world = World::made(&mut admin);
     // Apply each ACL set once, and send all relevant requests under it.
     let table = table();
-    let mut by_rights: BTreeMap<Option<BTreeSet<Right>>, Vec<(&Line, Question)>> = BTreeMap::new();
+    let mut by_rights: BTreeMap<Option<BTreeSet<AclSpec>>, Vec<(&Line, AuthorizationProbe)>> = BTreeMap::new();
     for line in &table {
         let Some(question) = questions::of(&line.question) else { continue };
         sets(&line.rights).into_iter().for_each(|set| by_rights.entry(set).or_default().push((line, question)));

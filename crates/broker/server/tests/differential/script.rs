@@ -2,8 +2,8 @@
 //! lines.
 
 use crate::canon::canonical;
-use crate::heard::{self, Heard};
-use crate::wire::{Answer, Wire, body};
+use crate::heard::{self, ResponseDetails};
+use crate::wire::{Answer, ReconnectingConnection, body};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::wire::{Encode, Request};
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use types::Uuid;
 
 /// The steps run so far, with the response line for each `(API.step, version)`.
 pub(crate) struct Script {
-    pub(crate) wire: Wire,
+    pub(crate) wire: ReconnectingConnection,
     pub(crate) lines: Vec<(String, i16, String)>,
     pub(crate) heard: heard::All,
     ids: BTreeMap<String, Uuid>,
@@ -22,7 +22,12 @@ pub(crate) struct Script {
 
 impl Script {
     pub(crate) fn new(address: &str) -> Self {
-        Self { wire: Wire::new(address), lines: Vec::new(), heard: heard::All::new(), ids: BTreeMap::new() }
+        Self {
+            wire: ReconnectingConnection::new(address),
+            lines: Vec::new(),
+            heard: heard::All::new(),
+            ids: BTreeMap::new(),
+        }
     }
 
     /// Runs a step in all stable versions.
@@ -76,7 +81,10 @@ impl Script {
                 let after = asked.elapsed();
                 let response = body::<R>(version, &frame);
                 let debug = format!("{response:?}");
-                self.heard.insert((format!("{}.{label}", R::KEY.name()), version), Heard::of(&debug, version, after));
+                self.heard.insert(
+                    (format!("{}.{label}", R::KEY.name()), version),
+                    ResponseDetails::of(&debug, version, after),
+                );
                 canonical(&debug, version) + &also(&response)
             }
         };

@@ -4,7 +4,7 @@
 
 use crate::configs::{BROKER, GROUP, SET, TOPIC, change};
 use crate::script::Script;
-use config::{Honoured, Kind, Row, Update, group_rows, node_rows, topic_rows};
+use config::{ConfigSupport, Kind, Row, Update, group_rows, node_rows, topic_rows};
 use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 use types::ErrorCode;
 
@@ -85,7 +85,7 @@ pub(crate) fn values(script: &mut Script) {
     }
     // Security-related configs are rejected here whatever the value. The other dynamic configs are validated as in
     // Kafka.
-    let dynamic = |row: &&Row| row.update == Update::ClusterWide && row.honoured != Honoured::Protects;
+    let dynamic = |row: &&Row| row.update == Update::ClusterWide && row.honoured != ConfigSupport::Protects;
     for row in node_rows().iter().filter(dynamic).filter(is_kafkas) {
         try_values(script, "broker", BROKER, "", row);
     }

@@ -26,7 +26,7 @@ pub(crate) enum Answer {
 }
 
 /// A connection that is reopened after the broker closes it.
-pub(crate) struct Wire {
+pub(crate) struct ReconnectingConnection {
     address: String,
     /// The local address to connect from.
     host: Option<IpAddr>,
@@ -34,7 +34,7 @@ pub(crate) struct Wire {
     correlation_id: i32,
 }
 
-impl Wire {
+impl ReconnectingConnection {
     pub(crate) fn new(address: &str) -> Self {
         Self { address: address.to_owned(), host: None, open: None, correlation_id: 0 }
     }

@@ -9,7 +9,7 @@ const CHECKPOINT: &str = "/d1/cleaner-offset-checkpoint";
 fn emptied() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     driven.create("t", 1);
     assert_eq!(driven.produce("t", 1, -1), [0]);
     stop(driven);
@@ -25,8 +25,8 @@ fn emptied() -> FaultyMemDisk {
     disk
 }
 
-fn stop(driven: Driven) {
-    let Driven { node, connection, .. } = driven;
+fn stop(driven: SteppedNodeFixture) {
+    let SteppedNodeFixture { node, connection, .. } = driven;
     drop(connection);
     node.stop().expect("a clean stop");
 }
@@ -39,7 +39,7 @@ async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
             let checkpoint = format!("0\n1\nt 0 {offset}\n");
             disk.replace(Path::new(CHECKPOINT), checkpoint.as_bytes()).expect("a write");
         }
-        let mut driven = Driven::start(Arc::new(disk), &["/d1"]);
+        let mut driven = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
         assert_eq!(driven.produce("t", 1, -1), [outcome], "compacted to {compacted_to:?}");
         if outcome == 0 {
             assert_eq!(driven.ends("t"), [(0, 4)]);
@@ -52,7 +52,7 @@ async fn empty_segment_is_valid_below_the_cleaner_checkpoint() {
 async fn recreated_topic_does_not_inherit_cleaner_checkpoint() {
     let disk = emptied();
     disk.replace(Path::new(CHECKPOINT), b"0\n2\nt 0 2\nother 0 7\n").expect("a write");
-    let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     driven.delete("t");
     driven.create("t", 1);
     let told = disk.read(Path::new(CHECKPOINT)).expect("a read").expect("the checkpoint");

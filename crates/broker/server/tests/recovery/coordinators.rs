@@ -1,6 +1,6 @@
 //! Requests that reach a coordinator before its thread has applied a metadata change.
 
-use super::{Driven, format};
+use super::{SteppedNodeFixture, format};
 use partition_log::FaultyMemDisk;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -8,7 +8,7 @@ use protocol::messages::offset_commit_request::{
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use std::sync::Arc;
 
-impl Driven {
+impl SteppedNodeFixture {
     /// Commits `offset` for the first partition of topic `t` in group `g`.
     fn commit_offset(&mut self, offset: i64) {
         let partitions = vec![OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
@@ -29,7 +29,7 @@ impl Driven {
 async fn coordinator_request_sees_earlier_acknowledged_topic_changes() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let mut driven = Driven::start(Arc::new(disk), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
     driven.create("t", 1);
     driven.create("__consumer_offsets", 1);
     driven.node.coordinate();

@@ -2,8 +2,8 @@
 //! stays open, even if a consumer was reading them. Also tests that producer state expires by the node's clock.
 
 use super::*;
-use network::{Outgoing, SendFile};
-use partition_log::{BoundedDisk, Space};
+use network::{OutgoingResponse, SendFile};
+use partition_log::{BoundedDisk, DiskSpace};
 use protocol::messages::create_topics_request::CreatableTopicConfig;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use std::sync::Weak;
@@ -29,9 +29,9 @@ impl DiskWrapper for Watched {
         self.opened.lock().expect("the files").push((path.to_owned(), Arc::downgrade(&file)));
         Ok(file)
     }
-    fn space(&self, path: &Path) -> io::Result<Space> {
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let space = self.inner.space(path)?;
-        Ok(if self.is_full.load(Ordering::Relaxed) { Space { usable_bytes: 1, ..space } } else { space })
+        Ok(if self.is_full.load(Ordering::Relaxed) { DiskSpace { usable_bytes: 1, ..space } } else { space })
     }
 }
 
@@ -58,9 +58,9 @@ impl Watched {
 }
 
 /// Starts a node that bounds its open segments as in production, with a topic that has four segments in partition 0.
-fn with_segments(disk: &Arc<Watched>) -> Driven {
+fn with_segments(disk: &Arc<Watched>) -> SteppedNodeFixture {
     let bounded = BoundedDisk::new(Arc::clone(disk) as Arc<dyn Disk>, 1_000);
-    let mut driven = Driven::start(Arc::new(bounded), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(bounded), &["/d1"]);
     let mut request = creation("t", 1);
     request.topics[0].configs = [("segment.bytes", "1048576"), ("file.delete.delay.ms", &DELAY_MS.to_string())]
         .map(|(name, value)| CreatableTopicConfig {
@@ -78,7 +78,7 @@ fn with_segments(disk: &Arc<Watched>) -> Driven {
 }
 
 /// Produces a record and returns its error code and offset.
-pub(super) fn send(driven: &mut Driven, producer_id: i64, base_sequence: i32, dated: i64) -> (i16, i64) {
+pub(super) fn send(driven: &mut SteppedNodeFixture, producer_id: i64, base_sequence: i32, dated: i64) -> (i16, i64) {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: types::ProducerId(producer_id),
         producer_epoch: types::ProducerEpoch(if producer_id < 0 { -1 } else { 0 }),
@@ -96,7 +96,7 @@ pub(super) fn send(driven: &mut Driven, producer_id: i64, base_sequence: i32, da
 }
 
 /// Returns an unsent Fetch response, simulating a slow consumer.
-fn fetch(driven: &mut Driven, fetch_offset: i64) -> Outgoing {
+fn fetch(driven: &mut SteppedNodeFixture, fetch_offset: i64) -> OutgoingResponse {
     let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
     let request = FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..FetchRequest::default() };

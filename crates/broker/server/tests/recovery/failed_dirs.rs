@@ -12,9 +12,9 @@ const LEADER_NOT_AVAILABLE: i16 = 5;
 
 /// Starts a node with two log directories and one record in each partition of `t`. Also returns which partitions are in
 /// the second directory.
-fn with_two_dirs(disk: &FaultyMemDisk) -> (Driven, Vec<bool>) {
+fn with_two_dirs(disk: &FaultyMemDisk) -> (SteppedNodeFixture, Vec<bool>) {
     format(disk, &DIRS);
-    let mut driven = Driven::start(Arc::new(disk.clone()), &DIRS);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &DIRS);
     driven.create("t", PARTITIONS);
     assert_eq!(driven.produce("t", PARTITIONS, -1), [0; PARTITIONS as usize]);
     driven.wait(1);
@@ -27,14 +27,14 @@ fn is_in(disk: &dyn Disk, dir: &str, topic: &str, index: i32) -> bool {
     disk.list(&Path::new(dir).join(format!("{topic}-{index}"))).is_ok()
 }
 
-pub(super) fn stop(driven: Driven) {
-    let Driven { node, connection, .. } = driven;
+pub(super) fn stop(driven: SteppedNodeFixture) {
+    let SteppedNodeFixture { node, connection, .. } = driven;
     drop(connection);
     node.stop().expect("a clean stop");
 }
 
 /// Returns the error code of each log directory.
-fn dir_codes(driven: &mut Driven) -> Vec<(String, i16)> {
+fn dir_codes(driven: &mut SteppedNodeFixture) -> Vec<(String, i16)> {
     let request = DescribeLogDirsRequest { topics: None, ..DescribeLogDirsRequest::default() };
     driven.ask(4, &request, |response| {
         response.results.iter().map(|result| (result.log_dir.to_string(), result.error_code)).collect()
@@ -42,7 +42,7 @@ fn dir_codes(driven: &mut Driven) -> Vec<(String, i16)> {
 }
 
 /// Returns the error code, leader, ISR and offline replicas of each partition from a Metadata response.
-fn told(driven: &mut Driven, topic: &str) -> Vec<(i16, i32, Vec<i32>, Vec<i32>)> {
+fn told(driven: &mut SteppedNodeFixture, topic: &str) -> Vec<(i16, i32, Vec<i32>, Vec<i32>)> {
     let name = Some(topic.to_owned().into());
     let topics = Some(vec![MetadataRequestTopic { name, ..MetadataRequestTopic::default() }]);
     let request = MetadataRequest { topics, ..MetadataRequest::default() };
@@ -81,7 +81,7 @@ impl Damage {
     ];
 
     /// Damages a log directory. Returns the faulty disk and a function that repairs the damage.
-    fn strike(self, disk: &FaultyMemDisk, dir: &str) -> (Arc<OwnDisk>, impl FnOnce() + use<>) {
+    fn strike(self, disk: &FaultyMemDisk, dir: &str) -> (Arc<BreakableDisk>, impl FnOnce() + use<>) {
         let own = own_disk(disk, "");
         let path = Path::new(dir).join(match self {
             Damage::IdentityUnreadable | Damage::IdentityMalformed => "meta.properties",
@@ -138,7 +138,7 @@ async fn log_dir_failing_at_startup_is_offline_and_others_are_served() {
             disk.crash()
         };
         let (own, repair) = damage.strike(&disk, "/d2");
-        let mut driven = Driven::start_seeded(Arc::clone(&own) as Arc<dyn Disk>, &DIRS, 6);
+        let mut driven = SteppedNodeFixture::start_seeded(Arc::clone(&own) as Arc<dyn Disk>, &DIRS, 6);
         assert_eq!(driven.node.failed(), None, "{damage:?}: one of two log dirs is left");
         driven.wait(2_000);
         assert_eq!(dir_codes(&mut driven), [("/d1".to_owned(), 0), ("/d2".to_owned(), STORAGE_ERROR)], "{damage:?}");
@@ -155,7 +155,7 @@ async fn log_dir_failing_at_startup_is_offline_and_others_are_served() {
         driven.wait(2_000);
         stop(driven);
         repair();
-        let mut driven = Driven::start(Arc::new(disk), &DIRS);
+        let mut driven = SteppedNodeFixture::start(Arc::new(disk), &DIRS);
         let expected: Vec<_> = on_second.iter().map(|was_lost| (0, if *was_lost { 1 } else { 2 })).collect();
         assert_eq!(driven.ends("t"), expected, "{damage:?}, clean: {clean}");
         assert_eq!(told(&mut driven, "t"), with_lost(&[false; PARTITIONS as usize]), "{damage:?}: the dir is back");
@@ -170,7 +170,7 @@ async fn partitions_of_failed_log_dir_have_no_leader_until_it_returns() {
     format(&disk, &DIRS);
     let own = own_disk(&disk, "");
     own.breaks.store(true, Ordering::Relaxed);
-    let mut driven = Driven::start(Arc::clone(&own) as Arc<dyn Disk>, &DIRS);
+    let mut driven = SteppedNodeFixture::start(Arc::clone(&own) as Arc<dyn Disk>, &DIRS);
     driven.create("t", PARTITIONS);
     driven.wait(1);
     assert_eq!(told(&mut driven, "t"), with_lost(&[false; PARTITIONS as usize]));
@@ -182,7 +182,7 @@ async fn partitions_of_failed_log_dir_have_no_leader_until_it_returns() {
     assert_eq!(told(&mut driven, "t"), with_lost(&on_second));
     assert_eq!(driven.produce("t", PARTITIONS, -1), expected, "why there is no leader is said");
     stop(driven);
-    let mut driven = Driven::start(Arc::new(disk.crash()), &DIRS);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.crash()), &DIRS);
     assert_eq!(told(&mut driven, "t"), with_lost(&[false; PARTITIONS as usize]), "the dir is back");
     assert_eq!(driven.produce("t", PARTITIONS, -1), [0; PARTITIONS as usize]);
 }

@@ -2,7 +2,7 @@
 //! another kind of sync or another thread. The disk behaves like Linux: it reports an error once and then treats the
 //! affected pages as written.
 
-use super::{DEADLINE, Driven, ManualClock, config, environment, format};
+use super::{DEADLINE, ManualClock, SteppedNodeFixture, config, environment, format};
 use network::Reply;
 use partition_log::{Disk, DiskFault, DiskWrapper, FaultyMemDisk};
 use protocol::frame::{decode_response_header, encode_request};
@@ -19,12 +19,12 @@ use std::time::Duration;
 use thalweg_server::{Environment, Network, Node, SteppedNode};
 use tokio::time::Instant;
 
-fn driven(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> Driven {
+fn driven(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
     let environment = environment(Arc::new(disk.clone()), &clock);
     let mut node = SteppedNode::start(config(&["/d1"], more), &environment).expect("the node starts");
     let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
-    Driven { node, connection, clock }
+    SteppedNodeFixture { node, connection, clock }
 }
 
 /// Returns the log end offset of `t-0` after a power loss.

@@ -2,7 +2,7 @@
 
 use super::{CLUSTER_ID, ManualClock, directory_id, environment};
 use config::{NodeConfig, Properties};
-use network::{Address, Answered, Gone, Outbound, PeerError, Peers, Watch};
+use network::{Address, Answered, Gone, Outbound, PeerError, PeerTransport, Watch};
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use protocol::ApiKey;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -91,7 +91,7 @@ impl Leader {
     }
 }
 
-impl Peers for Leader {
+impl PeerTransport for Leader {
     fn ask(&self, _: &Address, request: Outbound, answered: Answered) {
         let (mut reader, mut writer) = (Reader::new(&request.body), Writer::default());
         match request.key {
@@ -131,9 +131,9 @@ impl Peers for Leader {
 
 /// Voters that grant every vote and do nothing else.
 #[derive(Debug)]
-struct Electors;
+struct AlwaysGrantingVoters;
 
-impl Peers for Electors {
+impl PeerTransport for AlwaysGrantingVoters {
     fn ask(&self, _: &Address, request: Outbound, answered: Answered) {
         if request.key != ApiKey::Vote {
             return answered(Err(PeerError::Silent));
@@ -153,7 +153,7 @@ impl Peers for Electors {
     }
 }
 
-fn start(disk: &FaultyMemDisk, leader: &Arc<impl Peers + 'static>, clock: &Arc<ManualClock>) -> SteppedNode {
+fn start(disk: &FaultyMemDisk, leader: &Arc<impl PeerTransport + 'static>, clock: &Arc<ManualClock>) -> SteppedNode {
     let mut properties = Properties::default();
     for (name, value) in [
         ("process.roles", "broker,controller"),
@@ -166,7 +166,7 @@ fn start(disk: &FaultyMemDisk, leader: &Arc<impl Peers + 'static>, clock: &Arc<M
     ] {
         properties.set(name, value);
     }
-    let lanes = PeerConnections::shared(&(Arc::clone(leader) as Arc<dyn Peers>));
+    let lanes = PeerConnections::shared(&(Arc::clone(leader) as Arc<dyn PeerTransport>));
     let environment = Environment { lanes: Some(lanes), ..environment(Arc::new(disk.clone()), clock) };
     let config = NodeConfig::from_properties(&properties).expect("a sound configuration").config;
     SteppedNode::start(config, &environment).expect("the node starts")
@@ -251,7 +251,7 @@ async fn voter_keeps_epochs_of_records_fetched_after_truncation() {
 #[tokio::test]
 async fn leader_writes_deferred_records_before_resigning() {
     let clock = Arc::new(ManualClock::default());
-    let mut node = start(&formatted(), &Arc::new(Electors), &clock);
+    let mut node = start(&formatted(), &Arc::new(AlwaysGrantingVoters), &clock);
     let is_elected = (0..2_000).any(|_| {
         clock.advance(10);
         node.take_quorum_turn();

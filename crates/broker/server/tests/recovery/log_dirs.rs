@@ -1,6 +1,8 @@
 //! Log directories that are added and removed, and same-named partition directories in several of them.
 
-use super::{CLUSTER_ID, Driven, ManualClock, STORAGE_ERROR, config, directory_id, environment, format, format_with};
+use super::{
+    CLUSTER_ID, ManualClock, STORAGE_ERROR, SteppedNodeFixture, config, directory_id, environment, format, format_with,
+};
 use partition_log::{Disk, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::partition_record::PartitionRecord;
@@ -16,17 +18,17 @@ use types::Uuid;
 /// Pins the metadata log directory, whatever the order of `log.dirs`.
 const METADATA_DIR: (&str, &str) = ("metadata.log.dir", "/d1");
 
-fn start(disk: &FaultyMemDisk, dirs: &[&str]) -> Driven {
+fn start(disk: &FaultyMemDisk, dirs: &[&str]) -> SteppedNodeFixture {
     start_seeded(disk, dirs, 5)
 }
 
 /// Starts a node with the given seed. A new seed yields topic IDs that no earlier start used.
-fn start_seeded(disk: &FaultyMemDisk, dirs: &[&str], seed: u64) -> Driven {
+fn start_seeded(disk: &FaultyMemDisk, dirs: &[&str], seed: u64) -> SteppedNodeFixture {
     let clock = Arc::new(ManualClock::default());
     let environment = Environment { seed, ..environment(Arc::new(disk.clone()), &clock) };
     let mut node = SteppedNode::start(config(dirs, &[METADATA_DIR]), &environment).expect("the node starts");
     let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
-    Driven { node, connection, clock }
+    SteppedNodeFixture { node, connection, clock }
 }
 
 fn is_there(disk: &FaultyMemDisk, folder: &str) -> bool {
@@ -39,7 +41,7 @@ fn of_t_in(disk: &FaultyMemDisk, dir: &str, partitions: i32) -> Vec<bool> {
 }
 
 /// Returns the number of offline replicas that Metadata reports for each partition of `t`.
-fn offline_replicas(driven: &mut Driven) -> Vec<usize> {
+fn offline_replicas(driven: &mut SteppedNodeFixture) -> Vec<usize> {
     let topic = MetadataRequestTopic { name: Some("t".into()), ..MetadataRequestTopic::default() };
     let request = MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() };
     driven.ask(12, &request, |response| {
@@ -67,7 +69,7 @@ fn copy_to(disk: &FaultyMemDisk, from: &str, other: &FaultyMemDisk, to: &str) {
 
 /// Creates a topic with four partitions across two log directories, each with five acknowledged records. Also returns
 /// which partitions are in the second directory.
-fn four_partitions(disk: &FaultyMemDisk) -> (Driven, Vec<bool>) {
+fn four_partitions(disk: &FaultyMemDisk) -> (SteppedNodeFixture, Vec<bool>) {
     format(disk, &["/d1", "/d2"]);
     let mut driven = start(disk, &["/d1", "/d2"]);
     driven.create("t", 4);
@@ -82,7 +84,7 @@ fn four_partitions(disk: &FaultyMemDisk) -> (Driven, Vec<bool>) {
 async fn stopped_node_releases_log_dirs_while_still_referenced() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let Driven { node, connection: still_held, .. } = start(&disk, &["/d1"]);
+    let SteppedNodeFixture { node, connection: still_held, .. } = start(&disk, &["/d1"]);
     drop(node);
     let mut next = start(&disk, &["/d1"]);
     next.create("t", 1);
@@ -150,12 +152,12 @@ async fn topic_in_omitted_log_dir_can_be_deleted_and_recreated() {
 
 /// A disk that fails to rename the directory of `t-0` while `fails` is set.
 #[derive(Debug)]
-struct NoRename {
+struct FailingRenameDisk {
     inner: FaultyMemDisk,
     fails: AtomicBool,
 }
 
-impl DiskWrapper for NoRename {
+impl DiskWrapper for FailingRenameDisk {
     fn target(&self) -> &dyn Disk {
         &self.inner
     }
@@ -171,8 +173,8 @@ impl DiskWrapper for NoRename {
 async fn same_named_directories_are_resolved_by_topic_id() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
-    let own = Arc::new(NoRename { inner: disk.clone(), fails: AtomicBool::new(true) });
-    let mut driven = Driven::start(Arc::clone(&own) as Arc<dyn Disk>, &["/d1", "/d2"]);
+    let own = Arc::new(FailingRenameDisk { inner: disk.clone(), fails: AtomicBool::new(true) });
+    let mut driven = SteppedNodeFixture::start(Arc::clone(&own) as Arc<dyn Disk>, &["/d1", "/d2"]);
     driven.create("x", 1);
     driven.create("t", 1);
     assert!(is_there(&disk, "/d2/t-0"));
@@ -195,7 +197,7 @@ async fn same_named_directories_are_resolved_by_topic_id() {
 async fn duplicate_partition_directories_fail_startup_without_changes() {
     let disk = FaultyMemDisk::new(1);
     let (driven, in_second) = four_partitions(&disk);
-    let Driven { node, connection, .. } = driven;
+    let SteppedNodeFixture { node, connection, .. } = driven;
     drop(connection);
     node.stop().expect("a clean stop");
     let index = in_second.iter().position(|second| !second).expect("one in the first dir");
@@ -249,8 +251,8 @@ async fn reformatted_log_dir_does_not_recreate_its_partitions() {
 async fn failed_rename_of_deleted_partition_takes_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
-    let own = Arc::new(NoRename { inner: disk.clone(), fails: AtomicBool::new(true) });
-    let mut driven = Driven::start(Arc::clone(&own) as Arc<dyn Disk>, &["/d1", "/d2"]);
+    let own = Arc::new(FailingRenameDisk { inner: disk.clone(), fails: AtomicBool::new(true) });
+    let mut driven = SteppedNodeFixture::start(Arc::clone(&own) as Arc<dyn Disk>, &["/d1", "/d2"]);
     ["x", "t", "y", "z"].iter().for_each(|topic| driven.create(topic, 1));
     assert!(is_there(&disk, "/d2/t-0") && is_there(&disk, "/d2/z-0"));
     driven.delete("t");
@@ -281,9 +283,9 @@ async fn directory_blocking_a_new_partition_is_marked_stray() {
 
 /// A disk that fails to create the directories of `t-0` and `t-1`.
 #[derive(Debug)]
-struct NoFolder(FaultyMemDisk);
+struct FailingMkdirDisk(FaultyMemDisk);
 
-impl DiskWrapper for NoFolder {
+impl DiskWrapper for FailingMkdirDisk {
     fn target(&self) -> &dyn Disk {
         &self.0
     }
@@ -297,7 +299,7 @@ impl DiskWrapper for NoFolder {
 async fn failed_partition_creation_takes_log_dir_offline() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
-    let mut driven = Driven::start(Arc::new(NoFolder(disk.clone())), &["/d1", "/d2"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
     ["x", "t"].iter().for_each(|topic| driven.create(topic, 1));
     driven.commit();
     assert_eq!(driven.produce("t", 1, -1), [STORAGE_ERROR]);
@@ -310,7 +312,7 @@ async fn failed_partition_creation_takes_log_dir_offline() {
 async fn uncreated_partition_is_created_when_its_log_dir_returns() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
-    let mut driven = Driven::start(Arc::new(NoFolder(disk.clone())), &["/d1", "/d2"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
     ["x", "t"].iter().for_each(|topic| driven.create(topic, 1));
     assert!(is_there(&disk, "/d1/x-0") && !is_there(&disk, "/d2/t-0"));
     drop(driven);
@@ -358,7 +360,7 @@ async fn uncreated_partition_is_not_lost_after_a_leader_epoch_bump() {
 async fn partition_created_while_all_log_dirs_are_offline_waits_for_one() {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1", "/d2"]);
-    let mut driven = Driven::start(Arc::new(NoFolder(disk.clone())), &["/d1", "/d2"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(FailingMkdirDisk(disk.clone())), &["/d1", "/d2"]);
     driven.create("t", 2);
     assert_eq!(driven.produce("t", 2, -1), [STORAGE_ERROR; 2]);
     let begun = driven.begin_create("x", 2);

@@ -1,6 +1,6 @@
 //! Retention of the metadata log and its snapshots.
 
-use super::{Driven, ManualClock, config, environment, format};
+use super::{ManualClock, SteppedNodeFixture, config, environment, format};
 use partition_log::{Disk, FaultyMemDisk, offset_of_file};
 use protocol::metadata_record::MetadataRecord;
 use raft::SnapshotId;
@@ -17,13 +17,13 @@ const BETWEEN_MS: u64 = 3_000;
 const OFTEN: [(&str, &str); 2] =
     [("metadata.log.max.record.bytes.between.snapshots", "1500"), ("metadata.log.segment.ms", "5000")];
 
-fn start(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<Driven, String> {
+fn start(disk: &FaultyMemDisk, retention: &[(&str, &str)]) -> Result<SteppedNodeFixture, String> {
     let clock = Arc::new(ManualClock::default());
     let more = [&OFTEN[..], retention].concat();
     let environment = environment(Arc::new(disk.clone()), &clock);
     let mut node = SteppedNode::start(config(&["/d1"], &more), &environment).map_err(|error| error.to_string())?;
     let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
-    Ok(Driven { node, connection, clock })
+    Ok(SteppedNodeFixture { node, connection, clock })
 }
 
 /// Returns a disk on which a node created all topics in sequence and then lost power.

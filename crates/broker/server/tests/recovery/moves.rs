@@ -1,7 +1,7 @@
 //! Replica moves between a node's log directories, with crashes at every point.
 
 use super::deletions::send;
-use super::{Driven, config, directory_id, format};
+use super::{SteppedNodeFixture, config, directory_id, format};
 use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
@@ -16,11 +16,11 @@ use types::{NodeId, Uuid};
 
 const DIRS: [&str; 2] = ["/d1", "/d2"];
 
-fn start(disk: &FaultyMemDisk) -> Driven {
-    Driven::start(Arc::new(disk.clone()), &DIRS)
+fn start(disk: &FaultyMemDisk) -> SteppedNodeFixture {
+    SteppedNodeFixture::start(Arc::new(disk.clone()), &DIRS)
 }
 
-fn ask_to_move(driven: &mut Driven, to: &'static str) -> i16 {
+fn ask_to_move(driven: &mut SteppedNodeFixture, to: &'static str) -> i16 {
     let topic = AlterReplicaLogDirTopic { name: "t".into(), partitions: vec![0], ..Default::default() };
     let dirs = vec![AlterReplicaLogDir { path: to.into(), topics: vec![topic], ..Default::default() }];
     let request = AlterReplicaLogDirsRequest { dirs, ..AlterReplicaLogDirsRequest::default() };
@@ -37,7 +37,7 @@ fn folders(disk: &FaultyMemDisk) -> Vec<String> {
 }
 
 /// Creates a topic with some deleted records and requests a move of its partition to the other log directory.
-fn begin(disk: &FaultyMemDisk) -> (Driven, &'static str) {
+fn begin(disk: &FaultyMemDisk) -> (SteppedNodeFixture, &'static str) {
     format(disk, &DIRS);
     let mut driven = start(disk);
     driven.create("t", 1);
@@ -52,7 +52,7 @@ fn begin(disk: &FaultyMemDisk) -> (Driven, &'static str) {
 }
 
 /// Runs one step of the move and of all other background work.
-fn turn(driven: &mut Driven) {
+fn turn(driven: &mut SteppedNodeFixture) {
     driven.node.move_replicas();
     driven.wait(25);
 }
@@ -126,7 +126,7 @@ fn cut_at(at: u64) -> bool {
     };
     drop(driven);
     // With the original seed, the later topic would get the same ID as the first.
-    let mut driven = Driven::start_seeded(Arc::new(left.clone()), &DIRS, 77);
+    let mut driven = SteppedNodeFixture::start_seeded(Arc::new(left.clone()), &DIRS, 77);
     let ends = driven.ends("t");
     let is_whole = matches!(ends[..], [(2, end)] if end >= confirmed);
     assert!(is_whole, "cut at {at}: {confirmed} were confirmed, and there is {ends:?} in {:?}", folders(&left));
@@ -169,10 +169,10 @@ async fn i12_crash_after_move_keeps_producers_with_deleted_records() {
 }
 
 /// Creates a partition in `/d2` with many small segments. The metadata log is in `/d1`.
-fn with_many_segments(disk: &FaultyMemDisk) -> Driven {
+fn with_many_segments(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format(disk, &DIRS);
     let small = [("log.index.interval.bytes", "50"), ("log.index.size.max.bytes", "32")];
-    let mut driven = Driven::start_with(Arc::new(disk.clone()), config(&DIRS, &small), 5);
+    let mut driven = SteppedNodeFixture::start_with(Arc::new(disk.clone()), config(&DIRS, &small), 5);
     driven.create("t", 1);
     assert_eq!(ask_to_move(&mut driven, "/d2"), 0);
     (0..20).for_each(|_| turn(&mut driven));
@@ -183,7 +183,7 @@ fn with_many_segments(disk: &FaultyMemDisk) -> Driven {
 }
 
 /// Returns the log directory that the metadata assigns to the replica.
-fn assigned(driven: &Driven) -> Uuid {
+fn assigned(driven: &SteppedNodeFixture) -> Uuid {
     let image = driven.node.metadata();
     image.topics().by_name("t").and_then(|topic| topic.partition(0)).expect("it is there").directory_of(NodeId(1))
 }

@@ -1,6 +1,6 @@
 //! Pipelined `acks=1` batches share one write. None of them is acknowledged before that write succeeds.
 
-use super::{Driven, STORAGE_ERROR, format};
+use super::{STORAGE_ERROR, SteppedNodeFixture, format};
 use network::Reply;
 use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use protocol::frame::{decode_response_header, encode_request};
@@ -15,9 +15,9 @@ use std::task::{Context, Poll, Waker};
 const VERSION: i16 = 11;
 
 /// Starts a node with one written but uncommitted batch in `t-0`.
-fn begin(disk: &FaultyMemDisk) -> Driven {
+fn begin(disk: &FaultyMemDisk) -> SteppedNodeFixture {
     format(disk, &["/d1"]);
-    let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
     driven.create("t", 1);
     assert_eq!(driven.produce("t", 1, 1), [0]);
     driven
@@ -28,7 +28,7 @@ fn segment_bytes(disk: &FaultyMemDisk) -> u64 {
 }
 
 /// Sends a batch like the first one, and polls its response once as a connection would.
-fn send(driven: &mut Driven, is_followed: bool) -> Reply {
+fn send(driven: &mut SteppedNodeFixture, is_followed: bool) -> Reply {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
     let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };

@@ -1,6 +1,6 @@
 //! Requests that wait: for a sync, when they need records acknowledged with `acks=1`, or for data.
 
-use super::{Driven, format};
+use super::{SteppedNodeFixture, format};
 use network::Reply;
 use partition_log::FaultyMemDisk;
 use protocol::frame::encode_request;
@@ -22,10 +22,10 @@ const LATEST: i64 = -1;
 const MAX_TIMESTAMP: i64 = -3;
 
 /// Starts a node with topic `t`, whose only partition has one record produced with `acks=1`.
-fn with_a_confirmed_record() -> Driven {
+fn with_a_confirmed_record() -> SteppedNodeFixture {
     let disk = FaultyMemDisk::new(1);
     format(&disk, &["/d1"]);
-    let mut driven = Driven::start(Arc::new(disk), &["/d1"]);
+    let mut driven = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
     driven.create("t", 1);
     assert_eq!(driven.produce("t", 1, 1), [0]);
     driven
@@ -54,7 +54,7 @@ fn fetch(topics: &[&'static str], max_wait_ms: i32) -> FetchRequest<'static> {
     }
 }
 
-impl Driven {
+impl SteppedNodeFixture {
     /// Returns whether the request is still pending after the node has done everything it can without a sync.
     fn waits<R: Request + Encode>(&mut self, version: i16, request: &R) -> bool {
         let frame = encode_request(R::KEY, version, 7, Some("test"), request).expect("a request");
@@ -83,7 +83,7 @@ async fn records_acked_with_acks_1_can_be_deleted() {
         let topic = DeleteRecordsTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
         let request =
             DeleteRecordsRequest { topics: vec![topic], timeout_ms: 60_000, ..DeleteRecordsRequest::default() };
-        let told = driven.ask_with(2, &request, Driven::tick, |response| {
+        let told = driven.ask_with(2, &request, SteppedNodeFixture::tick, |response| {
             let partition = &response.topics[0].partitions[0];
             (partition.error_code, partition.low_watermark)
         });

@@ -91,13 +91,13 @@ const KEYWORDS: &[&str] = &[
 const HISTORY: &str = ".thalweg_sql_history";
 
 pub(super) struct Prompt {
-    editor: Editor<Words, FileHistory>,
+    editor: Editor<CompletionWords, FileHistory>,
     /// Path of the history file. `None` if the user has no home directory.
     history: Option<PathBuf>,
 }
 
 /// The result of reading from the prompt.
-pub(super) enum Typed {
+pub(super) enum PromptInput {
     Text(String),
     /// The user discarded the current input (Ctrl-C).
     Nothing,
@@ -117,12 +117,12 @@ impl Prompt {
     }
 
     /// Reads statements up to a semicolon, completing names from `catalog`.
-    pub(super) fn read(&mut self, catalog: &Catalog) -> Result<Typed, Failure> {
-        self.editor.set_helper(Some(Words::of(catalog)));
+    pub(super) fn read(&mut self, catalog: &Catalog) -> Result<PromptInput, Failure> {
+        self.editor.set_helper(Some(CompletionWords::of(catalog)));
         let text = match self.editor.readline("sql> ") {
             Ok(text) => text,
-            Err(ReadlineError::Interrupted) => return Ok(Typed::Nothing),
-            Err(ReadlineError::Eof) => return Ok(Typed::End),
+            Err(ReadlineError::Interrupted) => return Ok(PromptInput::Nothing),
+            Err(ReadlineError::Eof) => return Ok(PromptInput::End),
             Err(error) => return Err(failed(error)),
         };
         if !text.trim().is_empty() {
@@ -132,7 +132,7 @@ impl Prompt {
                 self.editor.append_history(history).map_err(failed)?;
             }
         }
-        Ok(Typed::Text(text))
+        Ok(PromptInput::Text(text))
     }
 }
 
@@ -142,10 +142,10 @@ fn failed(error: ReadlineError) -> Failure {
 
 /// Completion candidates.
 #[derive(Default)]
-struct Words(BTreeSet<String>);
+struct CompletionWords(BTreeSet<String>);
 
-impl Words {
-    fn of(catalog: &Catalog) -> Words {
+impl CompletionWords {
+    fn of(catalog: &Catalog) -> CompletionWords {
         let mut words: BTreeSet<String> = KEYWORDS.iter().map(|word| (*word).to_owned()).collect();
         for source in catalog.sources() {
             words.insert(source.name.clone());
@@ -154,7 +154,7 @@ impl Words {
         if let Ok(Outcome::Table { rows, .. }) = catalog.clone().execute("SHOW FUNCTIONS") {
             words.extend(rows.into_iter().filter_map(|row| row.into_iter().next()));
         }
-        Words(words)
+        CompletionWords(words)
     }
 
     /// Returns the start of the word before the cursor and its completions, in the letter case the user typed.
@@ -172,15 +172,15 @@ impl Words {
     }
 }
 
-impl Helper for Words {}
+impl Helper for CompletionWords {}
 
-impl Highlighter for Words {}
+impl Highlighter for CompletionWords {}
 
-impl Hinter for Words {
+impl Hinter for CompletionWords {
     type Hint = String;
 }
 
-impl Completer for Words {
+impl Completer for CompletionWords {
     type Candidate = String;
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
@@ -188,7 +188,7 @@ impl Completer for Words {
     }
 }
 
-impl Validator for Words {
+impl Validator for CompletionWords {
     fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
         let text = context.input().trim_end();
         let is_whole = text.is_empty() || text.ends_with(';');
@@ -198,7 +198,7 @@ impl Validator for Words {
 
 #[cfg(test)]
 mod tests {
-    use super::Words;
+    use super::CompletionWords;
     use sql_planner::Catalog;
 
     #[test]
@@ -206,7 +206,7 @@ mod tests {
         let mut catalog = Catalog::new(|| 0);
         let rides = "CREATE STREAM rides (city STRING, km INT) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'JSON')";
         catalog.execute(rides).expect("a stream");
-        let words = Words::of(&catalog);
+        let words = CompletionWords::of(&catalog);
         for (text, start, wanted) in [
             ("SEL", 0, vec!["SELECT"]),
             ("select ci", 7, vec!["city"]),

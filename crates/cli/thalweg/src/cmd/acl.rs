@@ -9,7 +9,7 @@ use cli_common::examples;
 use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure};
 use client::Admin;
-use roles::Rights;
+use roles::PermissionArg;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +50,7 @@ pub(crate) enum AclCommand {
         user: String,
         /// Operations, or a role [default: all]
         #[arg(value_delimiter = ',')]
-        what: Vec<Rights>,
+        what: Vec<PermissionArg>,
         #[command(flatten)]
         of: Of,
         #[command(flatten)]
@@ -62,7 +62,7 @@ pub(crate) enum AclCommand {
         /// The user
         user: String,
         /// The operation
-        what: Rights,
+        what: PermissionArg,
         #[command(flatten)]
         of: Of,
         /// Address of the user's client [default: this machine]
@@ -85,7 +85,7 @@ pub(crate) struct Change {
     user: String,
     /// Operations, such as read,describe, or a role: consume, produce, observe, own, operate
     #[arg(value_delimiter = ',', required = true)]
-    what: Vec<Rights>,
+    what: Vec<PermissionArg>,
     #[command(flatten)]
     of: Of,
     /// Only from this address or CIDR range
@@ -113,10 +113,10 @@ pub(crate) struct Of {
 }
 
 /// An ACL resource pattern: resource type, name and pattern type.
-type Named = (ResourceType, Box<str>, Pattern);
+type AclResourcePattern = (ResourceType, Box<str>, Pattern);
 
 impl Of {
-    fn resources(&self) -> Vec<Named> {
+    fn resources(&self) -> Vec<AclResourcePattern> {
         let named = |kind: ResourceType, name: &String| match name.strip_suffix('*') {
             Some(prefix) if !prefix.is_empty() => (kind, Box::from(prefix), Pattern::Prefixed),
             _ => (kind, Box::from(name.as_str()), Pattern::Literal),
@@ -194,7 +194,7 @@ async fn add(admin: &Admin, change: Change, permission: Permission) -> Result<()
     }
 }
 
-fn needs_some(resources: Vec<Named>) -> Result<Vec<Named>, Failure> {
+fn needs_some(resources: Vec<AclResourcePattern>) -> Result<Vec<AclResourcePattern>, Failure> {
     if resources.is_empty() {
         return Err(Failure::said(
             "no resource specified: use --topic, --group, --transactional-id or --whole-cluster",
@@ -206,13 +206,13 @@ fn needs_some(resources: Vec<Named>) -> Result<Vec<Named>, Failure> {
 async fn remove(
     admin: &Admin,
     principal: &str,
-    what: &[Rights],
-    resources: &[Named],
+    what: &[PermissionArg],
+    resources: &[AclResourcePattern],
     format: Format,
 ) -> Result<(), Failure> {
     let of_user = Filter { principal: Some(principal.into()), ..Filter::EVERYTHING };
     let mut filters = Vec::new();
-    let on = |(kind, name, pattern): &Named| Filter {
+    let on = |(kind, name, pattern): &AclResourcePattern| Filter {
         kind: Some(*kind),
         name: Some(name.clone()),
         pattern: PatternFilter::Only(*pattern),
@@ -246,7 +246,7 @@ async fn remove(
 }
 
 /// Prints ACLs, merging those that differ only in their operation into one row.
-fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[Named], format: Format) -> Result<(), Failure> {
+fn list(acls: Vec<Acl>, user: Option<&str>, resources: &[AclResourcePattern], format: Format) -> Result<(), Failure> {
     let is_wanted = |acl: &Acl| {
         user.is_none_or(|user| *acl.principal == *user)
             && (resources.is_empty()

@@ -8,7 +8,7 @@ mod latencies;
 mod produce;
 mod round_trip;
 
-use crate::cmd::produce::Sending;
+use crate::cmd::produce::ProducerArgs;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{Connection, Format};
@@ -40,7 +40,7 @@ pub(crate) enum Bench {
         #[arg(long, short, alias = "throughput", value_parser = clap::value_parser!(u64).range(1..))]
         rate: Option<u64>,
         #[command(flatten)]
-        sending: Sending,
+        sending: ProducerArgs,
         #[command(flatten)]
         connection: Connection,
     },

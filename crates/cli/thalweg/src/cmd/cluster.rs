@@ -12,7 +12,7 @@ use cli_common::options::{Connection, Format, feature};
 use cli_common::output::{self, Failure};
 use client::{Admin, FeatureLevel};
 use metadata::MetadataVersion;
-use moves::Aim;
+use moves::ReassignmentGoal;
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
@@ -200,10 +200,12 @@ pub(crate) async fn run(command: Cluster) -> Result<(), Failure> {
     match command {
         Cluster::Describe { .. } => describe::run(&admin, format).await,
         Cluster::Health { .. } => health::run(&admin, format).await,
-        Cluster::Drain { broker, execute, .. } => moves::plan(&admin, &Aim::Drain(broker), execute, format).await,
-        Cluster::Balance { execute, .. } => moves::plan(&admin, &Aim::Balance, execute, format).await,
+        Cluster::Drain { broker, execute, .. } => {
+            moves::plan(&admin, &ReassignmentGoal::Drain(broker), execute, format).await
+        }
+        Cluster::Balance { execute, .. } => moves::plan(&admin, &ReassignmentGoal::Balance, execute, format).await,
         Cluster::Move { topic, partition, to, execute, .. } => {
-            moves::plan(&admin, &Aim::Place { topic, partition, to }, execute, format).await
+            moves::plan(&admin, &ReassignmentGoal::Place { topic, partition, to }, execute, format).await
         }
         Cluster::Moves { cancel, .. } => moves::progress(&admin, cancel, format).await,
         Cluster::Elect { topic, partition, unclean, .. } => moves::elect(&admin, topic, partition, unclean).await,

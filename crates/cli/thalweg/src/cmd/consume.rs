@@ -5,7 +5,7 @@ mod reading;
 mod sharing;
 
 use crate::cmd::produce::unescape;
-use crate::cmd::schema::records::Decoding;
+use crate::cmd::schema::records::DecodeArgs;
 use crate::position::{Position, position};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
@@ -13,7 +13,7 @@ use cli_common::options::{Connection, Format};
 use cli_common::output::Failure;
 use client::Isolation;
 use print::{Line, Printer};
-use reading::Reading;
+use reading::ConsumeProgress;
 
 /// Number of output bytes buffered before writing.
 const OUT_BYTES: usize = 256 * 1024;
@@ -71,7 +71,7 @@ pub(crate) struct Consume {
     #[arg(long, alias = "isolation-level", value_enum, default_value_t = IsolationArg::ReadUncommitted)]
     isolation: IsolationArg,
     #[command(flatten)]
-    decoding: Decoding,
+    decoding: DecodeArgs,
     #[command(flatten)]
     pub(crate) connection: Connection,
 }
@@ -112,6 +112,6 @@ pub(crate) async fn run(command: Consume) -> Result<(), Failure> {
     let printer = command.printer()?.with(command.decoding.begin(&client).await?);
     match &command.share {
         Some(group) => sharing::run(&client, &command, group, &printer).await,
-        None => Reading::begin(&client, &command).await?.run(&printer).await,
+        None => ConsumeProgress::begin(&client, &command).await?.run(&printer).await,
     }
 }

@@ -15,7 +15,7 @@ use cli_common::program;
 use cli_common::time::now_millis;
 use config::Properties;
 use indicatif::{ProgressBar, ProgressStyle};
-use nodes::{Killed, Nodes, aside};
+use nodes::{NodeKillReport, Nodes, aside};
 use rides::{Plan, Report};
 use rustix::process::Signal;
 use server::Node;
@@ -94,7 +94,7 @@ pub(crate) fn run(command: &Demo) -> Result<(), Failure> {
     }
     // Log only warnings so that the output fits on one screen.
     command.log.init("warn".parse().map_err(Failure::said)?);
-    let data = Data::new(command.data.as_deref())?;
+    let data = DemoDataDir::new(command.data.as_deref())?;
     if command.tiered {
         return run_tiered(command, &data.path);
     }
@@ -148,7 +148,7 @@ fn run_tiered(command: &Demo, data: &Path) -> Result<(), Failure> {
 /// Runs the surge pricing demo on a new node or an existing cluster.
 fn run_surge(command: &Demo) -> Result<(), Failure> {
     let program = cli_common::sql::executable()?;
-    let data = Data::new(command.data.as_deref())?;
+    let data = DemoDataDir::new(command.data.as_deref())?;
     // The node's directory must contain only topic data.
     let (topics, state) = (data.path.join("node"), data.path.join("streams"));
     let node = match command.bootstrap {
@@ -201,7 +201,7 @@ fn run_several(command: &Demo, count: i32, data: &Path) -> Result<(), Failure> {
 }
 
 /// The results of the demo.
-struct Played {
+struct DemoResults {
     rides: Report,
     /// Key and value of a sample event.
     event: (String, String),
@@ -209,17 +209,17 @@ struct Played {
     accounts: accounts::Report,
 }
 
-fn play(plan: &Plan) -> Result<Played, Failure> {
+fn play(plan: &Plan) -> Result<DemoResults, Failure> {
     go_on(plan, rides::run(plan)?)
 }
 
-fn go_on(plan: &Plan, rides: Report) -> Result<Played, Failure> {
+fn go_on(plan: &Plan, rides: Report) -> Result<DemoResults, Failure> {
     plan.progress.set_message("rebalancing a group");
     let group = group::run(plan)?;
     plan.progress.set_message("running transactions");
     let accounts = accounts::run(plan)?;
     plan.progress.finish_and_clear();
-    Ok(Played { rides, event: plan.example(), group, accounts })
+    Ok(DemoResults { rides, event: plan.example(), group, accounts })
 }
 
 fn print_next_steps(topic: &str, bootstrap: &str, console_url: &str) -> Result<(), Failure> {
@@ -252,23 +252,23 @@ fn start_node_with(command: &Demo, data: &Path, set: impl FnOnce(&mut Properties
 }
 
 /// The data directory. A temporary one is deleted on drop.
-struct Data {
+struct DemoDataDir {
     path: PathBuf,
     ours: bool,
 }
 
-impl Data {
+impl DemoDataDir {
     /// Uses the given directory, or creates one in the system's temporary directory. An existing temporary directory is
     /// never reused: it belongs to a killed demo or another user, so it must not be written to or removed.
-    fn new(given: Option<&Path>) -> Result<Data, Failure> {
+    fn new(given: Option<&Path>) -> Result<DemoDataDir, Failure> {
         if let Some(path) = given {
-            return Ok(Data { path: path.to_owned(), ours: false });
+            return Ok(DemoDataDir { path: path.to_owned(), ours: false });
         }
         let folder = std::env::temp_dir();
         for attempt in 0..TEMPORARY_MAX {
             let path = folder.join(format!("thalweg-demo-{}-{attempt}", std::process::id()));
             match std::fs::create_dir(&path) {
-                Ok(()) => return Ok(Data { path, ours: true }),
+                Ok(()) => return Ok(DemoDataDir { path, ours: true }),
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 Err(error) => {
                     let path = path.display();
@@ -283,7 +283,7 @@ impl Data {
     }
 }
 
-impl Drop for Data {
+impl Drop for DemoDataDir {
     fn drop(&mut self) {
         if self.ours
             && let Err(error) = std::fs::remove_dir_all(&self.path)
@@ -318,8 +318,8 @@ fn progress_bar(records: u64) -> ProgressBar {
 
 /// Prints the results, one line each.
 fn tell(
-    Played { rides, event: (key, value), group, accounts }: &Played,
-    killed: Option<&Killed>,
+    DemoResults { rides, event: (key, value), group, accounts }: &DemoResults,
+    killed: Option<&NodeKillReport>,
 ) -> Result<(), Failure> {
     let say = |what: &str, text: String| line(format_args!("{what:<10} {text}"));
     let per_second = |of: u64, seconds: f64| (of as f64 / seconds.max(1e-9)) as u64;
@@ -334,7 +334,7 @@ fn tell(
         ),
     )?;
     say("one ride", format!("{key}: {value}"))?;
-    if let Some(Killed { node, after, pause }) = killed {
+    if let Some(NodeKillReport { node, after, pause }) = killed {
         let (after, pause) = (grouped(*after), pause.as_millis());
         say(
             "killed",
@@ -369,8 +369,8 @@ mod tests {
 
     #[test]
     fn temporary_directory_is_never_reused() {
-        let first = Data::new(None).expect("a folder");
-        let second = Data::new(None).expect("another folder");
+        let first = DemoDataDir::new(None).expect("a folder");
+        let second = DemoDataDir::new(None).expect("another folder");
         assert_ne!(first.path, second.path);
         let (kept, path) = (second.path.clone(), first.path.clone());
         drop(first);

@@ -29,7 +29,7 @@ pub(crate) struct Doctor {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Weight {
+enum FindingSeverity {
     /// Something does not work.
     Error,
     /// Something may fail later, or may not behave as the user expects.
@@ -39,7 +39,7 @@ enum Weight {
 /// A diagnosed problem, with its cause and suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Finding {
-    weight: Weight,
+    weight: FindingSeverity,
     about: String,
     cause: String,
     cure: String,
@@ -47,11 +47,11 @@ struct Finding {
 
 impl Finding {
     fn error(about: impl Into<String>, cause: impl Into<String>, cure: impl Into<String>) -> Finding {
-        Finding { weight: Weight::Error, about: about.into(), cause: cause.into(), cure: cure.into() }
+        Finding { weight: FindingSeverity::Error, about: about.into(), cause: cause.into(), cure: cure.into() }
     }
 
     fn warning(about: impl Into<String>, cause: impl Into<String>, cure: impl Into<String>) -> Finding {
-        Finding { weight: Weight::Warning, ..Finding::error(about, cause, cure) }
+        Finding { weight: FindingSeverity::Warning, ..Finding::error(about, cause, cure) }
     }
 }
 
@@ -139,9 +139,9 @@ fn nearly_full(about: String, free: u64, total: u64) -> Finding {
 }
 
 fn tell(findings: &[Finding], format: Format) -> Result<(), Failure> {
-    let errors = findings.iter().filter(|finding| finding.weight == Weight::Error).count();
+    let errors = findings.iter().filter(|finding| finding.weight == FindingSeverity::Error).count();
     for Finding { weight, about, cause, cure } in findings {
-        let weight = if *weight == Weight::Error { "error" } else { "warning" };
+        let weight = if *weight == FindingSeverity::Error { "error" } else { "warning" };
         match format {
             Format::Json => {
                 output::json(&json!({"weight": weight, "about": about, "cause": cause, "cure": cure}))?;

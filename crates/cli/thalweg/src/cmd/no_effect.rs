@@ -2,7 +2,7 @@
 
 use cli_common::output::Failure;
 use client::{Admin, ConfigResource};
-use config::{Honoured, Row};
+use config::{ConfigSupport, Row};
 
 /// Warns about configs in `set` that have no effect. This applies only to Thalweg clusters, which are recognized by a
 /// config that Kafka does not have.
@@ -31,7 +31,7 @@ fn no_effect(resource: &ConfigResource, name: &str, value: &str) -> Option<Strin
         ConfigResource::Group(_) => config::group_row(name)?,
         ConfigResource::ClientMetrics(_) | ConfigResource::BrokerLoggers(_) => return None,
     };
-    let is_idle = row.honoured != Honoured::Yes && row.default != Some(value.trim());
+    let is_idle = row.honoured != ConfigSupport::Yes && row.default != Some(value.trim());
     is_idle.then(|| format!("{name} is not honoured yet: it has no effect"))
 }
 

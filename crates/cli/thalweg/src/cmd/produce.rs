@@ -6,16 +6,16 @@
 mod json;
 mod sending;
 
-use crate::cmd::schema::records::{Encoder, Encoding};
+use crate::cmd::schema::records::{EncodeArgs, Encoder};
 use clap::{Args, ValueEnum};
 use cli_common::examples;
 use cli_common::options::{Connection, Format, name_and_value};
 use cli_common::output::{self, Failure, Progress};
-use cli_common::signals::Endings;
+use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_millis;
-use client::{Producer, ProducerOptions, ToSend, Transactional};
+use client::{Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 use record::Header;
-pub(crate) use sending::Sending;
+pub(crate) use sending::ProducerArgs;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -64,9 +64,9 @@ pub(crate) struct Produce {
     #[arg(long, short, value_name = "N|same", value_parser = partition)]
     partition: Option<To>,
     #[command(flatten)]
-    encoding: Encoding,
+    encoding: EncodeArgs,
     #[command(flatten)]
-    sending: Sending,
+    sending: ProducerArgs,
     /// An empty value becomes a tombstone (with --key-separator)
     #[arg(long)]
     tombstones: bool,
@@ -143,7 +143,7 @@ async fn in_a_transaction(
     producer: &Producer,
     sending: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    let mut endings = Endings::new()?;
+    let mut endings = ShutdownSignals::new()?;
     producer.begin()?;
     let sent = tokio::select! {
         sent = sending => sent,
@@ -166,9 +166,9 @@ async fn in_a_transaction(
 }
 
 /// Returns a transactional ID unique to this process, so that concurrent commands do not fence each other.
-fn transactional() -> Transactional {
+fn transactional() -> TransactionOptions {
     let id = format!("thalweg-produce-{}-{}", now_millis(), std::process::id());
-    Transactional { id, timeout: TRANSACTION_TIMEOUT }
+    TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }
 }
 
 struct Lines<'a> {
@@ -219,7 +219,7 @@ impl Lines<'_> {
             let value = (!tombstone).then_some(value);
             let written = (self.encoder.key(key)?, self.encoder.value(value)?);
             let (key, value) = (written.0.as_deref().or(key), written.1.as_deref().or(value));
-            let record = ToSend { partition, key, value, headers: &self.headers, timestamp_ms: now };
+            let record = ProducerRecord { partition, key, value, headers: &self.headers, timestamp_ms: now };
             producer.send(&self.command.topic, &record).await?;
             records += 1;
         }
@@ -242,7 +242,7 @@ impl Lines<'_> {
             let (key, value) = (read.key.as_deref(), read.value.as_deref());
             let written = (self.encoder.key(key)?, self.encoder.value(value)?);
             let headers: Vec<Header<'_>> = read.headers().chain(self.headers.iter().copied()).collect();
-            let record = ToSend {
+            let record = ProducerRecord {
                 partition: match self.command.partition {
                     Some(To::One(partition)) => Some(partition),
                     Some(To::Same) => read.partition,
@@ -341,9 +341,9 @@ mod tests {
     use super::*;
 
     /// A reader that returns its bytes in fixed-size chunks.
-    struct Pieces<'a>(&'a [u8], usize);
+    struct ChunkedReader<'a>(&'a [u8], usize);
 
-    impl Read for Pieces<'_> {
+    impl Read for ChunkedReader<'_> {
         fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
             let len = self.1.min(self.0.len()).min(buf.len());
             buf[..len].copy_from_slice(&self.0[..len]);
@@ -357,7 +357,7 @@ mod tests {
         let text = b"one\n\ntwo and more\nlast without an end";
         for piece in 1..=text.len() {
             let mut blocks = Vec::new();
-            read_blocks(Pieces(text, piece), |block| {
+            read_blocks(ChunkedReader(text, piece), |block| {
                 blocks.push(block.expect("reads"));
                 true
             });

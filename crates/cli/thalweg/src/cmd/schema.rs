@@ -13,7 +13,7 @@ use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure, line};
 use client::Client;
 use files::Source;
-use schema_formats::registry::{Change, Refusal, Selection, State, WhichVersion};
+use schema_formats::registry::{Change, ListFilter, Refusal, State, VersionSelector};
 use schema_registry::Schemas;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub(crate) enum Schema {
         subject: Option<String>,
         /// The version
         #[arg(default_value = "latest", value_parser = version, value_name = "VERSION")]
-        which: WhichVersion,
+        which: VersionSelector,
         /// Show the schema with this ID instead
         #[arg(long, conflicts_with = "subject")]
         id: Option<i32>,
@@ -70,10 +70,10 @@ pub(crate) enum Schema {
         subject: String,
         /// The older version [default: the previous one]
         #[arg(value_parser = version)]
-        old: Option<WhichVersion>,
+        old: Option<VersionSelector>,
         /// The newer version
         #[arg(default_value = "latest", value_parser = version)]
-        new: WhichVersion,
+        new: VersionSelector,
         #[command(flatten)]
         connection: Connection,
     },
@@ -97,7 +97,7 @@ pub(crate) enum Schema {
         subject: String,
         /// Only this version
         #[arg(value_parser = version, value_name = "VERSION")]
-        which: Option<WhichVersion>,
+        which: Option<VersionSelector>,
         /// Permanently delete what was already soft-deleted
         #[arg(long)]
         permanent: bool,
@@ -139,8 +139,8 @@ impl Schema {
     }
 }
 
-fn version(text: &str) -> Result<WhichVersion, String> {
-    WhichVersion::parse(text).map_err(|refusal| refusal.message)
+fn version(text: &str) -> Result<VersionSelector, String> {
+    VersionSelector::parse(text).map_err(|refusal| refusal.message)
 }
 
 pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
@@ -205,7 +205,7 @@ fn said(refusal: Refusal) -> Failure {
 }
 
 fn list(state: &State, prefix: Option<String>, deleted: bool, format: Format) -> Result<(), Failure> {
-    let subjects = state.subjects_json(&Selection { prefix, deleted, ..Selection::default() });
+    let subjects = state.subjects_json(&ListFilter { prefix, deleted, ..ListFilter::default() });
     let subjects: Vec<&str> = subjects.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if subjects.is_empty() {
         output::none(format, "no schemas found");

@@ -3,7 +3,7 @@
 mod authority;
 mod files;
 
-use authority::Authority;
+use authority::CertificateAuthority;
 use clap::{Args, Subcommand};
 use cli_common::examples;
 use cli_common::output::{Failure, line};
@@ -51,7 +51,7 @@ pub(crate) fn run(command: &Security) -> Result<(), Failure> {
         Security::Init(init) => run_init(init),
         Security::User { name, dir } => {
             let dir = absolute(dir)?;
-            let authority = Authority::load(&dir)?;
+            let authority = CertificateAuthority::load(&dir)?;
             // Any one node is enough to discover the others.
             let bootstrap = std::fs::read_to_string(dir.join(files::BOOTSTRAP)).unwrap_or_default();
             make_user(&dir, &authority, name, bootstrap.trim())
@@ -68,7 +68,7 @@ fn run_init(init: &Init) -> Result<(), Failure> {
             "{name} has a certificate authority already: name another folder with --dir"
         )));
     }
-    let authority = Authority::new()?;
+    let authority = CertificateAuthority::new()?;
     write(&dir.join(authority::CERTIFICATE), &authority.certificate())?;
     write_secret(&dir.join(authority::KEY), &authority.key())?;
     for (at, host) in init.host.iter().enumerate() {
@@ -87,7 +87,7 @@ fn run_init(init: &Init) -> Result<(), Failure> {
     ))
 }
 
-fn make_user(dir: &Path, authority: &Authority, name: &str, bootstrap: &str) -> Result<(), Failure> {
+fn make_user(dir: &Path, authority: &CertificateAuthority, name: &str, bootstrap: &str) -> Result<(), Failure> {
     write_secret(&dir.join(format!("{name}.pem")), &authority.issue(name, None)?)?;
     let path = dir.join(format!("{name}.properties"));
     write(&path, &user_properties(dir, name, bootstrap))?;

@@ -12,7 +12,7 @@ use cli_common::options::{LogOptions, name_and_value};
 use cli_common::output::{Failure, line};
 use cli_common::private::{leave_no_core, make_private_files};
 use cli_common::properties::load_properties;
-use cli_common::signals::Endings;
+use cli_common::signals::ShutdownSignals;
 use config::{NodeConfig, Properties};
 use record_schemas::RegisteredSchemas;
 use schema_registry::Cluster;
@@ -255,7 +255,7 @@ pub(crate) fn on_a_signal_or<T>(tell: impl Fn(), job: impl Future<Output = T>) -
     let cannot = |error: std::io::Error| Failure::said(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
     runtime.block_on(async {
-        let mut endings = Endings::new()?;
+        let mut endings = ShutdownSignals::new()?;
         let mut quit = signal(SignalKind::quit()).map_err(cannot)?;
         let mut job = std::pin::pin!(job);
         loop {

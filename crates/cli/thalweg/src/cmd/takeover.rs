@@ -12,10 +12,10 @@ use cli_common::examples;
 use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure};
 use client::Admin;
-use obstacles::Obstacle;
+use obstacles::PreflightFailure;
 use serde_json::json;
 use std::time::Duration;
-use survey::{Member, Program, Survey};
+use survey::{ClusterInventory, Member, NodeImplementation};
 
 /// Interval between checks of whether a node has rejoined.
 const LOOK: Duration = Duration::from_millis(500);
@@ -37,9 +37,10 @@ pub(crate) struct Takeover {
 }
 
 pub(crate) async fn run(command: Takeover) -> Result<(), Failure> {
-    let (format, wanted) = (command.connection.output, if command.back { Program::Kafka } else { Program::Thalweg });
+    let (format, wanted) =
+        (command.connection.output, if command.back { NodeImplementation::Kafka } else { NodeImplementation::Thalweg });
     let admin = Admin::new(command.connection.connect().await?);
-    let mut survey = Survey::take(&admin).await?;
+    let mut survey = ClusterInventory::take(&admin).await?;
     let Some(mut next) = survey.next(wanted).cloned() else { return done(&survey, wanted, format) };
     let obstacles = obstacles::find(&survey, wanted, command.with_pauses);
     if !obstacles.is_empty() {
@@ -69,7 +70,7 @@ pub(crate) async fn run(command: Takeover) -> Result<(), Failure> {
     }
 }
 
-fn done(survey: &Survey, wanted: Program, format: Format) -> Result<(), Failure> {
+fn done(survey: &ClusterInventory, wanted: NodeImplementation, format: Format) -> Result<(), Failure> {
     match format {
         Format::Json => output::json(&json!({"done": true, "nodes": survey.members.len()})),
         Format::Text => output::line(format_args!("all {} nodes run {wanted}", survey.members.len())),
@@ -77,8 +78,8 @@ fn done(survey: &Survey, wanted: Program, format: Format) -> Result<(), Failure>
 }
 
 /// Prints all failed preflight checks with their fixes.
-fn refuse(obstacles: &[Obstacle], format: Format) -> Result<Failure, Failure> {
-    for Obstacle { about, why, cure } in obstacles {
+fn refuse(obstacles: &[PreflightFailure], format: Format) -> Result<Failure, Failure> {
+    for PreflightFailure { about, why, cure } in obstacles {
         match format {
             Format::Json => output::json(&json!({"about": about, "why": why, "cure": cure}))?,
             Format::Text => {
@@ -90,7 +91,7 @@ fn refuse(obstacles: &[Obstacle], format: Format) -> Result<Failure, Failure> {
     Ok(Failure::said(format!("{} preflight checks failed; nothing was changed", obstacles.len())))
 }
 
-fn instruct(next: &Member, wanted: Program, format: Format) -> Result<(), Failure> {
+fn instruct(next: &Member, wanted: NodeImplementation, format: Format) -> Result<(), Failure> {
     let (id, address, now) = (next.id, &next.address, wanted.other());
     if format == Format::Json {
         return output::json(&json!({"next": id, "address": address, "program": wanted.to_string()}));
@@ -98,17 +99,21 @@ fn instruct(next: &Member, wanted: Program, format: Format) -> Result<(), Failur
     output::line(format_args!("node {id} at {address} is next. On its machine:"))?;
     output::line(format_args!("  1. stop {now}, and wait until it has ended: it hands over what it leads"))?;
     output::line(match wanted {
-        Program::Thalweg => "  2. thalweg server --config server.properties    # Kafka's own file, as the same user",
-        Program::Kafka => "  2. bin/kafka-server-start.sh server.properties    # the same file, as the same user",
+        NodeImplementation::Thalweg => {
+            "  2. thalweg server --config server.properties    # Kafka's own file, as the same user"
+        }
+        NodeImplementation::Kafka => {
+            "  2. bin/kafka-server-start.sh server.properties    # the same file, as the same user"
+        }
     })
 }
 
 /// Waits until the node runs the `wanted` implementation and the cluster is healthy. Requests may fail while the node
 /// is down, and are retried.
-async fn until_replaced(admin: &Admin, node: i32, wanted: Program) -> Survey {
+async fn until_replaced(admin: &Admin, node: i32, wanted: NodeImplementation) -> ClusterInventory {
     loop {
         tokio::time::sleep(LOOK).await;
-        match Survey::take(admin).await {
+        match ClusterInventory::take(admin).await {
             Ok(survey) if survey.has(node, wanted) && survey.faults.is_empty() => return survey,
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "failed to inspect the cluster"),

@@ -7,7 +7,8 @@ use cli_common::options::{Connection, Format};
 use cli_common::output::{self, Failure};
 use cli_common::time::{format_millis, now_millis, parse_duration_millis};
 use client::{
-    Admin, HangingTransaction, Producer, ProducerDescription, ProducerOptions, TransactionDescription, Transactional,
+    Admin, HangingTransaction, Producer, ProducerDescription, ProducerOptions, TransactionDescription,
+    TransactionOptions,
 };
 use serde_json::{Value, json};
 use tokio::time::Duration;
@@ -180,7 +181,7 @@ async fn describe(admin: &Admin, id: &str, format: Format) -> Result<(), Failure
 async fn terminate(admin: &Admin, id: &str, format: Format) -> Result<(), Failure> {
     // Check first, because initializing an unknown ID would create it.
     known(admin, id).await?;
-    let transactional = Transactional { id: id.to_owned(), timeout: TERMINATOR_TIMEOUT };
+    let transactional = TransactionOptions { id: id.to_owned(), timeout: TERMINATOR_TIMEOUT };
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
     Producer::new(admin.client().clone(), options).await?;
     match format {

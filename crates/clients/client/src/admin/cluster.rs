@@ -45,7 +45,7 @@ pub struct FeatureLevel {
 
 /// An API that a broker supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ServedApi {
+pub struct SupportedApi {
     /// The API key.
     pub key: i16,
     /// The API name, such as `Produce`.
@@ -328,11 +328,11 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the broker cannot be reached.
-    pub async fn api_versions(&self, node: i32) -> Result<Vec<ServedApi>, Error> {
+    pub async fn api_versions(&self, node: i32) -> Result<Vec<SupportedApi>, Error> {
         let channel = self.client.named_broker(node).await?;
         let served = |key: &ApiKey| {
             let versions = channel.broker_versions(*key)?;
-            Some(ServedApi { name: key.name(), key: key.code(), oldest: versions.min, newest: versions.max })
+            Some(SupportedApi { name: key.name(), key: key.code(), oldest: versions.min, newest: versions.max })
         };
         Ok(ApiKey::ALL.iter().filter_map(served).collect())
     }

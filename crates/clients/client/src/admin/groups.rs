@@ -11,7 +11,7 @@ mod share;
 use super::Admin;
 use crate::client::Lane;
 use crate::consumer::GroupMetadata;
-use crate::coordinator::Coordinated;
+use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use crate::fetch_types::Isolation;
 pub use describe::{GroupDescription, GroupExtras, GroupMember};
@@ -142,7 +142,7 @@ impl Admin {
 
     /// Returns a connection to a group's coordinator, and the coordinator's node ID.
     async fn coordinator(&self, group: &str) -> Result<(Channel, i32), Error> {
-        let node = self.client.coordinator(Coordinated::Group, group).await?;
+        let node = self.client.coordinator(CoordinatorKind::Group, group).await?;
         Ok((self.client.channel(Lane::COMMON, node).await?, node))
     }
 

@@ -21,7 +21,7 @@ const READ_BYTES: i32 = 4 << 20;
 
 /// The fingerprint of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Mark {
+struct BatchFingerprint {
     base_offset: i64,
     last_offset: i64,
     crc: u32,
@@ -83,7 +83,13 @@ impl Admin {
     }
 
     /// Fetches from a replica at an offset and returns the fingerprints of the batches in the response.
-    async fn marks(&self, node: i32, topic: &TopicMetadata, partition: i32, from: i64) -> Result<Vec<Mark>, Error> {
+    async fn marks(
+        &self,
+        node: i32,
+        topic: &TopicMetadata,
+        partition: i32,
+        from: i64,
+    ) -> Result<Vec<BatchFingerprint>, Error> {
         let what = format!("cannot read {}-{partition} on broker {node}", topic.name);
         let asked = FetchPartition {
             partition,
@@ -126,7 +132,7 @@ impl Admin {
             let mut marks = Vec::new();
             while let Ok((batch, after)) = BatchView::parse(rest) {
                 let header = &batch.header;
-                marks.push(Mark {
+                marks.push(BatchFingerprint {
                     base_offset: header.base_offset.0,
                     last_offset: header.last_offset().0,
                     crc: header.crc,

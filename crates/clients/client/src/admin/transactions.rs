@@ -3,7 +3,7 @@
 
 use super::{Admin, ProducerDescription};
 use crate::client::Lane;
-use crate::coordinator::Coordinated;
+use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use protocol::messages::list_transactions_request::ListTransactionsRequest;
@@ -102,7 +102,7 @@ impl Admin {
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, Error> {
         let what = format!("cannot describe transactional id {id}");
         let attempt = async || {
-            let node = self.client.coordinator(Coordinated::Transactions, id).await?;
+            let node = self.client.coordinator(CoordinatorKind::Transactions, id).await?;
             let channel = self.client.channel(Lane::COMMON, node).await?;
             let request = DescribeTransactionsRequest {
                 transactional_ids: vec![Cow::Borrowed(id)],

@@ -75,16 +75,16 @@ fn least_interval(session: Duration) -> Duration {
 }
 
 /// A guard that counts a member until it is dropped.
-pub(crate) struct Counted(Client);
+pub(crate) struct MemberCountGuard(Client);
 
-impl Counted {
-    pub(crate) fn new(client: Client) -> Counted {
+impl MemberCountGuard {
+    pub(crate) fn new(client: Client) -> MemberCountGuard {
         client.members().count.fetch_add(1, Ordering::Relaxed);
-        Counted(client)
+        MemberCountGuard(client)
     }
 }
 
-impl Drop for Counted {
+impl Drop for MemberCountGuard {
     fn drop(&mut self) {
         self.0.members().count.fetch_sub(1, Ordering::Relaxed);
     }

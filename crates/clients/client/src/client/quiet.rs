@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 /// The stages of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum IdleWaitStage {
     /// The waiter's partitions will be in the next shared fetch.
     New,
     /// The waiter's partitions are in the shared fetch in flight.
@@ -24,7 +24,7 @@ pub(crate) enum Stage {
 pub(crate) struct Waiter {
     /// The consumer's position in each partition.
     pub(crate) positions: BTreeMap<Key, i64>,
-    pub(crate) stage: watch::Sender<Stage>,
+    pub(crate) stage: watch::Sender<IdleWaitStage>,
 }
 
 #[derive(Default)]
@@ -38,9 +38,9 @@ pub(crate) type Group = (i32, Isolation);
 
 /// The idle waits of a client's consumers.
 #[derive(Default)]
-pub(crate) struct QuietNodes(pub(crate) Mutex<BTreeMap<Group, Waiters>>);
+pub(crate) struct SharedIdleWaits(pub(crate) Mutex<BTreeMap<Group, Waiters>>);
 
-impl QuietNodes {
+impl SharedIdleWaits {
     /// Returns the positions for the next shared fetch: each watched partition at the lowest offset any consumer waits
     /// for. Returns `None` if no consumer is waiting.
     pub(crate) fn next_question(&self, group: Group) -> Option<BTreeMap<Key, i64>> {
@@ -52,7 +52,7 @@ impl QuietNodes {
         };
         let mut positions = BTreeMap::new();
         for waiter in waiters.values() {
-            waiter.stage.send_replace(Stage::Asked);
+            waiter.stage.send_replace(IdleWaitStage::Asked);
             for (key, position) in &waiter.positions {
                 let first = positions.entry(key.clone()).or_insert(*position);
                 *first = (*first).min(*position);
@@ -80,7 +80,7 @@ impl QuietNodes {
         waiters.by_id.retain(|_, waiter| {
             let is_told = is_meant(waiter);
             if is_told {
-                waiter.stage.send_replace(Stage::News);
+                waiter.stage.send_replace(IdleWaitStage::News);
             }
             !is_told
         });

@@ -1,6 +1,6 @@
 use super::TELL_AFTER;
 use crate::testing::{TOPIC, with_broker};
-use crate::{Admin, Error, NewTopic, Producer, ProducerOptions, ToSend};
+use crate::{Admin, Error, NewTopic, Producer, ProducerOptions, ProducerRecord};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ async fn unreachable_advertised_address_fails_immediately() {
             let producer = Producer::new(client, ProducerOptions::default()).await;
             let sent = match producer {
                 Ok(producer) => {
-                    producer.send(TOPIC, &ToSend::default()).await.expect("it is taken");
+                    producer.send(TOPIC, &ProducerRecord::default()).await.expect("it is taken");
                     producer.flush().await
                 }
                 Err(error) => Err(error),

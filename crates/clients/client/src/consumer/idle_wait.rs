@@ -1,7 +1,7 @@
 //! Waits for new records on a broker, in one fetch that the idle consumers of a client share.
 
 use crate::client::Client;
-use crate::client::quiet::{Group, Stage, Waiter};
+use crate::client::quiet::{Group, IdleWaitStage, Waiter};
 use crate::consumer::{ConsumerOptions, fetch, fetch_request, fetch_topics};
 use crate::error::Error;
 use crate::fetch_types::{Isolation, Key};
@@ -15,16 +15,16 @@ use tokio::time::Duration;
 use types::Uuid;
 
 /// A consumer's registration in the shared wait on one broker. Dropping it unregisters the consumer.
-pub(crate) struct Wait {
+pub(crate) struct IdleWaitRegistration {
     pub(crate) client: Client,
     pub(crate) group: Group,
     pub(crate) id: u64,
-    pub(crate) stage: watch::Receiver<Stage>,
+    pub(crate) stage: watch::Receiver<IdleWaitStage>,
 }
 
-impl Wait {
-    pub(crate) fn begin(client: &Client, group: Group, positions: BTreeMap<Key, i64>) -> Wait {
-        let (stage, stages) = watch::channel(Stage::New);
+impl IdleWaitRegistration {
+    pub(crate) fn begin(client: &Client, group: Group, positions: BTreeMap<Key, i64>) -> IdleWaitRegistration {
+        let (stage, stages) = watch::channel(IdleWaitStage::New);
         let mut groups = client.quiet().0.lock();
         let is_first = !groups.contains_key(&group);
         let waiters = groups.entry(group).or_default();
@@ -35,12 +35,12 @@ impl Wait {
             tokio::spawn(ask(client.clone(), group));
         }
         drop(groups);
-        Wait { client: client.clone(), group, id, stage: stages }
+        IdleWaitRegistration { client: client.clone(), group, id, stage: stages }
     }
 
     /// Returns whether the shared fetch has picked up this wait, so the consumer need not send its own fetch.
     pub(crate) fn is_asked(&self) -> bool {
-        *self.stage.borrow() != Stage::New
+        *self.stage.borrow() != IdleWaitStage::New
     }
 
     /// Returns when there may be something to fetch.
@@ -48,12 +48,12 @@ impl Wait {
         let mut stage = self.stage.clone();
         async move {
             // An error means that the wait has ended. The consumer fetches again in that case too.
-            let _ = stage.wait_for(|stage| *stage == Stage::News).await;
+            let _ = stage.wait_for(|stage| *stage == IdleWaitStage::News).await;
         }
     }
 }
 
-impl Drop for Wait {
+impl Drop for IdleWaitRegistration {
     fn drop(&mut self) {
         if let Some(waiters) = self.client.quiet().0.lock().get_mut(&self.group) {
             waiters.by_id.remove(&self.id);

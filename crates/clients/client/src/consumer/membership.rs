@@ -4,9 +4,9 @@
 //! Every Kafka version supports this protocol, and its members can share a group with KIP-848 members.
 
 use super::assignor::{Assignment, Assignor, Subscription};
-use crate::client::members::Counted;
-use crate::client::{BACKOFF, Client, Lane, OwnLane};
-use crate::coordinator::Coordinated;
+use crate::client::members::MemberCountGuard;
+use crate::client::{BACKOFF, Client, Lane, OwnedConnectionPool};
+use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use group_coordinator::embedded;
 use network::Channel;
@@ -68,7 +68,7 @@ impl GroupMetadata {
 /// A member of a group that uses the classic protocol.
 pub struct Membership {
     client: Client,
-    lane: OwnLane,
+    lane: OwnedConnectionPool,
     options: MembershipOptions,
     assignor: Box<dyn Assignor>,
     /// The cached node ID of the coordinator. Cleared when a request to it fails.
@@ -80,7 +80,7 @@ pub struct Membership {
     /// When the next heartbeat is scheduled, and when the last one was sent.
     heartbeat_at: Instant,
     last_heartbeat: Instant,
-    _counted: Counted,
+    _counted: MemberCountGuard,
     /// Set on the group leader: the partition count of each subscribed topic, and when the counts were last refreshed.
     led: Option<(BTreeMap<String, i32>, Instant)>,
 }
@@ -92,7 +92,7 @@ impl Membership {
         let now = Instant::now();
         Membership {
             lane: client.new_lane(),
-            _counted: Counted::new(client.clone()),
+            _counted: MemberCountGuard::new(client.clone()),
             client,
             options,
             assignor,
@@ -244,7 +244,7 @@ impl Membership {
         // The coordinator stays cached only if it is reachable.
         let node = match self.coordinator.take() {
             Some(node) => node,
-            None => self.client.coordinator(Coordinated::Group, &self.options.group).await?,
+            None => self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?,
         };
         let channel = self.client.channel(lane, node).await?;
         self.coordinator = Some(node);

@@ -6,7 +6,7 @@
 
 use super::GroupMetadata;
 use crate::client::{BACKOFF, Client, Lane};
-use crate::coordinator::Coordinated;
+use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use network::Channel;
 use protocol::messages::streams_group_heartbeat_request::{
@@ -205,7 +205,7 @@ impl StreamsMembership {
         // The coordinator stays cached only if it is reachable.
         let node = match self.coordinator.take() {
             Some(node) => node,
-            None => self.client.coordinator(Coordinated::Group, &self.options.group).await?,
+            None => self.client.coordinator(CoordinatorKind::Group, &self.options.group).await?,
         };
         let channel = self.client.channel(Lane::HEARTBEATS, node).await?;
         self.coordinator = Some(node);

@@ -16,13 +16,13 @@ use types::{ProducerEpoch, ProducerId};
 
 /// The outcome of a batch.
 #[derive(Default)]
-pub(super) struct Outcome {
+pub(super) struct BatchOutcome {
     /// The base offset or error, and the completion time.
     result: Mutex<Option<(Result<i64, Error>, Instant)>>,
     known: Notify,
 }
 
-impl Outcome {
+impl BatchOutcome {
     fn set(&self, result: Result<i64, Error>) {
         *self.result.lock() = Some((result, Instant::now()));
         self.known.notify_waiters();
@@ -51,7 +51,7 @@ pub(super) struct Batch {
     builder: BatchBuilder,
     /// The encoded batch, set on the first send. Retries send the same bytes.
     pub(super) bytes: Option<Arc<Vec<u8>>>,
-    outcome: Arc<Outcome>,
+    outcome: Arc<BatchOutcome>,
     pub(super) opened: Instant,
     /// Sequence number of the first record.
     pub(super) sequence: i32,
@@ -102,7 +102,7 @@ struct Topic {
 }
 
 /// The result of an append.
-pub(super) enum Appended {
+pub(super) enum RecordAppendResult {
     /// The record was added to a batch.
     Taken {
         /// Handle to the record's outcome.
@@ -169,16 +169,16 @@ impl Accumulator {
         topic: &str,
         partition: Option<i32>,
         record: &NewRecord<'_>,
-    ) -> Result<Appended, Error> {
+    ) -> Result<RecordAppendResult, Error> {
         if let Some(error) = &self.broken {
             return Err(error.clone());
         }
-        let Some(known) = self.topics.get_mut(topic) else { return Ok(Appended::Unknown) };
+        let Some(known) = self.topics.get_mut(topic) else { return Ok(RecordAppendResult::Unknown) };
         let index = match (partition, record.key) {
             (Some(partition), _) => {
                 match usize::try_from(partition).ok().filter(|index| *index < known.partitions.len()) {
                     Some(index) => index,
-                    None => return Ok(Appended::Unknown),
+                    None => return Ok(RecordAppendResult::Unknown),
                 }
             }
             (None, Some(key)) => partition_for_key(key, known.partitions.len()) as usize,
@@ -202,7 +202,7 @@ impl Accumulator {
             return Err(Error::broker(what, types::ErrorCode::MessageTooLarge.code(), None));
         }
         if self.buffered > 0 && self.buffered + needed > self.options.buffer_bytes {
-            return Ok(Appended::Full);
+            return Ok(RecordAppendResult::Full);
         }
         if queue.open.is_none() {
             let epoch = queue.epoch.unwrap_or(self.producer_epoch);
@@ -224,7 +224,7 @@ impl Accumulator {
                 (known.sticky, known.sticky_bytes) = ((known.sticky + 1) % count, 0);
             }
         }
-        Ok(Appended::Taken { delivery, wake })
+        Ok(RecordAppendResult::Taken { delivery, wake })
     }
 
     /// Makes all open and new batches ready without lingering, until nothing is outstanding.
@@ -419,7 +419,7 @@ fn new_batch(options: BatchOptions) -> Batch {
     Batch {
         builder: BatchBuilder::new(options),
         bytes: None,
-        outcome: Arc::new(Outcome::default()),
+        outcome: Arc::new(BatchOutcome::default()),
         opened: Instant::now(),
         sequence: options.base_sequence,
         buffered: 0,

@@ -5,7 +5,7 @@ use super::accumulator::Batch;
 use super::transaction::Transactions;
 use super::{ProducerOptions, Shared};
 use crate::admin::{Admin, ProducerDescription};
-use crate::client::{BACKOFF, Client, Lane, OwnLane};
+use crate::client::{BACKOFF, Client, Lane, OwnedConnectionPool};
 use crate::error::Error;
 use network::{Channel, InFlight, ResponseFrame};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -27,7 +27,7 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 type ProduceFrame = ResponseFrame<ProduceRequest<'static>>;
 
 /// A batch and its destination partition.
-struct Addressed {
+struct PartitionBatch {
     topic: Arc<str>,
     topic_id: Uuid,
     partition: i32,
@@ -37,33 +37,33 @@ struct Addressed {
 /// The result of one Produce request.
 struct Completion {
     node: i32,
-    batches: Vec<Addressed>,
+    batches: Vec<PartitionBatch>,
     /// `None` with acks=0.
     response: Result<Option<ProduceFrame>, Error>,
 }
 
 struct Node {
-    requests: mpsc::Sender<Vec<Addressed>>,
+    requests: mpsc::Sender<Vec<PartitionBatch>>,
     in_flight: usize,
 }
 
 pub(super) struct Sender {
     client: Client,
-    lane: OwnLane,
+    lane: OwnedConnectionPool,
     shared: Arc<Shared>,
     options: ProducerOptions,
     nodes: BTreeMap<i32, Node>,
-    completions: Completions,
-    completed: Completed,
+    completions: CompletionReceiver,
+    completed: CompletionSender,
     /// Batches rejected as out of order although no earlier batch was pending, with the error. At most one per
     /// partition.
-    out_of_order: Vec<(Addressed, Error)>,
+    out_of_order: Vec<(PartitionBatch, Error)>,
 }
 
 /// Completions are boxed because a channel reserves space for many items even when empty, and a process may have very
 /// many producers.
-type Completions = mpsc::Receiver<Box<Completion>>;
-type Completed = mpsc::Sender<Box<Completion>>;
+type CompletionReceiver = mpsc::Receiver<Box<Completion>>;
+type CompletionSender = mpsc::Sender<Box<Completion>>;
 
 impl Sender {
     pub(super) fn new(client: Client, shared: Arc<Shared>, options: ProducerOptions) -> Sender {
@@ -111,7 +111,7 @@ impl Sender {
     /// Recovers from an unclean election, after which the leader lacks acknowledged records and rejects all later
     /// batches. The Java producer simply bumps the epoch. This one first checks the leader's producer state, because a
     /// restarted Kafka broker also rejects the retry of an older batch that it has already appended.
-    async fn go_on_after_loss(&self, mut sent: Addressed, refusal: &Error) {
+    async fn go_on_after_loss(&self, mut sent: PartitionBatch, refusal: &Error) {
         let goes_on = match tokio::time::timeout(DESCRIBE_TIMEOUT, self.known_producers(&sent)).await {
             Ok(Ok(known)) => {
                 let place = (&*sent.topic, sent.partition);
@@ -130,7 +130,7 @@ impl Sender {
         self.settle(vec![sent], refusal, goes_on);
     }
 
-    async fn known_producers(&self, sent: &Addressed) -> Result<Vec<ProducerDescription>, Error> {
+    async fn known_producers(&self, sent: &PartitionBatch) -> Result<Vec<ProducerDescription>, Error> {
         let leader = self.client.look_for_leader(&sent.topic, sent.partition).await?;
         let channel = self.client.channel(Lane::COMMON, leader).await?;
         Admin::new(self.client.clone()).ask_for_producers(&channel, &sent.topic, sent.partition).await
@@ -199,7 +199,7 @@ impl Sender {
             let Some(batch) = taken else { continue };
             room = room.saturating_sub(batch.size());
             let topic_id = metadata.topics.get(&**topic).map_or(Uuid::ZERO, |topic| topic.id);
-            batches.push(Addressed { topic: Arc::clone(topic), topic_id, partition: *partition, batch });
+            batches.push(PartitionBatch { topic: Arc::clone(topic), topic_id, partition: *partition, batch });
         }
         if batches.is_empty() {
             return false;
@@ -250,7 +250,7 @@ impl Sender {
         self.shared.progress.notify_waiters();
     }
 
-    fn judge(&mut self, sent: Addressed, answer: Option<&PartitionProduceResponse<'_>>) {
+    fn judge(&mut self, sent: PartitionBatch, answer: Option<&PartitionProduceResponse<'_>>) {
         let what = || format!("cannot produce to {}-{}", sent.topic, sent.partition);
         let Some(answer) = answer else {
             let error = Error::Invalid(format!("{}: the response does not include the partition", what()));
@@ -290,11 +290,11 @@ impl Sender {
         }
     }
 
-    fn retry_or_fail(&self, batches: Vec<Addressed>, error: &Error) {
+    fn retry_or_fail(&self, batches: Vec<PartitionBatch>, error: &Error) {
         self.settle(batches, error, error.is_retriable());
     }
 
-    fn settle(&self, batches: Vec<Addressed>, error: &Error, is_retriable: bool) {
+    fn settle(&self, batches: Vec<PartitionBatch>, error: &Error, is_retriable: bool) {
         let now = Instant::now();
         for sent in batches {
             let in_time = sent.batch.opened + self.options.delivery_timeout > now;
@@ -312,7 +312,7 @@ impl Sender {
 
 fn answer_for<'a, 'r>(
     response: &'a ProduceResponse<'r>,
-    sent: &Addressed,
+    sent: &PartitionBatch,
     version: i16,
 ) -> Option<&'a PartitionProduceResponse<'r>> {
     let is_topic = |topic: &&TopicProduceResponse<'_>| {
@@ -329,11 +329,11 @@ struct NodeWorker {
     lane: Lane,
     options: ProducerOptions,
     transactions: Option<Arc<Transactions>>,
-    completed: Completed,
+    completed: CompletionSender,
 }
 
 impl NodeWorker {
-    async fn run(self, mut requests: mpsc::Receiver<Vec<Addressed>>) {
+    async fn run(self, mut requests: mpsc::Receiver<Vec<PartitionBatch>>) {
         while let Some(mut batches) = requests.recv().await {
             match self.start(&mut batches).await {
                 Ok(Some(in_flight)) => {
@@ -350,11 +350,11 @@ impl NodeWorker {
         }
     }
 
-    async fn report(&self, batches: Vec<Addressed>, response: Result<Option<ProduceFrame>, Error>) {
+    async fn report(&self, batches: Vec<PartitionBatch>, response: Result<Option<ProduceFrame>, Error>) {
         let _ = self.completed.send(Box::new(Completion { node: self.node, batches, response })).await;
     }
 
-    async fn start(&self, batches: &mut [Addressed]) -> Result<Option<InFlight<ProduceRequest<'static>>>, Error> {
+    async fn start(&self, batches: &mut [PartitionBatch]) -> Result<Option<InFlight<ProduceRequest<'static>>>, Error> {
         let channel = self.client.channel(self.lane, self.node).await?;
         let version = self.version(&channel, batches)?;
         if let Some(transactions) = &self.transactions {
@@ -391,7 +391,7 @@ impl NodeWorker {
         Ok(Some(channel.start(&request, version, timeout).await?.forget_request()))
     }
 
-    fn version(&self, channel: &Channel, batches: &[Addressed]) -> Result<i16, Error> {
+    fn version(&self, channel: &Channel, batches: &[PartitionBatch]) -> Result<i16, Error> {
         let with_ids = batches.iter().all(|sent| sent.topic_id != Uuid::ZERO);
         let allowed = self.transactions.as_ref().map_or(i16::MAX, |transactions| transactions.produce_version_max());
         let newest = if with_ids { allowed } else { allowed.min(PRODUCE_BY_ID - 1) };

@@ -14,7 +14,7 @@ fn one_record_batches() -> ProducerOptions {
 async fn send_numbers(producer: &Producer, from: u32, to: u32) {
     for i in from..to {
         let value = i.to_string();
-        let record = ToSend { partition: Some(0), value: Some(value.as_bytes()), ..ToSend::default() };
+        let record = ProducerRecord { partition: Some(0), value: Some(value.as_bytes()), ..ProducerRecord::default() };
         producer.send(TOPIC, &record).await.expect("is taken");
     }
 }
@@ -62,7 +62,7 @@ async fn batch_may_overtake_earlier_in_flight_batch() {
     let mut accumulator = Accumulator::new(one_record_batches(), ProducerId(77), ProducerEpoch(0));
     accumulator.set_partitions(TOPIC, 1).expect("a partition");
     for value in [b"a", b"b"] {
-        let record = ToSend { partition: Some(0), value: Some(value), ..ToSend::default() };
+        let record = ProducerRecord { partition: Some(0), value: Some(value), ..ProducerRecord::default() };
         accumulator.append(TOPIC, Some(0), &record.record()).expect("is taken");
     }
     accumulator.flush();
@@ -105,7 +105,7 @@ async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
         let mut deliveries = Vec::new();
         for value in ["a", "b", "c", "d"] {
-            let record = ToSend { value: Some(value.as_bytes()), ..ToSend::default() };
+            let record = ProducerRecord { value: Some(value.as_bytes()), ..ProducerRecord::default() };
             deliveries.push(producer.send(TOPIC, &record).await.expect("is taken"));
         }
         let error = producer.flush().await.expect_err("one failed");
@@ -116,7 +116,7 @@ async fn non_retriable_error_is_fatal_and_fails_pending_deliveries() {
         }
         assert_eq!(outcomes[0], Ok(0));
         assert!(outcomes[1..].iter().all(Result::is_err), "{outcomes:?}");
-        let refused = producer.send(TOPIC, &ToSend::default()).await.map(drop).expect_err("is broken");
+        let refused = producer.send(TOPIC, &ProducerRecord::default()).await.map(drop).expect_err("is broken");
         assert_eq!(refused.code(), Some(ErrorCode::TopicAuthorizationFailed));
         assert_eq!(values(&broker, 0), ["a"]);
     })
@@ -130,7 +130,7 @@ async fn send_blocks_when_buffer_is_full() {
         let options = ProducerOptions { buffer_bytes: 2000, ..one_record_batches() };
         let producer = Producer::new(client, options).await.expect("a producer");
         let value = [b'x'; 500];
-        let record = ToSend { partition: Some(0), value: Some(&value), ..ToSend::default() };
+        let record = ProducerRecord { partition: Some(0), value: Some(&value), ..ProducerRecord::default() };
         // Send the first record without a timeout, because it also has to connect.
         producer.send(TOPIC, &record).await.expect("is taken");
         let mut taken = 1;
@@ -165,7 +165,8 @@ async fn leaderless_partition_does_not_block_others() {
     let prepare = |state: &mut crate::testing::State| state.partitions[0].is_leaderless = true;
     with_broker(2, prepare, async |client, broker| {
         let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
-        let record = |partition| ToSend { partition: Some(partition), value: Some(b"a"), ..ToSend::default() };
+        let record =
+            |partition| ProducerRecord { partition: Some(partition), value: Some(b"a"), ..ProducerRecord::default() };
         let waiting = producer.send(TOPIC, &record(0)).await.expect("is taken");
         producer.send(TOPIC, &record(1)).await.expect("is taken").wait().await.expect("has a leader");
         assert!(waiting.known().is_none(), "it waits for its leader");
@@ -184,7 +185,11 @@ async fn key_partitioning_matches_java_producer() {
             let producer = Producer::new(client, ProducerOptions::default()).await.expect("a producer");
             for i in 0..50 {
                 let key = format!("key-{i}");
-                let record = ToSend { key: Some(key.as_bytes()), value: Some(key.as_bytes()), ..ToSend::default() };
+                let record = ProducerRecord {
+                    key: Some(key.as_bytes()),
+                    value: Some(key.as_bytes()),
+                    ..ProducerRecord::default()
+                };
                 producer.send(TOPIC, &record).await.expect("is taken");
             }
             producer.flush().await.expect("all are appended");
@@ -193,11 +198,14 @@ async fn key_partitioning_matches_java_producer() {
                     assert_eq!(partition_for_key(key.as_bytes(), 5), partition as i32);
                 }
             }
-            let refused = producer.send(TOPIC, &ToSend { partition: Some(5), ..ToSend::default() }).await.map(drop);
+            let refused = producer
+                .send(TOPIC, &ProducerRecord { partition: Some(5), ..ProducerRecord::default() })
+                .await
+                .map(drop);
             assert_eq!(refused.expect_err("no such partition").to_string(), "topic t has 5 partitions, no partition 5");
             broker.state.borrow_mut().partitions.push(crate::testing::Partition::default());
             producer
-                .send(TOPIC, &ToSend { partition: Some(5), ..ToSend::default() })
+                .send(TOPIC, &ProducerRecord { partition: Some(5), ..ProducerRecord::default() })
                 .await
                 .expect("the topic has grown");
         },

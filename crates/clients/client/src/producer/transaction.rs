@@ -6,9 +6,9 @@
 //! added with AddPartitionsToTxn, and the epoch does not change.
 
 use crate::admin::{CommittedOffset, Place, by_topic};
-use crate::client::{Client, OwnLane};
+use crate::client::{Client, OwnedConnectionPool};
 use crate::consumer::GroupMetadata;
-use crate::coordinator::Coordinated;
+use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use network::ResponseFrame;
 use parking_lot::Mutex;
@@ -41,7 +41,7 @@ const KNOWN_FROM: i16 = 3;
 
 /// Transaction settings of a producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transactional {
+pub struct TransactionOptions {
     /// `transactional.id`. A newer producer with the same ID fences this one and aborts its open transaction.
     pub id: String,
     /// `transaction.timeout.ms`: a transaction open for longer is aborted. Brokers allow up to 15 minutes by default
@@ -50,10 +50,10 @@ pub struct Transactional {
 }
 
 /// A producer id with its epoch.
-pub(super) type Identity = (ProducerId, ProducerEpoch);
+pub(super) type ProducerIdAndEpoch = (ProducerId, ProducerEpoch);
 
 struct State {
-    producer: Identity,
+    producer: ProducerIdAndEpoch,
     /// The cached node ID of the coordinator.
     coordinator: Option<i32>,
     is_open: bool,
@@ -66,8 +66,8 @@ struct State {
 /// The transaction state of one producer.
 pub(super) struct Transactions {
     client: Client,
-    lane: OwnLane,
-    options: Transactional,
+    lane: OwnedConnectionPool,
+    options: TransactionOptions,
     /// Whether Produce requests add partitions to the transaction implicitly (KIP-890).
     is_implicit: bool,
     state: Mutex<State>,
@@ -75,7 +75,7 @@ pub(super) struct Transactions {
 
 impl Transactions {
     /// Initializes the transactional ID, fencing its previous producer.
-    pub(super) async fn start(client: &Client, options: Transactional) -> Result<Transactions, Error> {
+    pub(super) async fn start(client: &Client, options: TransactionOptions) -> Result<Transactions, Error> {
         let is_implicit = client.any_channel().await?.feature_level(FEATURE) >= IMPLICIT_FROM;
         let state = State {
             producer: (ProducerId::NONE, ProducerEpoch::NONE),
@@ -94,7 +94,7 @@ impl Transactions {
         &self.options.id
     }
 
-    pub(super) fn producer(&self) -> Identity {
+    pub(super) fn producer(&self) -> ProducerIdAndEpoch {
         self.state.lock().producer
     }
 
@@ -207,7 +207,7 @@ impl Transactions {
             if !self.is_implicit {
                 self.include_group(group, &what).await?;
             }
-            let node = self.client.coordinator(Coordinated::Group, group).await?;
+            let node = self.client.coordinator(CoordinatorKind::Group, group).await?;
             let channel = self.client.channel(*self.lane, node).await?;
             let newest = if self.is_implicit { NAMED_TOPICS_UNTIL } else { OLD_COMMIT_OFFSETS };
             let version = channel.negotiate::<TxnOffsetCommitRequest<'_>>(0..=newest)?;
@@ -264,7 +264,12 @@ impl Transactions {
     }
 
     /// Sends EndTxn. Returns the producer ID and epoch for the next transaction.
-    async fn tell_end(&self, id: ProducerId, epoch: ProducerEpoch, committed: bool) -> Result<Identity, Error> {
+    async fn tell_end(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        committed: bool,
+    ) -> Result<ProducerIdAndEpoch, Error> {
         let what = if committed { "cannot commit the transaction" } else { "cannot abort the transaction" };
         let newest = if self.is_implicit { i16::MAX } else { OLD_END };
         let attempt = async || {
@@ -295,7 +300,7 @@ impl Transactions {
         let known = self.state.lock().coordinator.take();
         let node = match known {
             Some(node) => node,
-            None => self.client.coordinator(Coordinated::Transactions, &self.options.id).await?,
+            None => self.client.coordinator(CoordinatorKind::Transactions, &self.options.id).await?,
         };
         let channel = self.client.channel(*self.lane, node).await?;
         let version = channel.negotiate::<R>(0..=newest)?;

@@ -19,7 +19,7 @@ use thalweg_streams_dsl::{
 };
 
 /// The result of a step.
-enum Made {
+enum StepOutput {
     Stream(KStream<String, Text>),
     Numbers(KStream<String, Option<i64>>),
     Windows(KStream<Windowed<String>, Text>),
@@ -39,7 +39,7 @@ enum Made {
 
 /// How to format the records of a topic.
 #[derive(Clone, Default)]
-struct Shown {
+struct OutputFormat {
     /// Set for windowed keys: the window size, or `None` for session windows.
     window: Option<Option<i64>>,
     is_number: bool,
@@ -47,7 +47,7 @@ struct Shown {
 
 /// A fault to inject while a case runs. It must not affect the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum InjectedFault {
     /// No fault.
     None,
     /// Each record is processed twice, and the first attempt is aborted.
@@ -57,7 +57,7 @@ pub enum Trouble {
 }
 
 /// Runs a case and returns the engine's result.
-pub fn answer(case: &Json, trouble: Trouble) -> Json {
+pub fn answer(case: &Json, trouble: InjectedFault) -> Json {
     let id = case["id"].clone();
     match run(case, trouble) {
         Ok(Json::Object(mut answer)) => {
@@ -69,7 +69,7 @@ pub fn answer(case: &Json, trouble: Trouble) -> Json {
     }
 }
 
-fn run(case: &Json, trouble: Trouble) -> Result<Json, String> {
+fn run(case: &Json, trouble: InjectedFault) -> Result<Json, String> {
     let mut sinks = Map::new();
     let mut shown = std::collections::BTreeMap::new();
     let mut wrong = None;
@@ -95,7 +95,7 @@ fn run(case: &Json, trouble: Trouble) -> Result<Json, String> {
     if cache.is_some_and(|bytes| bytes != "0") {
         driver.cache_changes();
     }
-    if trouble == Trouble::Aborts {
+    if trouble == InjectedFault::Aborts {
         driver.abort_first();
     }
     let (mut out, mut internal) = (Vec::new(), Vec::new());
@@ -105,7 +105,7 @@ fn run(case: &Json, trouble: Trouble) -> Result<Json, String> {
             None => driver.pipe_record(input[0].as_str().unwrap_or_default(), record(input)),
         };
         fed.map_err(|fault| fault.to_string())?;
-        if trouble == Trouble::Restarts {
+        if trouble == InjectedFault::Restarts {
             driver.restart().map_err(|fault| fault.to_string())?;
         }
         for topic in driver.written_topics() {
@@ -126,7 +126,7 @@ fn record(input: &Json) -> TestRecord {
     TestRecord { key: bytes(&input[1]), value: bytes(&input[2]), timestamp, headers }
 }
 
-fn show(topic: &str, by: usize, record: &TestRecord, how: Option<&Shown>) -> Json {
+fn show(topic: &str, by: usize, record: &TestRecord, how: Option<&OutputFormat>) -> Json {
     let mut shown = json!({"t": topic, "by": by});
     match how {
         None => {
@@ -169,10 +169,10 @@ fn hex(bytes: Option<&[u8]>) -> Json {
 
 struct Steps<'b> {
     builder: &'b StreamsBuilder,
-    made: Vec<(String, Made, Shown)>,
+    made: Vec<(String, StepOutput, OutputFormat)>,
 }
 
-type Sink = Option<(String, Shown)>;
+type Sink = Option<(String, OutputFormat)>;
 
 impl Steps<'_> {
     /// Adds one step to the topology. Returns the topic that it writes to, if any.
@@ -180,17 +180,17 @@ impl Steps<'_> {
         let (op, name) = (word(step, "op"), step["as"].as_str().unwrap_or(word(step, "op")).to_owned());
         let Some(from) = step["from"].as_str() else {
             let made = self.source(op, step)?;
-            self.made.push((name, made, Shown::default()));
+            self.made.push((name, made, OutputFormat::default()));
             return Ok(None);
         };
         let (above, from, how) = (from, self.find(from)?, self.shown(from));
         if op == "to" {
             let topic = word(step, "topic");
             match from {
-                Made::Stream(stream) => stream.to(topic),
-                Made::Numbers(stream) => stream.to(topic),
-                Made::Windows(stream) => stream.to(topic),
-                Made::WindowNumbers(stream) => stream.to(topic),
+                StepOutput::Stream(stream) => stream.to(topic),
+                StepOutput::Numbers(stream) => stream.to(topic),
+                StepOutput::Windows(stream) => stream.to(topic),
+                StepOutput::WindowNumbers(stream) => stream.to(topic),
                 _ => return Err("only a stream is written".to_owned()),
             }
             return Ok(Some((topic.to_owned(), how)));
@@ -198,27 +198,27 @@ impl Steps<'_> {
         let with = step["with"].as_str().map(|with| self.find(with)).transpose()?;
         let how = after(op, step, how);
         let made = match from {
-            Made::Stream(stream) => self.stream(stream, op, step, with)?,
-            Made::Split(split) if op == "default_branch" => Made::Stream(split.default_branch()),
-            Made::Split(split) => {
+            StepOutput::Stream(stream) => self.stream(stream, op, step, with)?,
+            StepOutput::Split(split) if op == "default_branch" => StepOutput::Stream(split.default_branch()),
+            StepOutput::Split(split) => {
                 let test = predicate(word(step, "if"));
                 let branch = split.branch(move |key, value| test(key, value.as_ref()));
-                self.made.push((above.to_owned(), Made::Split(split), how.clone()));
-                Made::Stream(branch)
+                self.made.push((above.to_owned(), StepOutput::Split(split), how.clone()));
+                StepOutput::Stream(branch)
             }
-            Made::Table(table) => table_step(table, op, step, with)?,
-            Made::Group(group) => group_step(group, op, step, with)?,
-            Made::Rows(rows) => rows_step(rows, op, step)?,
-            Made::Cut(windows) => window_step(windows, op, step)?,
-            Made::Sessions(sessions) => session_step(sessions, op, step)?,
-            Made::NumberTable(table) if op == "to_stream" => Made::Numbers(table.to_stream()),
-            Made::WindowTable(table) if op == "to_stream" => Made::Windows(table.to_stream()),
-            Made::WindowNumberTable(table) if op == "to_stream" => Made::WindowNumbers(table.to_stream()),
-            Made::WindowTable(table) if step["until_close"] == true => {
-                Made::WindowTable(table.suppress_until_window_closes())
+            StepOutput::Table(table) => table_step(table, op, step, with)?,
+            StepOutput::Group(group) => group_step(group, op, step, with)?,
+            StepOutput::Rows(rows) => rows_step(rows, op, step)?,
+            StepOutput::Cut(windows) => window_step(windows, op, step)?,
+            StepOutput::Sessions(sessions) => session_step(sessions, op, step)?,
+            StepOutput::NumberTable(table) if op == "to_stream" => StepOutput::Numbers(table.to_stream()),
+            StepOutput::WindowTable(table) if op == "to_stream" => StepOutput::Windows(table.to_stream()),
+            StepOutput::WindowNumberTable(table) if op == "to_stream" => StepOutput::WindowNumbers(table.to_stream()),
+            StepOutput::WindowTable(table) if step["until_close"] == true => {
+                StepOutput::WindowTable(table.suppress_until_window_closes())
             }
-            Made::WindowNumberTable(table) if step["until_close"] == true => {
-                Made::WindowNumberTable(table.suppress_until_window_closes())
+            StepOutput::WindowNumberTable(table) if step["until_close"] == true => {
+                StepOutput::WindowNumberTable(table.suppress_until_window_closes())
             }
             _ => return Err(format!("no step {op} of that")),
         };
@@ -226,47 +226,57 @@ impl Steps<'_> {
         Ok(None)
     }
 
-    fn shown(&self, name: &str) -> Shown {
-        self.made.iter().rev().find(|(known, ..)| known == name).map_or_else(Shown::default, |(.., how)| how.clone())
+    fn shown(&self, name: &str) -> OutputFormat {
+        self.made
+            .iter()
+            .rev()
+            .find(|(known, ..)| known == name)
+            .map_or_else(OutputFormat::default, |(.., how)| how.clone())
     }
 
     /// Returns the result of a named step. Windows and splits are moved out because they can be used only once.
-    fn find(&mut self, name: &str) -> Result<Made, String> {
+    fn find(&mut self, name: &str) -> Result<StepOutput, String> {
         let found = self.made.iter_mut().rev().find(|(known, ..)| known == name);
         let (_, made, _) = found.ok_or_else(|| format!("no step {name}"))?;
         Ok(match made {
-            Made::Stream(stream) => Made::Stream(stream.clone()),
-            Made::Numbers(stream) => Made::Numbers(stream.clone()),
-            Made::Windows(stream) => Made::Windows(stream.clone()),
-            Made::WindowNumbers(stream) => Made::WindowNumbers(stream.clone()),
-            Made::Table(table) => Made::Table(table.clone()),
-            Made::NumberTable(table) => Made::NumberTable(table.clone()),
-            Made::WindowTable(table) => Made::WindowTable(table.clone()),
-            Made::WindowNumberTable(table) => Made::WindowNumberTable(table.clone()),
-            Made::Global(table) => Made::Global(table.clone()),
-            Made::Group(group) => Made::Group(group.clone()),
-            made => std::mem::replace(made, Made::Nothing),
+            StepOutput::Stream(stream) => StepOutput::Stream(stream.clone()),
+            StepOutput::Numbers(stream) => StepOutput::Numbers(stream.clone()),
+            StepOutput::Windows(stream) => StepOutput::Windows(stream.clone()),
+            StepOutput::WindowNumbers(stream) => StepOutput::WindowNumbers(stream.clone()),
+            StepOutput::Table(table) => StepOutput::Table(table.clone()),
+            StepOutput::NumberTable(table) => StepOutput::NumberTable(table.clone()),
+            StepOutput::WindowTable(table) => StepOutput::WindowTable(table.clone()),
+            StepOutput::WindowNumberTable(table) => StepOutput::WindowNumberTable(table.clone()),
+            StepOutput::Global(table) => StepOutput::Global(table.clone()),
+            StepOutput::Group(group) => StepOutput::Group(group.clone()),
+            made => std::mem::replace(made, StepOutput::Nothing),
         })
     }
 
-    fn source(&self, op: &str, step: &Json) -> Result<Made, String> {
+    fn source(&self, op: &str, step: &Json) -> Result<StepOutput, String> {
         let topic = word(step, "topic");
         Ok(match (op, step["store"].as_str()) {
-            ("stream", _) => Made::Stream(self.builder.stream(topic)),
-            ("table", Some(store)) => Made::Table(self.builder.table_in(topic, store)),
-            ("table", None) => Made::Table(self.builder.table(topic)),
+            ("stream", _) => StepOutput::Stream(self.builder.stream(topic)),
+            ("table", Some(store)) => StepOutput::Table(self.builder.table_in(topic, store)),
+            ("table", None) => StepOutput::Table(self.builder.table(topic)),
             ("versioned_table", Some(store)) => {
-                Made::Table(self.builder.versioned_table(topic, store, millis(step, "history")))
+                StepOutput::Table(self.builder.versioned_table(topic, store, millis(step, "history")))
             }
-            ("global_table", _) => Made::Global(self.builder.global_table(topic)),
+            ("global_table", _) => StepOutput::Global(self.builder.global_table(topic)),
             _ => return Err(format!("no source {op}")),
         })
     }
 
-    fn stream(&self, stream: KStream<String, Text>, op: &str, step: &Json, with: Option<Made>) -> Result<Made, String> {
+    fn stream(
+        &self,
+        stream: KStream<String, Text>,
+        op: &str,
+        step: &Json,
+        with: Option<StepOutput>,
+    ) -> Result<StepOutput, String> {
         let apply = |field: &str| function(word(step, field));
         let test = predicate(step["if"].as_str().unwrap_or("not_null"));
-        Ok(Made::Stream(match op {
+        Ok(StepOutput::Stream(match op {
             "filter" => stream.filter(move |key, value| test(key, value.as_ref())),
             "filter_not" => stream.filter_not(move |key, value| test(key, value.as_ref())),
             "map_values" => {
@@ -283,7 +293,7 @@ impl Steps<'_> {
             }
             "flat_map_values" => stream.flat_map_values(|_, value| words(value.as_deref())),
             "merge" => match with {
-                Some(Made::Stream(other)) => stream.merge(&other),
+                Some(StepOutput::Stream(other)) => stream.merge(&other),
                 _ => return Err("a stream is merged with a stream".to_owned()),
             },
             "repartition" => match step["name"].as_str() {
@@ -299,13 +309,13 @@ impl Steps<'_> {
                 stream.process(&[word(step, "store")], move || Numbering { seen: seen.clone(), schedule })
             }
             "join" => return join_stream(&stream, step, with),
-            "to_table" => return Ok(Made::Table(stream.to_table(Materialized::unnamed()))),
-            "group_by_key" => return Ok(Made::Group(stream.group_by_key())),
+            "to_table" => return Ok(StepOutput::Table(stream.to_table(Materialized::unnamed()))),
+            "group_by_key" => return Ok(StepOutput::Group(stream.group_by_key())),
             "group_by" => {
                 let select = apply("key");
-                return Ok(Made::Group(stream.group_by(move |key, value| select(key, value.as_ref()))));
+                return Ok(StepOutput::Group(stream.group_by(move |key, value| select(key, value.as_ref()))));
             }
-            "split" => return Ok(Made::Split(stream.split())),
+            "split" => return Ok(StepOutput::Split(stream.split())),
             _ => return Err(format!("no step of a stream: {op}")),
         }))
     }
@@ -348,23 +358,23 @@ impl Processor<String, Text> for Numbering {
     }
 }
 
-fn after(op: &str, step: &Json, how: Shown) -> Shown {
-    let Shown { window, is_number } = how;
+fn after(op: &str, step: &Json, how: OutputFormat) -> OutputFormat {
+    let OutputFormat { window, is_number } = how;
     match step["windows"].as_str().unwrap_or(op) {
-        "tumbling" | "hopping" | "sliding" => Shown { window: Some(step["size"].as_i64()), is_number: false },
-        "session" => Shown { window: Some(None), is_number: false },
-        "count" => Shown { window, is_number: true },
-        "reduce" | "aggregate" | "map_values" | "join" | "cogroup" => Shown { window, is_number: false },
-        "map" | "select_key" | "process" => Shown::default(),
-        "group_by" => Shown { window: None, is_number },
-        _ => Shown { window, is_number },
+        "tumbling" | "hopping" | "sliding" => OutputFormat { window: Some(step["size"].as_i64()), is_number: false },
+        "session" => OutputFormat { window: Some(None), is_number: false },
+        "count" => OutputFormat { window, is_number: true },
+        "reduce" | "aggregate" | "map_values" | "join" | "cogroup" => OutputFormat { window, is_number: false },
+        "map" | "select_key" | "process" => OutputFormat::default(),
+        "group_by" => OutputFormat { window: None, is_number },
+        _ => OutputFormat { window, is_number },
     }
 }
 
-fn join_stream(stream: &KStream<String, Text>, step: &Json, with: Option<Made>) -> Result<Made, String> {
+fn join_stream(stream: &KStream<String, Text>, step: &Json, with: Option<StepOutput>) -> Result<StepOutput, String> {
     let kind = step["kind"].as_str().unwrap_or("inner");
-    Ok(Made::Stream(match with {
-        Some(Made::Global(table)) => {
+    Ok(StepOutput::Stream(match with {
+        Some(StepOutput::Global(table)) => {
             let select = function(word(step, "key"));
             let select = move |key: Option<&String>, value: &String| select(key, Some(value));
             match kind {
@@ -372,14 +382,14 @@ fn join_stream(stream: &KStream<String, Text>, step: &Json, with: Option<Made>) 
                 _ => stream.join_global_table(&table, select, |a, b| joined(Some(a), Some(b))),
             }
         }
-        Some(Made::Table(table)) => {
+        Some(StepOutput::Table(table)) => {
             let table = if step["grace"].is_u64() { table.grace(millis(step, "grace")) } else { (&table).into() };
             match kind {
                 "left" => stream.left_join_table(table, |a, b| joined(Some(a), b)),
                 _ => stream.join_table(table, |a, b| joined(Some(a), Some(b))),
             }
         }
-        Some(Made::Stream(other)) => {
+        Some(StepOutput::Stream(other)) => {
             let mut windows = JoinWindows::of_time_difference(millis(step, "within"));
             if step["eager"] == true {
                 windows = windows.eager();
@@ -403,12 +413,17 @@ fn join_stream(stream: &KStream<String, Text>, step: &Json, with: Option<Made>) 
     }))
 }
 
-fn table_step(table: KTable<String, String>, op: &str, step: &Json, with: Option<Made>) -> Result<Made, String> {
+fn table_step(
+    table: KTable<String, String>,
+    op: &str,
+    step: &Json,
+    with: Option<StepOutput>,
+) -> Result<StepOutput, String> {
     let stored = |made: KTable<String, String>| match step["store"].as_str() {
         Some(store) => made.materialized(store),
         None => made,
     };
-    Ok(Made::Table(match op {
+    Ok(StepOutput::Table(match op {
         "filter" => {
             let test = predicate(word(step, "if"));
             stored(table.filter(move |key, value| test(Some(key), Some(value))))
@@ -417,10 +432,12 @@ fn table_step(table: KTable<String, String>, op: &str, step: &Json, with: Option
             let map = function(word(step, "fn"));
             stored(table.map_values(move |key, value| map(Some(key), Some(value))))
         }
-        "to_stream" => return Ok(Made::Stream(table.to_stream())),
+        "to_stream" => return Ok(StepOutput::Stream(table.to_stream())),
         "group_by" => {
             let select = function(word(step, "key"));
-            return Ok(Made::Rows(table.group_by(move |key, value| (select(Some(key), Some(value)), value.clone()))));
+            return Ok(StepOutput::Rows(
+                table.group_by(move |key, value| (select(Some(key), Some(value)), value.clone())),
+            ));
         }
         "suppress" => {
             let limit = Suppressed::until_time_limit(millis(step, "limit"));
@@ -428,7 +445,7 @@ fn table_step(table: KTable<String, String>, op: &str, step: &Json, with: Option
             table.suppress(records.map_or(limit, |records| limit.max_records(records)))
         }
         "join" => {
-            let Some(Made::Table(other)) = with else { return Err("a table is joined with a table".to_owned()) };
+            let Some(StepOutput::Table(other)) = with else { return Err("a table is joined with a table".to_owned()) };
             match (step["key"].as_str(), step["kind"].as_str()) {
                 (Some(key), kind) => {
                     let select = function(key);
@@ -463,46 +480,55 @@ fn cut(kind: &str, step: &Json) -> Option<Cut> {
     })
 }
 
-fn group_step(group: KGroupedStream<String, Text>, op: &str, step: &Json, with: Option<Made>) -> Result<Made, String> {
+fn group_step(
+    group: KGroupedStream<String, Text>,
+    op: &str,
+    step: &Json,
+    with: Option<StepOutput>,
+) -> Result<StepOutput, String> {
     Ok(match op {
-        "count" => Made::NumberTable(group.count(store(step))),
-        "reduce" => Made::Table(group.reduce(reducer(step), store(step))),
-        "aggregate" => Made::Table(group.aggregate(String::new, add, store(step))),
+        "count" => StepOutput::NumberTable(group.count(store(step))),
+        "reduce" => StepOutput::Table(group.reduce(reducer(step), store(step))),
+        "aggregate" => StepOutput::Table(group.aggregate(String::new, add, store(step))),
         "cogroup" => {
-            let Some(Made::Group(other)) = with else { return Err("a group is cogrouped with a group".to_owned()) };
+            let Some(StepOutput::Group(other)) = with else {
+                return Err("a group is cogrouped with a group".to_owned());
+            };
             let both = group
                 .cogroup(add)
                 .cogroup(&other, |_, value: &Text, so_far: String| format!("{so_far}*{}", shown(value.as_ref())));
             let merge = |_: &String, a: String, b: String| format!("{a}|{b}");
             match cut(step["windows"].as_str().unwrap_or_default(), step) {
                 Some(Cut::Fixed(windows)) => {
-                    Made::WindowTable(both.windowed_by(windows).aggregate(String::new, store(step)))
+                    StepOutput::WindowTable(both.windowed_by(windows).aggregate(String::new, store(step)))
                 }
-                Some(Cut::Sessions(windows)) => {
-                    Made::WindowTable(both.windowed_by_session(windows).aggregate(String::new, merge, store(step)))
-                }
-                None => Made::Table(both.aggregate(String::new, store(step))),
+                Some(Cut::Sessions(windows)) => StepOutput::WindowTable(both.windowed_by_session(windows).aggregate(
+                    String::new,
+                    merge,
+                    store(step),
+                )),
+                None => StepOutput::Table(both.aggregate(String::new, store(step))),
             }
         }
         _ => match cut(op, step) {
-            Some(Cut::Fixed(windows)) => Made::Cut(group.windowed_by(windows)),
-            Some(Cut::Sessions(windows)) => Made::Sessions(group.windowed_by_session(windows)),
+            Some(Cut::Fixed(windows)) => StepOutput::Cut(group.windowed_by(windows)),
+            Some(Cut::Sessions(windows)) => StepOutput::Sessions(group.windowed_by_session(windows)),
             None => return Err(format!("no step of a group: {op}")),
         },
     })
 }
 
-fn rows_step(rows: KGroupedTable<String, String>, op: &str, step: &Json) -> Result<Made, String> {
+fn rows_step(rows: KGroupedTable<String, String>, op: &str, step: &Json) -> Result<StepOutput, String> {
     let is_sum = word(step, "fn") == "sum";
     let reduce = reducer(step);
     Ok(match op {
-        "count" => Made::NumberTable(rows.count(store(step))),
-        "reduce" => Made::Table(rows.reduce(
+        "count" => StepOutput::NumberTable(rows.count(store(step))),
+        "reduce" => StepOutput::Table(rows.reduce(
             move |a, b| reduce(a, &Some(b.clone())),
             move |a, b| if is_sum { (number(a) - number(b)).to_string() } else { format!("{a}-{b}") },
             store(step),
         )),
-        "aggregate" => Made::Table(rows.aggregate(
+        "aggregate" => StepOutput::Table(rows.aggregate(
             String::new,
             |_, value, so_far| format!("{so_far}+{value}"),
             |_, value, so_far| format!("{so_far}-{value}"),
@@ -512,23 +538,23 @@ fn rows_step(rows: KGroupedTable<String, String>, op: &str, step: &Json) -> Resu
     })
 }
 
-fn window_step(windows: TimeWindowedKStream<String, Text>, op: &str, step: &Json) -> Result<Made, String> {
+fn window_step(windows: TimeWindowedKStream<String, Text>, op: &str, step: &Json) -> Result<StepOutput, String> {
     let windows = windows.emit_strategy(emit(step));
     Ok(match op {
-        "count" => Made::WindowNumberTable(windows.count(store(step))),
-        "reduce" => Made::WindowTable(windows.reduce(reducer(step), store(step))),
-        "aggregate" => Made::WindowTable(windows.aggregate(String::new, add, store(step))),
+        "count" => StepOutput::WindowNumberTable(windows.count(store(step))),
+        "reduce" => StepOutput::WindowTable(windows.reduce(reducer(step), store(step))),
+        "aggregate" => StepOutput::WindowTable(windows.aggregate(String::new, add, store(step))),
         _ => return Err(format!("no step of windows: {op}")),
     })
 }
 
-fn session_step(sessions: SessionWindowedKStream<String, Text>, op: &str, step: &Json) -> Result<Made, String> {
+fn session_step(sessions: SessionWindowedKStream<String, Text>, op: &str, step: &Json) -> Result<StepOutput, String> {
     let sessions = sessions.emit_strategy(emit(step));
     let merge = |_: &String, a: String, b: String| format!("{a}|{b}");
     Ok(match op {
-        "count" => Made::WindowNumberTable(sessions.count(store(step))),
-        "reduce" => Made::WindowTable(sessions.reduce(reducer(step), store(step))),
-        "aggregate" => Made::WindowTable(sessions.aggregate(String::new, add, merge, store(step))),
+        "count" => StepOutput::WindowNumberTable(sessions.count(store(step))),
+        "reduce" => StepOutput::WindowTable(sessions.reduce(reducer(step), store(step))),
+        "aggregate" => StepOutput::WindowTable(sessions.aggregate(String::new, add, merge, store(step))),
         _ => return Err(format!("no step of sessions: {op}")),
     })
 }

@@ -3,8 +3,8 @@
 use crate::datum::{Datum, Value, by_type};
 use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
-use crate::operators::table_source::{Keeps, SourceTable};
-use crate::runtime::graph::{Graph, ROOT, Traits};
+use crate::operators::table_source::{SourceTable, SourceTableStore};
+use crate::runtime::graph::{Graph, OperatorProperties, ROOT};
 use crate::runtime::source::TypedSource;
 use crate::runtime::state::{GlobalState, KeyValueState, VersionedState};
 use crate::window::millis;
@@ -88,7 +88,7 @@ impl StreamsBuilder {
     pub fn stream<K: Datum, V: Value>(&self, topic: &str) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
         let (name, source) = (graph.number("KSTREAM-SOURCE-"), graph.topic(topic, false));
-        let traits = Traits { source_topic: Some(topic.to_owned()), ..Traits::default() };
+        let traits = OperatorProperties { source_topic: Some(topic.to_owned()), ..OperatorProperties::default() };
         let keys = by_type::<K>();
         let operator = graph.add(&[ROOT], &name, traits, {
             let (name, keys) = (name.clone(), keys.clone());
@@ -128,7 +128,7 @@ impl StreamsBuilder {
         let name = store.name(&mut graph, &format!("{topic}-"));
         let rows = KeyValueState::new(&mut graph, &name, by_type::<K>());
         drop(graph);
-        self.read_table(topic, Keeps::Rows(rows), store.is_named())
+        self.read_table(topic, SourceTableStore::Rows(rows), store.is_named())
     }
 
     /// Reads a topic as a table that retains past versions of its rows for `history`. A stream event is joined with the
@@ -136,16 +136,21 @@ impl StreamsBuilder {
     #[must_use]
     pub fn versioned_table<K: Datum, V: Datum>(&self, topic: &str, store: &str, history: Duration) -> KTable<K, V> {
         let rows = VersionedState::new(&mut self.graph.borrow_mut(), store, by_type::<K>(), millis(history));
-        self.read_table(topic, Keeps::Versions(rows), true)
+        self.read_table(topic, SourceTableStore::Versions(rows), true)
     }
 
-    fn read_table<K: Datum, V: Datum>(&self, topic: &str, keeps: Keeps<K, V>, is_queried: bool) -> KTable<K, V> {
+    fn read_table<K: Datum, V: Datum>(
+        &self,
+        topic: &str,
+        keeps: SourceTableStore<K, V>,
+        is_queried: bool,
+    ) -> KTable<K, V> {
         let mut graph = self.graph.borrow_mut();
         let source = graph.number("KSTREAM-SOURCE-");
         let (name, topic) = (graph.number("KTABLE-SOURCE-"), graph.topic(topic, false));
         let keys = by_type::<K>();
         let table = Rc::new(SourceTable::new(keeps, is_queried));
-        let traits = Traits { versioned: Some(table.is_versioned()), ..Traits::default() };
+        let traits = OperatorProperties { versioned: Some(table.is_versioned()), ..OperatorProperties::default() };
         let operator = graph.add(&[ROOT], &name, traits, {
             let (name, source, keys, table) = (name.clone(), source.clone(), keys.clone(), table.clone());
             move |writer| {
@@ -178,7 +183,7 @@ impl StreamsBuilder {
         let rows = KeyValueState::<K, V>::new(&mut graph, &name, by_type::<K>());
         let source = graph.number("KSTREAM-SOURCE-");
         let (name, topic, store) = (graph.number("KTABLE-SOURCE-"), graph.topic(topic, false), rows.store);
-        graph.add(&[ROOT], &name.clone(), Traits::default(), move |writer| {
+        graph.add(&[ROOT], &name.clone(), OperatorProperties::default(), move |writer| {
             writer.global_table(&source, &name, topic, store);
         });
         GlobalKTable { view: Arc::new(GlobalState(rows)) }
@@ -199,7 +204,7 @@ impl StreamsBuilder {
     pub fn key_value_store<K: Datum, V: Datum>(&self, name: &str) -> crate::KeyValueStore<K, V> {
         let mut graph = self.graph.borrow_mut();
         let rows = KeyValueState::new(&mut graph, name, by_type::<K>());
-        graph.add(&[ROOT], name, Traits::default(), |_| {});
+        graph.add(&[ROOT], name, OperatorProperties::default(), |_| {});
         crate::KeyValueStore(rows)
     }
 }

@@ -2,13 +2,13 @@
 
 use crate::datum::{Codec, Datum, Key, Value};
 use crate::operators::builder::Materialized;
-use crate::operators::grouped::{Aggregate, Aggregated, Fold, KGroupedStream};
+use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream, StreamAggregate};
 use crate::operators::ktable::KTable;
 use crate::operators::windowed::session::merge;
 use crate::operators::windowed::{Cut, WindowTable, Windows};
 use crate::record::Change;
-use crate::runtime::context::{Context, NextChange, Outcome, Slot, each_change};
-use crate::runtime::graph::{Graph, Traits};
+use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, each_change};
+use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::state::KeyValueState;
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use std::cell::RefCell;
@@ -35,11 +35,11 @@ pub struct SessionWindowedCogroupedKStream<K, A> {
     windows: SessionWindows,
 }
 
-type Start<A> = Arc<dyn Fn() -> Option<A> + Send + Sync>;
+type Initializer<A> = Arc<dyn Fn() -> Option<A> + Send + Sync>;
 
 /// The store of the shared aggregate.
-enum Kept<'a, K, A> {
-    Rows(&'a KeyValueState<K, A>, &'a Rc<Aggregated<K, A>>),
+enum CogroupStore<'a, K, A> {
+    Rows(&'a KeyValueState<K, A>, &'a Rc<AggregatedTable<K, A>>),
     Windows(&'a WindowTable<K, A>),
 }
 
@@ -49,7 +49,7 @@ trait Member<K, A> {
     fn settle(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>);
 
     /// Adds this stream's aggregation downstream of `above`.
-    fn add(&self, graph: &mut Graph, above: usize, start: &Start<A>, kept: &Kept<'_, K, A>) -> usize;
+    fn add(&self, graph: &mut Graph, above: usize, start: &Initializer<A>, kept: &CogroupStore<'_, K, A>) -> usize;
 }
 
 type Add<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + Sync>;
@@ -98,9 +98,9 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         let mut graph = self.graph.borrow_mut();
         let store = store.into().name(&mut graph, AGGREGATE);
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, self.keys.clone());
-        let table = Rc::new(Aggregated::new(Arc::new(rows.clone()), rows.store));
-        let start: Start<A> = Arc::new(move || Some(start()));
-        let (operator, name) = self.gather::<K>(&mut graph, &store, &start, &Kept::Rows(&rows, &table));
+        let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
+        let start: Initializer<A> = Arc::new(move || Some(start()));
+        let (operator, name) = self.gather::<K>(&mut graph, &store, &start, &CogroupStore::Rows(&rows, &table));
         KTable::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), self.keys.clone(), table)
     }
 
@@ -116,12 +116,12 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         SessionWindowedCogroupedKStream { groups: self, windows }
     }
 
-    fn keep_windows(&self, cut: Cut<K, A>, start: &Start<A>, store: Materialized) -> KTable<Windowed<K>, A> {
+    fn keep_windows(&self, cut: Cut<K, A>, start: &Initializer<A>, store: Materialized) -> KTable<Windowed<K>, A> {
         let mut graph = self.graph.borrow_mut();
         let store = store.name(&mut graph, AGGREGATE);
         let cut = (cut, EmitStrategy::OnWindowUpdate);
         let windows = WindowTable::new(&mut graph, &store, self.keys.clone(), cut);
-        let (operator, name) = self.gather::<Windowed<K>>(&mut graph, &store, start, &Kept::Windows(&windows));
+        let (operator, name) = self.gather::<Windowed<K>>(&mut graph, &store, start, &CogroupStore::Windows(&windows));
         windows.below(&self.graph, operator, name.clone(), BTreeSet::from([name]))
     }
 
@@ -131,21 +131,21 @@ impl<K: Key, A: Datum> CogroupedKStream<K, A> {
         &self,
         graph: &mut Graph,
         store: &str,
-        start: &Start<A>,
-        kept: &Kept<'_, K, A>,
+        start: &Initializer<A>,
+        kept: &CogroupStore<'_, K, A>,
     ) -> (usize, String) {
         let settled: Vec<_> = self.groups.iter().map(|group| group.settle(graph, store)).collect();
         graph.copartitioned.push(settled.iter().flat_map(|(_, sources)| sources.clone()).collect());
         let groups = self.groups.iter().zip(&settled);
         let added: Vec<usize> = groups.map(|(group, (above, _))| group.add(graph, *above, start, kept)).collect();
         let name = graph.number("COGROUPKSTREAM-MERGE-");
-        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&added, &name, traits, {
             let name = name.clone();
             move |writer| {
                 writer.processor(&name, &writer.parents(), &[], |next| {
-                    let next = NextChange::<R, A>::new(next);
-                    each_change(move |context: &mut Context<'_>, change: Change<'_, R, A>| -> Outcome {
+                    let next = ChangeForwarder::<R, A>::new(next);
+                    each_change(move |context: &mut Context<'_>, change: Change<'_, R, A>| -> ProcessResult {
                         next.forward(context, change)
                     })
                 });
@@ -163,7 +163,7 @@ impl<K: Key, A: Datum> TimeWindowedCogroupedKStream<K, A> {
         start: impl Fn() -> A + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
-        let start: Start<A> = Arc::new(move || Some(start()));
+        let start: Initializer<A> = Arc::new(move || Some(start()));
         self.groups.keep_windows(Cut::Fixed(self.windows), &start, store.into())
     }
 }
@@ -178,7 +178,7 @@ impl<K: Key, A: Datum> SessionWindowedCogroupedKStream<K, A> {
         join: impl Fn(&K, A, A) -> R + Send + Sync + 'static,
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
-        let start: Start<A> = Arc::new(move || Some(start()));
+        let start: Initializer<A> = Arc::new(move || Some(start()));
         let cut = Cut::Sessions(self.windows, merge(start.clone(), join));
         self.groups.keep_windows(cut, &start, store.into())
     }
@@ -189,19 +189,19 @@ impl<K: Key, V: Value, A: Datum> Member<K, A> for Group<K, V, A> {
         self.stream.settle(graph, store)
     }
 
-    fn add(&self, graph: &mut Graph, above: usize, start: &Start<A>, kept: &Kept<'_, K, A>) -> usize {
+    fn add(&self, graph: &mut Graph, above: usize, start: &Initializer<A>, kept: &CogroupStore<'_, K, A>) -> usize {
         let name = graph.number(AGGREGATE);
-        let fold = Fold { start: start.clone(), add: self.add.clone() };
+        let fold = AggregateFunctions { start: start.clone(), add: self.add.clone() };
         let (rows, table) = match *kept {
-            Kept::Rows(rows, table) => (rows.clone(), table.clone()),
-            Kept::Windows(windows) => return windows.put(graph, above, &name, fold),
+            CogroupStore::Rows(rows, table) => (rows.clone(), table.clone()),
+            CogroupStore::Windows(windows) => return windows.put(graph, above, &name, fold),
         };
-        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         graph.add(&[above], &name.clone(), traits, move |writer| {
             let tells_old = table.tells_old.get();
             writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
-                let (rows, fold, next) = (rows.clone(), fold.clone(), Arc::new(NextChange::new(next)));
-                Slot::on_record::<K, V>(Aggregate { rows, fold, tells_old, next })
+                let (rows, fold, next) = (rows.clone(), fold.clone(), Arc::new(ChangeForwarder::new(next)));
+                AnyOperator::on_record::<K, V>(StreamAggregate { rows, fold, tells_old, next })
             });
         })
     }

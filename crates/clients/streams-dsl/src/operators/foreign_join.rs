@@ -4,16 +4,16 @@
 //! and receives the right row through a response topic, both initially and whenever it changes. A response applies only
 //! if the left row is unchanged since it subscribed, which is checked with a hash.
 
-use crate::datum::{Codec, Datum, Key, Undecodable, Value};
+use crate::datum::{Codec, Datum, DeserializationError, Key, Value};
 use crate::fault::Fault;
 use crate::murmur3::hash128;
 use crate::operators::kstream::sink;
 use crate::operators::ktable::{KTable, Upstream};
-use crate::operators::table_source::{Keeps, SourceTable};
+use crate::operators::table_source::{SourceTable, SourceTableStore};
 use crate::output::Envelope;
 use crate::record::{Change, Record};
-use crate::runtime::context::{Context, Next, OnChange, OnRecord, Outcome, Slot, each_record};
-use crate::runtime::graph::{Graph, Traits};
+use crate::runtime::context::{AnyOperator, Context, OnChange, OnRecord, ProcessResult, RecordForwarder, each_record};
+use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::source::TypedSource;
 use crate::runtime::state::{KeyValueState, View};
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use types::{PartitionId, Timestamp};
 
 type Joiner<A, B, R> = Arc<dyn Fn(&A, Option<&B>) -> Option<R> + Send + Sync>;
-type Extract<K, A, F> = Arc<dyn Fn(&K, &A) -> Option<F> + Send + Sync>;
+type ForeignKeyExtractor<K, A, F> = Arc<dyn Fn(&K, &A) -> Option<F> + Send + Sync>;
 
 impl<K: Key, A: Datum> KTable<K, A> {
     /// Joins each row with the row of `other` whose key `foreign_key` returns. Rows without a match are omitted.
@@ -52,7 +52,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
     fn subscribe<F: Datum, B: Datum, R: Datum>(
         &self,
         other: &KTable<F, B>,
-        foreign_key: Extract<K, A, F>,
+        foreign_key: ForeignKeyExtractor<K, A, F>,
         is_left: bool,
         join: Joiner<A, B, R>,
     ) -> KTable<K, R> {
@@ -64,18 +64,18 @@ impl<K: Key, A: Datum> KTable<K, A> {
         let back = graph.topic(&names.response, true);
         let asked = self.send(&mut graph, there, &names, other.keys.clone(), foreign_key, is_left);
         graph.copartitioned.push(&other.sources | &BTreeSet::from([names.there.1.clone()]));
-        let subscriptions = Subscriptions::new(&mut graph, &names.store, self.keys.clone(), other.keys.clone());
+        let subscriptions = SubscriptionStore::new(&mut graph, &names.store, self.keys.clone(), other.keys.clone());
         let answers = [
             answer_subscriptions(&mut graph, asked, &names, &subscriptions, other),
             answer_changes(&mut graph, &names, &subscriptions, other),
         ];
         let keys = self.keys.clone();
         let sink_name = names.back.0.clone();
-        let sent = graph.add(&answers, &sink_name.clone(), Traits::default(), move |writer| {
+        let sent = graph.add(&answers, &sink_name.clone(), OperatorProperties::default(), move |writer| {
             writer.sink(&sink_name, &writer.parents(), back, move |_| answer_sink(back, keys.clone()));
         });
         let (keys, source) = (self.keys.clone(), names.back.1.clone());
-        let received = graph.add(&[sent], &source.clone(), Traits::default(), move |writer| {
+        let received = graph.add(&[sent], &source.clone(), OperatorProperties::default(), move |writer| {
             let make = move |next: &[usize]| Box::new(TypedSource::<K, Vec<u8>>::new(keys.clone(), next)) as Box<_>;
             writer.source(&source, back, Box::new(make));
         });
@@ -83,8 +83,8 @@ impl<K: Key, A: Datum> KTable<K, A> {
         graph.copartitioned.push(sources.clone());
         let resolved = resolve(&mut graph, received, names.resolver, &*self.table, is_left, join);
         let rows = KeyValueState::new(&mut graph, &names.result_store, self.keys.clone());
-        let table = Rc::new(SourceTable::new(Keeps::Rows(rows), false));
-        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let table = Rc::new(SourceTable::new(SourceTableStore::Rows(rows), false));
+        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[resolved], &names.result, traits, {
             let (name, table) = (names.result.clone(), table.clone());
             move |writer| table.write::<Option<R>>(writer, &name, &writer.parents())
@@ -101,24 +101,31 @@ impl<K: Key, A: Datum> KTable<K, A> {
         topic: usize,
         names: &Names,
         keys: Codec<F>,
-        foreign_key: Extract<K, A, F>,
+        foreign_key: ForeignKeyExtractor<K, A, F>,
         is_left: bool,
     ) -> usize {
         let (name, left_keys, send_keys) = (names.send.clone(), self.keys.clone(), keys.clone());
-        let sent = graph.add(&[self.operator], &name.clone(), Traits::default(), move |writer| {
+        let sent = graph.add(&[self.operator], &name.clone(), OperatorProperties::default(), move |writer| {
             let parents = writer.parents();
             let only_latest = writer.is_versioned(&parents[0]);
             writer.processor(&name, &parents, &[], move |next| {
                 let (left_keys, keys, foreign_key) = (left_keys.clone(), send_keys.clone(), foreign_key.clone());
-                Slot::on_change(Ask { left_keys, keys, foreign_key, is_left, only_latest, next: Next::new(next) })
+                AnyOperator::on_change(SubscriptionSender {
+                    left_keys,
+                    keys,
+                    foreign_key,
+                    is_left,
+                    only_latest,
+                    next: RecordForwarder::new(next),
+                })
             });
         });
         let (sink_name, source) = names.there.clone();
         let sink_keys = keys.clone();
-        let written = graph.add(&[sent], &sink_name.clone(), Traits::default(), move |writer| {
+        let written = graph.add(&[sent], &sink_name.clone(), OperatorProperties::default(), move |writer| {
             writer.sink(&sink_name, &writer.parents(), topic, move |_| sink::<F, Vec<u8>>(topic, sink_keys.clone()));
         });
-        graph.add(&[written], &source.clone(), Traits::default(), move |writer| {
+        graph.add(&[written], &source.clone(), OperatorProperties::default(), move |writer| {
             let make = move |next: &[usize]| Box::new(TypedSource::<F, Vec<u8>>::new(keys.clone(), next)) as Box<_>;
             writer.source(&source, topic, Box::new(make));
         })
@@ -195,8 +202,9 @@ impl Subscription<'_> {
         [&[version, self.instruction as u8], hash, self.left_key, &self.partition.0.to_be_bytes()].concat()
     }
 
-    fn decode(bytes: &[u8]) -> Result<Subscription<'_>, Undecodable> {
-        let damaged = || Undecodable("a foreign-key subscription is corrupt or has an unsupported version".to_owned());
+    fn decode(bytes: &[u8]) -> Result<Subscription<'_>, DeserializationError> {
+        let damaged =
+            || DeserializationError("a foreign-key subscription is corrupt or has an unsupported version".to_owned());
         let ([version, instruction], rest) = bytes.split_first_chunk().ok_or_else(damaged)?;
         let instruction = match (version & !NO_HASH, instruction) {
             (VERSION, 0) => Instruction::Leave,
@@ -216,13 +224,13 @@ impl Subscription<'_> {
 }
 
 /// A subscription response in the Kafka Streams format, and its destination partition.
-struct Answer {
+struct SubscriptionResponse {
     bytes: Vec<u8>,
     partition: PartitionId,
 }
 
-impl Answer {
-    fn new<B: Datum>(hash: Option<[u8; 16]>, row: Option<&B>, partition: PartitionId) -> Answer {
+impl SubscriptionResponse {
+    fn new<B: Datum>(hash: Option<[u8; 16]>, row: Option<&B>, partition: PartitionId) -> SubscriptionResponse {
         let mut bytes = match hash {
             Some(hash) => [&[0][..], &hash].concat(),
             None => vec![NO_HASH],
@@ -230,7 +238,7 @@ impl Answer {
         if let Some(row) = row {
             row.encode(&mut bytes);
         }
-        Answer { bytes, partition }
+        SubscriptionResponse { bytes, partition }
     }
 }
 
@@ -247,17 +255,17 @@ fn hash_of(row: &impl Datum) -> [u8; 16] {
 }
 
 /// Subscribes a left row to its foreign key and unsubscribes it from the previous one.
-struct Ask<K, A, F> {
+struct SubscriptionSender<K, A, F> {
     left_keys: Codec<K>,
     keys: Codec<F>,
-    foreign_key: Extract<K, A, F>,
+    foreign_key: ForeignKeyExtractor<K, A, F>,
     is_left: bool,
     only_latest: bool,
-    next: Next<F, Vec<u8>>,
+    next: RecordForwarder<F, Vec<u8>>,
 }
 
-impl<K: 'static, A: Datum, F: Datum> OnChange<K, A> for Ask<K, A, F> {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, A>) -> Outcome {
+impl<K: 'static, A: Datum, F: Datum> OnChange<K, A> for SubscriptionSender<K, A, F> {
+    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, A>) -> ProcessResult {
         if self.only_latest && !change.latest {
             context.drop_record();
             return Ok(());
@@ -291,21 +299,21 @@ impl<K: 'static, A: Datum, F: Datum> OnChange<K, A> for Ask<K, A, F> {
 }
 
 /// The subscription store. Its keys consist of the foreign key's length, the foreign key and the left key.
-struct Subscriptions<K, F> {
+struct SubscriptionStore<K, F> {
     rows: KeyValueState<Vec<u8>, Vec<u8>>,
     left_keys: Codec<K>,
     keys: Codec<F>,
 }
 
-impl<K, F> Clone for Subscriptions<K, F> {
+impl<K, F> Clone for SubscriptionStore<K, F> {
     fn clone(&self) -> Self {
-        Subscriptions { rows: self.rows.clone(), left_keys: self.left_keys.clone(), keys: self.keys.clone() }
+        SubscriptionStore { rows: self.rows.clone(), left_keys: self.left_keys.clone(), keys: self.keys.clone() }
     }
 }
 
-impl<K, F> Subscriptions<K, F> {
-    fn new(graph: &mut Graph, name: &str, left_keys: Codec<K>, keys: Codec<F>) -> Subscriptions<K, F> {
-        Subscriptions { rows: KeyValueState::new(graph, name, crate::datum::by_type::<Vec<u8>>()), left_keys, keys }
+impl<K, F> SubscriptionStore<K, F> {
+    fn new(graph: &mut Graph, name: &str, left_keys: Codec<K>, keys: Codec<F>) -> SubscriptionStore<K, F> {
+        SubscriptionStore { rows: KeyValueState::new(graph, name, crate::datum::by_type::<Vec<u8>>()), left_keys, keys }
     }
 
     fn prefix(&self, key: &F) -> Vec<u8> {
@@ -319,14 +327,14 @@ fn answer_subscriptions<K: Key, F: Datum, B: Datum>(
     graph: &mut Graph,
     above: usize,
     names: &Names,
-    subscriptions: &Subscriptions<K, F>,
+    subscriptions: &SubscriptionStore<K, F>,
     other: &KTable<F, B>,
 ) -> usize {
     let (name, kept) = (names.receive.clone(), subscriptions.clone());
-    let received = graph.add(&[above], &name.clone(), Traits::default(), move |writer| {
+    let received = graph.add(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
         writer.processor(&name, &writer.parents(), &[kept.rows.store], move |next| {
-            let (kept, next) = (kept.clone(), Next::<F, Vec<u8>>::new(next));
-            each_record(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> Outcome {
+            let (kept, next) = (kept.clone(), RecordForwarder::<F, Vec<u8>>::new(next));
+            each_record(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> ProcessResult {
                 let asked = Subscription::decode(record.value).map_err(Fault::Record)?;
                 match record.key {
                     Some(key) => {
@@ -347,10 +355,11 @@ fn answer_subscriptions<K: Key, F: Datum, B: Datum>(
     });
     let (name, left_keys) = (names.join.clone(), subscriptions.left_keys.clone());
     let (view, stores) = (other.table.view(), other.table.stores());
-    graph.add(&[received], &name.clone(), Traits::default(), move |writer| {
+    graph.add(&[received], &name.clone(), OperatorProperties::default(), move |writer| {
         writer.processor(&name, &writer.parents(), &stores, move |next| {
-            let (view, left_keys, next) = (view.clone(), left_keys.clone(), Next::<K, Answer>::new(next));
-            each_record(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> Outcome {
+            let (view, left_keys, next) =
+                (view.clone(), left_keys.clone(), RecordForwarder::<K, SubscriptionResponse>::new(next));
+            each_record(move |context: &mut Context<'_>, record: Record<'_, F, Vec<u8>>| -> ProcessResult {
                 let asked = Subscription::decode(record.value).map_err(Fault::Record)?;
                 let row = record.key.map(|key| view.get(context, key)).transpose()?.flatten();
                 let at = row.as_ref().map_or(record.timestamp, |(_, at)| record.timestamp.max(*at));
@@ -361,7 +370,7 @@ fn answer_subscriptions<K: Key, F: Datum, B: Datum>(
                     Instruction::Join | Instruction::JoinAndAnswerIfThere => row.as_ref().map(|(row, _)| row),
                 };
                 let left_key = left_keys.decode(asked.left_key).map_err(Fault::Record)?;
-                let answer = Answer::new(asked.hash, row, asked.partition);
+                let answer = SubscriptionResponse::new(asked.hash, row, asked.partition);
                 next.forward(context, record.with_key(Some(&left_key)).with_value(&answer).at(at))
             })
         });
@@ -372,17 +381,17 @@ fn answer_subscriptions<K: Key, F: Datum, B: Datum>(
 fn answer_changes<K: Key, F: Datum, B: Datum>(
     graph: &mut Graph,
     names: &Names,
-    subscriptions: &Subscriptions<K, F>,
+    subscriptions: &SubscriptionStore<K, F>,
     other: &KTable<F, B>,
 ) -> usize {
     let (name, kept) = (names.changes.clone(), subscriptions.clone());
-    graph.add(&[other.operator], &name.clone(), Traits::default(), move |writer| {
+    graph.add(&[other.operator], &name.clone(), OperatorProperties::default(), move |writer| {
         let parents = writer.parents();
         let only_latest = writer.is_versioned(&parents[0]);
         writer.processor(&name, &parents, &[kept.rows.store], move |next| {
-            let (kept, next) = (kept.clone(), Next::<K, Answer>::new(next));
+            let (kept, next) = (kept.clone(), RecordForwarder::<K, SubscriptionResponse>::new(next));
             crate::runtime::context::each_change(
-                move |context: &mut Context<'_>, change: Change<'_, F, B>| -> Outcome {
+                move |context: &mut Context<'_>, change: Change<'_, F, B>| -> ProcessResult {
                     if only_latest && !change.latest {
                         context.drop_record();
                         return Ok(());
@@ -393,7 +402,7 @@ fn answer_changes<K: Key, F: Datum, B: Datum>(
                         let asked = Subscription::decode(&row[8..]).map_err(crate::runtime::state::unreadable)?;
                         let left_key =
                             kept.left_keys.decode(asked.left_key).map_err(crate::runtime::state::unreadable)?;
-                        let answer = Answer::new(asked.hash, new, asked.partition);
+                        let answer = SubscriptionResponse::new(asked.hash, new, asked.partition);
                         next.forward(context, Record { key: Some(&left_key), value: &answer, timestamp, headers })?;
                     }
                     Ok(())
@@ -404,8 +413,8 @@ fn answer_changes<K: Key, F: Datum, B: Datum>(
 }
 
 /// Creates the sink that sends each response to the subscriber's partition, regardless of the left topic's partitioner.
-fn answer_sink<K: 'static>(topic: usize, keys: Codec<K>) -> Slot {
-    each_record(move |context: &mut Context<'_>, record: Record<'_, K, Answer>| -> Outcome {
+fn answer_sink<K: 'static>(topic: usize, keys: Codec<K>) -> AnyOperator {
+    each_record(move |context: &mut Context<'_>, record: Record<'_, K, SubscriptionResponse>| -> ProcessResult {
         let Record { value, timestamp, headers, .. } = record;
         let envelope = Envelope { topic, partition: Some(value.partition), timestamp, headers };
         let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
@@ -424,9 +433,14 @@ fn resolve<K: Key, A: Datum, B: Datum, R: Datum>(
     join: Joiner<A, B, R>,
 ) -> usize {
     let (view, stores) = (left.view(), left.stores());
-    graph.add(&[above], &name.clone(), Traits::default(), move |writer| {
+    graph.add(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
         writer.processor(&name, &writer.parents(), &stores, move |next| {
-            Slot::on_record(Resolver { view: view.clone(), is_left, join: join.clone(), next: Next::new(next) })
+            AnyOperator::on_record(Resolver {
+                view: view.clone(),
+                is_left,
+                join: join.clone(),
+                next: RecordForwarder::new(next),
+            })
         });
     })
 }
@@ -435,13 +449,16 @@ struct Resolver<K, A, B, R> {
     view: Arc<dyn View<K, A>>,
     is_left: bool,
     join: Joiner<A, B, R>,
-    next: Next<K, Option<R>>,
+    next: RecordForwarder<K, Option<R>>,
 }
 
 impl<K: 'static, A: Datum, B: Datum, R: Datum> OnRecord<K, Vec<u8>> for Resolver<K, A, B, R> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, Vec<u8>>) -> Outcome {
-        let damaged =
-            || Fault::Record(Undecodable("an answer to a subscription is damaged or of another version".to_owned()));
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, Vec<u8>>) -> ProcessResult {
+        let damaged = || {
+            Fault::Record(DeserializationError(
+                "an answer to a subscription is damaged or of another version".to_owned(),
+            ))
+        };
         let (version, rest) = record.value.split_first().ok_or_else(damaged)?;
         let (asked, right) = match *version {
             0 => rest.split_first_chunk().map(|(hash, right)| (Some(*hash), right)).ok_or_else(damaged)?,

@@ -1,14 +1,14 @@
 //! Grouped streams and tables, and their non-windowed aggregations.
 
-use crate::datum::{Datum, Key, Undecodable, Value, by_type};
+use crate::datum::{Datum, DeserializationError, Key, Value, by_type};
 use crate::fault::Fault;
 use crate::operators::builder::Materialized;
-use crate::operators::kstream::{KStream, Regrouping};
+use crate::operators::kstream::{KStream, RepartitionNodes};
 use crate::operators::ktable::{KTable, Upstream};
 use crate::output::Envelope;
 use crate::record::{Change, Record};
-use crate::runtime::context::{Context, NextChange, OnChange, OnRecord, Outcome, Slot, each_change};
-use crate::runtime::graph::{Graph, Traits, Writer};
+use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, OnChange, OnRecord, ProcessResult, each_change};
+use crate::runtime::graph::{Graph, OperatorProperties, Writer};
 use crate::runtime::source::{Incoming, Source};
 use crate::runtime::state::{KeyValueState, View};
 use std::cell::{Cell, RefCell};
@@ -40,7 +40,7 @@ impl<K, V> Clone for KGroupedStream<K, V> {
 }
 
 /// The functions of an aggregation.
-pub(crate) struct Fold<K, V, A> {
+pub(crate) struct AggregateFunctions<K, V, A> {
     /// Returns the initial value.
     pub(crate) start: Arc<dyn Fn() -> Option<A> + Send + Sync>,
     pub(crate) add: Add<K, V, A>,
@@ -48,29 +48,29 @@ pub(crate) struct Fold<K, V, A> {
 
 type Add<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + Sync>;
 
-impl<K, V, A> Clone for Fold<K, V, A> {
+impl<K, V, A> Clone for AggregateFunctions<K, V, A> {
     fn clone(&self) -> Self {
-        Fold { start: self.start.clone(), add: self.add.clone() }
+        AggregateFunctions { start: self.start.clone(), add: self.add.clone() }
     }
 }
 
-impl<K, V> Fold<K, V, i64> {
+impl<K, V> AggregateFunctions<K, V, i64> {
     pub(crate) fn count() -> Self {
-        Fold { start: Arc::new(|| Some(0)), add: Arc::new(|_, _, count| count.map(|count| count + 1)) }
+        AggregateFunctions { start: Arc::new(|| Some(0)), add: Arc::new(|_, _, count| count.map(|count| count + 1)) }
     }
 }
 
-impl<K, V: Value> Fold<K, V, V::Some> {
+impl<K, V: Value> AggregateFunctions<K, V, V::Some> {
     pub(crate) fn reduce(reduce: impl Fn(&V::Some, &V) -> V + Send + Sync + 'static) -> Self {
         let add = move |_: &K, value: &V, so_far: Option<V::Some>| match so_far {
             Some(so_far) => reduce(&so_far, value).into_some(),
             None => value.some().cloned(),
         };
-        Fold { start: Arc::new(|| None), add: Arc::new(add) }
+        AggregateFunctions { start: Arc::new(|| None), add: Arc::new(add) }
     }
 }
 
-impl<K, V, A: Datum> Fold<K, V, A> {
+impl<K, V, A: Datum> AggregateFunctions<K, V, A> {
     pub(crate) fn aggregate<R: Value<Some = A>>(
         start: impl Fn() -> A + Send + Sync + 'static,
         add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
@@ -79,7 +79,7 @@ impl<K, V, A: Datum> Fold<K, V, A> {
         let first = start.clone();
         let add =
             move |key: &K, value: &V, so_far: Option<A>| add(key, value, so_far.unwrap_or_else(|| first())).into_some();
-        Fold { start: Arc::new(move || Some(start())), add: Arc::new(add) }
+        AggregateFunctions { start: Arc::new(move || Some(start())), add: Arc::new(add) }
     }
 }
 
@@ -98,7 +98,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
     #[must_use]
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<K, i64> {
         let name = store.into().name_of_count(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        self.keep("KSTREAM-AGGREGATE-", &name, Fold::count())
+        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count())
     }
 
     /// Combines the values of each key with `reduce`.
@@ -109,7 +109,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         store: impl Into<Materialized>,
     ) -> KTable<K, V::Some> {
         let name = store.into().name(&mut self.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
-        self.keep("KSTREAM-REDUCE-", &name, Fold::reduce(reduce))
+        self.keep("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
     }
 
     /// Aggregates the values of each key. `start` returns the initial value and `add` adds a value to the aggregate.
@@ -122,23 +122,23 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
         let name = store.into().name(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        self.keep("KSTREAM-AGGREGATE-", &name, Fold::aggregate(start, add))
+        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
     }
 
-    fn keep<A: Datum>(&self, prefix: &str, store: &str, fold: Fold<K, V, A>) -> KTable<K, A> {
+    fn keep<A: Datum>(&self, prefix: &str, store: &str, fold: AggregateFunctions<K, V, A>) -> KTable<K, A> {
         let mut graph = self.stream.graph.borrow_mut();
         let name = graph.name(self.given.as_deref(), prefix);
         let rows = KeyValueState::<K, A>::new(&mut graph, store, self.stream.keys.clone());
         let (above, sources) = self.settle(&mut graph, store);
-        let table = Rc::new(Aggregated::new(Arc::new(rows.clone()), rows.store));
-        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
+        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
                 let tells_old = table.tells_old.get();
                 writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
-                    let (rows, fold, next) = (rows.clone(), fold.clone(), Arc::new(NextChange::new(next)));
-                    Slot::on_record(Aggregate { rows, fold, tells_old, next })
+                    let (rows, fold, next) = (rows.clone(), fold.clone(), Arc::new(ChangeForwarder::new(next)));
+                    AnyOperator::on_record(StreamAggregate { rows, fold, tells_old, next })
                 });
             }
         });
@@ -152,7 +152,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
             return (stream.operator, stream.sources.clone());
         }
         let prefix = self.topic.as_deref().unwrap_or(store);
-        let names = Regrouping::name(graph, prefix);
+        let names = RepartitionNodes::name(graph, prefix);
         let operator = match self.regrouped.get().filter(|_| self.topic.is_some()) {
             Some(operator) => {
                 graph.link(stream.operator, operator);
@@ -170,19 +170,19 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 }
 
 /// A table of aggregates, which always has a store.
-pub(crate) struct Aggregated<K, A> {
+pub(crate) struct AggregatedTable<K, A> {
     view: Arc<dyn View<K, A>>,
     store: usize,
     pub(crate) tells_old: Cell<bool>,
 }
 
-impl<K, A> Aggregated<K, A> {
-    pub(crate) fn new(view: Arc<dyn View<K, A>>, store: usize) -> Aggregated<K, A> {
-        Aggregated { view, store, tells_old: Cell::new(false) }
+impl<K, A> AggregatedTable<K, A> {
+    pub(crate) fn new(view: Arc<dyn View<K, A>>, store: usize) -> AggregatedTable<K, A> {
+        AggregatedTable { view, store, tells_old: Cell::new(false) }
     }
 }
 
-impl<K, A> Upstream<K, A> for Aggregated<K, A> {
+impl<K, A> Upstream<K, A> for AggregatedTable<K, A> {
     fn want_old(&self, _force: bool) -> bool {
         self.tells_old.set(true);
         true
@@ -197,15 +197,15 @@ impl<K, A> Upstream<K, A> for Aggregated<K, A> {
     }
 }
 
-pub(crate) struct Aggregate<K, V, A> {
+pub(crate) struct StreamAggregate<K, V, A> {
     pub(crate) rows: KeyValueState<K, A>,
-    pub(crate) fold: Fold<K, V, A>,
+    pub(crate) fold: AggregateFunctions<K, V, A>,
     pub(crate) tells_old: bool,
-    pub(crate) next: Arc<NextChange<K, A>>,
+    pub(crate) next: Arc<ChangeForwarder<K, A>>,
 }
 
-impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Aggregate<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for StreamAggregate<K, V, A> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Record { value, timestamp, headers, .. } = record;
         let (Some(key), Some(_)) = (record.key, value.some()) else {
             context.drop_record();
@@ -243,11 +243,11 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         let select = Arc::new(select);
         let mut graph = table.graph.borrow_mut();
         let name = graph.name(table.given.as_deref(), "KTABLE-SELECT-");
-        let operator = graph.add(&[table.operator], &name.clone(), Traits::default(), move |writer| {
+        let operator = graph.add(&[table.operator], &name.clone(), OperatorProperties::default(), move |writer| {
             let parents = writer.parents();
             let only_latest = writer.is_versioned(&parents[0]);
             writer.processor(&name, &parents, &[], move |next| {
-                let (select, next) = (select.clone(), NextChange::<K, V>::new(next));
+                let (select, next) = (select.clone(), ChangeForwarder::<K, V>::new(next));
                 each_change(move |context, change: Change<'_, K0, V0>| match only_latest && !change.latest {
                     true => Ok(()),
                     false => rekey(context, change, &*select, &next),
@@ -300,7 +300,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         store: impl Into<Materialized>,
     ) -> KTable<K, A> {
         let remove = move |key: &K, value: &V, so_far: Option<A>| remove(key, value, so_far?).into_some();
-        self.keep("KTABLE-AGGREGATE-", store.into(), Fold::aggregate(start, add).add, Arc::new(remove))
+        self.keep("KTABLE-AGGREGATE-", store.into(), AggregateFunctions::aggregate(start, add).add, Arc::new(remove))
     }
 
     fn keep<A: Datum>(
@@ -327,16 +327,16 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         };
         self.regrouped.set(Some(above));
         let rows = KeyValueState::<K, A>::new(&mut graph, &store, by_type::<K>());
-        let table = Rc::new(Aggregated::new(Arc::new(rows.clone()), rows.store));
-        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let table = Rc::new(AggregatedTable::new(Arc::new(rows.clone()), rows.store));
+        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| {
                 let tells_old = table.tells_old.get();
                 writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
                     let (rows, add, remove, next) =
-                        (rows.clone(), add.clone(), remove.clone(), Arc::new(NextChange::new(next)));
-                    Slot::on_change(AggregateRows { rows, add, remove, tells_old, next })
+                        (rows.clone(), add.clone(), remove.clone(), Arc::new(ChangeForwarder::new(next)));
+                    AnyOperator::on_change(TableAggregate { rows, add, remove, tells_old, next })
                 });
             }
         });
@@ -351,8 +351,8 @@ fn rekey<K0: 'static, V0, K: Datum, V: Datum, R: Value<Some = K>>(
     context: &mut Context<'_>,
     change: Change<'_, K0, V0>,
     select: &dyn Fn(&K0, &V0) -> (R, V),
-    next: &NextChange<K, V>,
-) -> Outcome {
+    next: &ChangeForwarder<K, V>,
+) -> ProcessResult {
     let selected = |row: Option<&V0>| {
         let (key, value) = select(change.key, row?);
         Some((key.into_some()?, value))
@@ -387,9 +387,9 @@ fn through_topic<K: Datum, V: Datum>(
     sink: String,
     source: String,
 ) -> usize {
-    graph.add(&[above], &source.clone(), Traits::default(), move |writer: &mut Writer<'_>| {
+    graph.add(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut Writer<'_>| {
         writer.sink(&sink, &writer.parents(), topic, move |_| {
-            each_change(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> Outcome {
+            each_change(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
                 let Change { key, new, old, timestamp, headers, .. } = change;
                 let envelope = Envelope { topic, partition: None, timestamp, headers };
                 let key = |bytes: &mut Vec<u8>| key.encode(bytes);
@@ -397,7 +397,7 @@ fn through_topic<K: Datum, V: Datum>(
                 Ok(())
             })
         });
-        let make = |next: &[usize]| Box::new(ChangeSource::<K, V>(NextChange::new(next))) as Box<_>;
+        let make = |next: &[usize]| Box::new(ChangeSource::<K, V>(ChangeForwarder::new(next))) as Box<_>;
         writer.source(&source, topic, Box::new(make));
     })
 }
@@ -432,9 +432,10 @@ fn encode_change<V: Datum>(new: Option<&V>, old: Option<&V>, bytes: &mut Vec<u8>
     }
 }
 
-fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), Undecodable> {
-    let unknown =
-        || Undecodable("invalid regrouped row: expected a final byte of 0, 1 or 2 and a valid length".to_owned());
+fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), DeserializationError> {
+    let unknown = || {
+        DeserializationError("invalid regrouped row: expected a final byte of 0, 1 or 2 and a valid length".to_owned())
+    };
     let (kind, rows) = bytes.split_last().ok_or_else(unknown)?;
     match kind {
         0 => Ok((None, Some(V::decode(rows)?))),
@@ -450,12 +451,12 @@ fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), Undec
     }
 }
 
-struct ChangeSource<K, V>(NextChange<K, V>);
+struct ChangeSource<K, V>(ChangeForwarder<K, V>);
 
 impl<K: Datum, V: Datum> Source for ChangeSource<K, V> {
-    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> Outcome {
+    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> ProcessResult {
         let Incoming { timestamp, headers, .. } = incoming;
-        let missing = || Fault::Record(Undecodable("a regrouped row has a key and a value".to_owned()));
+        let missing = || Fault::Record(DeserializationError("a regrouped row has a key and a value".to_owned()));
         let key = K::decode(incoming.key.ok_or_else(missing)?).map_err(Fault::Record)?;
         let (new, old) = decode_change::<V>(incoming.value.ok_or_else(missing)?).map_err(Fault::Record)?;
         let change = Change { key: &key, new: new.as_ref(), old: old.as_ref(), latest: true, timestamp, headers };
@@ -463,16 +464,16 @@ impl<K: Datum, V: Datum> Source for ChangeSource<K, V> {
     }
 }
 
-struct AggregateRows<K, V, A> {
+struct TableAggregate<K, V, A> {
     rows: KeyValueState<K, A>,
     add: Add<K, V, A>,
     remove: Add<K, V, A>,
     tells_old: bool,
-    next: Arc<NextChange<K, A>>,
+    next: Arc<ChangeForwarder<K, A>>,
 }
 
-impl<K: Datum, V: Datum, A: Datum> OnChange<K, V> for AggregateRows<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> Outcome {
+impl<K: Datum, V: Datum, A: Datum> OnChange<K, V> for TableAggregate<K, V, A> {
+    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
         let Change { key, .. } = change;
         let row = self.rows.key(key);
         let (was, at) = self.rows.row(context, &row)?.unzip();

@@ -4,11 +4,11 @@ use crate::datum::{Codec, Datum, Key, Value, by_type};
 use crate::operators::builder::Materialized;
 use crate::operators::grouped::KGroupedStream;
 use crate::operators::ktable::KTable;
-use crate::operators::table_source::{Keeps, SourceTable};
+use crate::operators::table_source::{SourceTable, SourceTableStore};
 use crate::output::Envelope;
 use crate::record::Record;
-use crate::runtime::context::{Context, Next, Outcome, each_record};
-use crate::runtime::graph::{Graph, Traits, Writer};
+use crate::runtime::context::{Context, ProcessResult, RecordForwarder, each_record};
+use crate::runtime::graph::{Graph, OperatorProperties, Writer};
 use crate::runtime::source::TypedSource;
 use crate::runtime::state::KeyValueState;
 use std::cell::{Cell, RefCell};
@@ -78,11 +78,11 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         prefix: &str,
         keys: Codec<K2>,
         is_rekeyed: bool,
-        make: impl Fn(&[usize]) -> crate::runtime::context::Slot + Send + Sync + 'static,
+        make: impl Fn(&[usize]) -> crate::runtime::context::AnyOperator + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name(self.given.as_deref(), prefix);
-        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
             move |writer| writer.processor(&name, &writer.parents(), &[], make)
         });
@@ -94,7 +94,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn filter(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
         let test = Arc::new(test);
         self.then("KSTREAM-FILTER-", self.keys.clone(), self.is_rekeyed, move |next| {
-            let (test, next) = (test.clone(), Next::<K, V>::new(next));
+            let (test, next) = (test.clone(), RecordForwarder::<K, V>::new(next));
             each_record(move |context, record: Record<'_, K, V>| match test(record.key, record.value) {
                 true => next.forward(context, record),
                 false => Ok(()),
@@ -113,7 +113,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn peek(&self, look: impl Fn(Option<&K>, &V) + Send + Sync + 'static) -> KStream<K, V> {
         let look = Arc::new(look);
         self.then("KSTREAM-PEEK-", self.keys.clone(), self.is_rekeyed, move |next| {
-            let (look, next) = (look.clone(), Next::<K, V>::new(next));
+            let (look, next) = (look.clone(), RecordForwarder::<K, V>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
                 look(record.key, record.value);
                 next.forward(context, record)
@@ -141,7 +141,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     ) -> KStream<K, R> {
         let map = Arc::new(map);
         self.then("KSTREAM-MAPVALUES-", self.keys.clone(), self.is_rekeyed, move |next| {
-            let (map, next) = (map.clone(), Next::<K, R>::new(next));
+            let (map, next) = (map.clone(), RecordForwarder::<K, R>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
                 next.forward(context, record.with_value(&map(record.key, record.value)))
             })
@@ -156,7 +156,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     ) -> KStream<K, I::Item> {
         let map = Arc::new(map);
         self.then("KSTREAM-FLATMAPVALUES-", self.keys.clone(), self.is_rekeyed, move |next| {
-            let (map, next) = (map.clone(), Next::<K, I::Item>::new(next));
+            let (map, next) = (map.clone(), RecordForwarder::<K, I::Item>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
                 let mut values = map(record.key, record.value).into_iter();
                 values.try_for_each(|value| next.forward(context, record.with_value(&value)))
@@ -189,7 +189,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     ) -> KStream<R::Some, V2> {
         let map = Arc::new(map);
         self.then(prefix, by_type::<R::Some>(), true, move |next| {
-            let (map, next) = (map.clone(), Next::<R::Some, V2>::new(next));
+            let (map, next) = (map.clone(), RecordForwarder::<R::Some, V2>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
                 map(record.key, record.value)
                     .into_iter()
@@ -206,7 +206,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     ) -> KStream<R::Some, V> {
         let select = Arc::new(select);
         self.then("KSTREAM-KEY-SELECT-", by_type::<R::Some>(), true, move |next| {
-            let (select, next) = (select.clone(), Next::<R::Some, V>::new(next));
+            let (select, next) = (select.clone(), RecordForwarder::<R::Some, V>::new(next));
             each_record(move |context, record: Record<'_, K, V>| {
                 next.forward(context, record.with_key(select(record.key, record.value).some()))
             })
@@ -218,7 +218,7 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     pub fn merge(&self, other: &KStream<K, V>) -> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name(self.given.as_deref(), "KSTREAM-MERGE-");
-        let operator = graph.add(&[self.operator, other.operator], &name, Traits::default(), {
+        let operator = graph.add(&[self.operator, other.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
             move |writer| writer.processor(&name, &writer.parents(), &[], pass_on::<K, V>)
         });
@@ -232,12 +232,12 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         let tests = Rc::new(RefCell::new(Vec::new()));
         let mut graph = self.graph.borrow_mut();
         let name = graph.name(self.given.as_deref(), "KSTREAM-BRANCH-");
-        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let (name, tests) = (name.clone(), tests.clone());
             move |writer| {
-                let tests: Tests<K, V> = tests.take().into();
+                let tests: BranchPredicates<K, V> = tests.take().into();
                 writer.processor(&name, &writer.parents(), &[], move |next| {
-                    let (tests, next) = (tests.clone(), Next::<K, V>::new(next));
+                    let (tests, next) = (tests.clone(), RecordForwarder::<K, V>::new(next));
                     each_record(move |context, record: Record<'_, K, V>| {
                         match tests.iter().position(|test| test(record.key, record.value)) {
                             Some(branch) => next.forward_to(branch, context, record),
@@ -253,20 +253,20 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
 }
 
 /// Creates an operator that forwards records unchanged.
-fn pass_on<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::Slot {
-    let next = Next::<K, V>::new(next);
+fn pass_on<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::AnyOperator {
+    let next = RecordForwarder::<K, V>::new(next);
     each_record(move |context, record: Record<'_, K, V>| next.forward(context, record))
 }
 
-type Test<K, V> = Box<dyn Fn(Option<&K>, &V) -> bool + Send + Sync>;
-type Tests<K, V> = Arc<[Test<K, V>]>;
+type BranchPredicate<K, V> = Box<dyn Fn(Option<&K>, &V) -> bool + Send + Sync>;
+type BranchPredicates<K, V> = Arc<[BranchPredicate<K, V>]>;
 
 /// A stream that is being split into branches.
 pub struct BranchedKStream<K, V> {
     above: KStream<K, V>,
     operator: usize,
     name: String,
-    tests: Rc<RefCell<Vec<Test<K, V>>>>,
+    tests: Rc<RefCell<Vec<BranchPredicate<K, V>>>>,
 }
 
 impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
@@ -283,13 +283,13 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
         self.add("0", Box::new(|_, _| true))
     }
 
-    fn add(&self, suffix: &str, test: Test<K, V>) -> KStream<K, V> {
+    fn add(&self, suffix: &str, test: BranchPredicate<K, V>) -> KStream<K, V> {
         self.tests.borrow_mut().push(test);
         let name = format!("{}{suffix}", self.name);
         let mut graph = self.above.graph.borrow_mut();
         // Kafka Streams consumes a name index here without using it.
         graph.number("");
-        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
             move |writer| writer.processor(&name, &writer.parents(), &[], pass_on::<K, V>)
         });
@@ -304,7 +304,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         let mut graph = self.graph.borrow_mut();
         let (name, topic) = (graph.name(self.given.as_deref(), "KSTREAM-SINK-"), graph.topic(topic, false));
         let keys = self.keys.clone();
-        graph.add(&[self.operator], &name.clone(), Traits::default(), move |writer| {
+        graph.add(&[self.operator], &name.clone(), OperatorProperties::default(), move |writer| {
             writer.sink(&name, &writer.parents(), topic, move |_| sink::<K, V>(topic, keys.clone()));
         });
     }
@@ -328,7 +328,7 @@ impl<K: Key, V: Value> KStream<K, V> {
         }
         let mut graph = self.graph.borrow_mut();
         let prefix = topic.unwrap_or(&self.name);
-        let names = Regrouping::name(&mut graph, prefix);
+        let names = RepartitionNodes::name(&mut graph, prefix);
         let source = names.source.clone();
         // A stream that is joined twice uses one topic, but Kafka Streams consumes name indexes for both joins.
         let operator = match self.regrouped.get() {
@@ -356,8 +356,8 @@ impl<K: Key, V: Value> KStream<K, V> {
             }
             false => (self.operator, self.sources.clone()),
         };
-        let table = Rc::new(SourceTable::new(Keeps::Rows(rows), store.is_named()));
-        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let table = Rc::new(SourceTable::new(SourceTableStore::Rows(rows), store.is_named()));
+        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[above], &name, traits, {
             let (name, table) = (name.clone(), table.clone());
             move |writer| table.write::<V>(writer, &name, &writer.parents())
@@ -382,8 +382,8 @@ impl<K: Key, V: Value> KStream<K, V> {
 }
 
 /// Creates a sink operator that writes to a topic.
-pub(crate) fn sink<K: 'static, V: Value>(topic: usize, keys: Codec<K>) -> crate::runtime::context::Slot {
-    each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> Outcome {
+pub(crate) fn sink<K: 'static, V: Value>(topic: usize, keys: Codec<K>) -> crate::runtime::context::AnyOperator {
+    each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
         let Record { timestamp, headers, .. } = record;
         let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
         let value = record.value.some().map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
@@ -393,31 +393,31 @@ pub(crate) fn sink<K: 'static, V: Value>(topic: usize, keys: Codec<K>) -> crate:
 }
 
 /// The names of a repartition topic and the nodes around it.
-pub(crate) struct Regrouping {
+pub(crate) struct RepartitionNodes {
     topic: usize,
     sink: String,
     filter: String,
     pub(crate) source: String,
 }
 
-impl Regrouping {
-    pub(crate) fn name(graph: &mut Graph, prefix: &str) -> Regrouping {
+impl RepartitionNodes {
+    pub(crate) fn name(graph: &mut Graph, prefix: &str) -> RepartitionNodes {
         let topic = if prefix.ends_with("-repartition") { prefix.to_owned() } else { format!("{prefix}-repartition") };
         let numbered = ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"].map(|prefix| graph.number(prefix));
         let [sink, filter, source] = match is_numbered(prefix) {
             true => numbered,
             false => ["sink", "filter", "source"].map(|suffix| format!("{topic}-{suffix}")),
         };
-        Regrouping { topic: graph.topic(&topic, true), sink, filter, source }
+        RepartitionNodes { topic: graph.topic(&topic, true), sink, filter, source }
     }
 
     /// Adds the operator that writes to the topic and reads it back.
     pub(crate) fn add<K: 'static, V: Value>(self, graph: &mut Graph, above: usize, keys: &Codec<K>) -> usize {
-        let (Regrouping { topic, sink: sink_name, filter, source }, keys) = (self, keys.clone());
-        graph.add(&[above], &source.clone(), Traits::default(), move |writer: &mut Writer<'_>| {
+        let (RepartitionNodes { topic, sink: sink_name, filter, source }, keys) = (self, keys.clone());
+        graph.add(&[above], &source.clone(), OperatorProperties::default(), move |writer: &mut Writer<'_>| {
             let keeps_null_keys = writer.keeps_null_keys();
             writer.processor(&filter, &writer.parents(), &[], move |next| {
-                let next = Next::<K, V>::new(next);
+                let next = RecordForwarder::<K, V>::new(next);
                 each_record(move |context, record: Record<'_, K, V>| match keeps_null_keys || record.key.is_some() {
                     true => next.forward(context, record),
                     false => Ok(()),
@@ -438,7 +438,7 @@ pub(crate) fn regroup<K: 'static, V: Value>(
     prefix: &str,
     keys: &Codec<K>,
 ) -> (usize, String) {
-    let names = Regrouping::name(graph, prefix);
+    let names = RepartitionNodes::name(graph, prefix);
     let source = names.source.clone();
     (names.add::<K, V>(graph, above, keys), source)
 }

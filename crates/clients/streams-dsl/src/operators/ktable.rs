@@ -5,8 +5,8 @@ use crate::fault::Fault;
 use crate::operators::grouped::KGroupedTable;
 use crate::operators::kstream::KStream;
 use crate::record::{Change, Record};
-use crate::runtime::context::{Context, Next, NextChange, Outcome, Slot, each_change};
-use crate::runtime::graph::{Graph, Traits};
+use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult, RecordForwarder, each_change};
+use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, View};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -113,7 +113,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn filter(&self, test: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KTable<K, V> {
         let (for_view, test) = Arc::new(test).into_pair();
         let map = Arc::new(move |key: &K, value: V| for_view(key, &value).then_some(value));
-        let derived = Derived::new(&self.table, map, self.table.want_old(false));
+        let derived = DerivedTable::new(&self.table, map, self.table.want_old(false));
         self.derive("KTABLE-FILTER-", derived, move |keeper, next, is_versioned| {
             let test = test.clone();
             each_change(move |context, change: Change<'_, K, V>| {
@@ -143,7 +143,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn map_values<R: Value>(&self, map: impl Fn(&K, &V) -> R + Send + Sync + 'static) -> KTable<K, R::Some> {
         let (for_view, map) = Arc::new(map).into_pair();
         let for_view = Arc::new(move |key: &K, value: V| for_view(key, &value).into_some());
-        self.derive("KTABLE-MAPVALUES-", Derived::new(&self.table, for_view, false), move |keeper, next, _| {
+        self.derive("KTABLE-MAPVALUES-", DerivedTable::new(&self.table, for_view, false), move |keeper, next, _| {
             let map = map.clone();
             each_change(move |context, change: Change<'_, K, V>| {
                 let mapped = |row: Option<&V>| row.and_then(|row| map(change.key, row).into_some());
@@ -162,12 +162,12 @@ impl<K: Key, V: Datum> KTable<K, V> {
     fn derive<R: Datum>(
         &self,
         prefix: &str,
-        derived: Derived<K, V, R>,
-        make: impl Fn(Keeper<K, R>, Arc<NextChange<K, R>>, bool) -> Slot + Send + Sync + 'static,
+        derived: DerivedTable<K, V, R>,
+        make: impl Fn(Keeper<K, R>, Arc<ChangeForwarder<K, R>>, bool) -> AnyOperator + Send + Sync + 'static,
     ) -> KTable<K, R> {
         let mut graph = self.graph.borrow_mut();
         let (name, derived) = (graph.name(self.given.as_deref(), prefix), Rc::new(derived));
-        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let (name, derived) = (name.clone(), derived.clone());
             move |writer| {
                 let parents = writer.parents();
@@ -175,7 +175,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
                 let keeper = Keeper { rows: derived.rows.take(), tells_old: derived.tells_old.get() };
                 let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
                 writer.processor(&name, &parents, &stores, move |next| {
-                    make(keeper.clone(), Arc::new(NextChange::new(next)), is_versioned)
+                    make(keeper.clone(), Arc::new(ChangeForwarder::new(next)), is_versioned)
                 });
             }
         });
@@ -187,7 +187,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn to_stream(&self) -> KStream<K, Option<V>> {
         let mut graph = self.graph.borrow_mut();
         let name = graph.name(self.given.as_deref(), "KTABLE-TOSTREAM-");
-        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
             move |writer| writer.processor(&name, &writer.parents(), &[], events::<K, V>)
         });
@@ -204,9 +204,9 @@ impl<K: Key, V: Datum> KTable<K, V> {
     }
 }
 
-fn events<K: 'static, V: Datum>(next: &[usize]) -> Slot {
-    let next = Next::<K, Option<V>>::new(next);
-    each_change(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> Outcome {
+fn events<K: 'static, V: Datum>(next: &[usize]) -> AnyOperator {
+    let next = RecordForwarder::<K, Option<V>>::new(next);
+    each_change(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> ProcessResult {
         let Change { key, timestamp, headers, .. } = change;
         next.forward(context, Record { key: Some(key), value: &change.new.cloned(), timestamp, headers })
     })
@@ -224,25 +224,25 @@ impl<T: ?Sized> IntoPair for Arc<T> {
 }
 
 /// A function that derives a row from a row of another table.
-type Derive<K, V, R> = Arc<dyn Fn(&K, V) -> Option<R> + Send + Sync>;
+type RowMapper<K, V, R> = Arc<dyn Fn(&K, V) -> Option<R> + Send + Sync>;
 
-struct Derived<K, V, R> {
+struct DerivedTable<K, V, R> {
     above: Rc<dyn Upstream<K, V>>,
-    map: Derive<K, V, R>,
+    map: RowMapper<K, V, R>,
     rows: RefCell<Option<KeyValueState<K, R>>>,
     /// The store's index, which remains available after `rows` is taken to build the topology.
     store: Cell<Option<usize>>,
     tells_old: Cell<bool>,
 }
 
-impl<K, V, R> Derived<K, V, R> {
-    fn new(above: &Rc<dyn Upstream<K, V>>, map: Derive<K, V, R>, tells_old: bool) -> Derived<K, V, R> {
+impl<K, V, R> DerivedTable<K, V, R> {
+    fn new(above: &Rc<dyn Upstream<K, V>>, map: RowMapper<K, V, R>, tells_old: bool) -> DerivedTable<K, V, R> {
         let (rows, store, tells_old) = (RefCell::default(), Cell::default(), Cell::new(tells_old));
-        Derived { above: above.clone(), map, rows, store, tells_old }
+        DerivedTable { above: above.clone(), map, rows, store, tells_old }
     }
 }
 
-impl<K: Send + Sync + 'static, V: Datum, R: Datum> Upstream<K, R> for Derived<K, V, R> {
+impl<K: Send + Sync + 'static, V: Datum, R: Datum> Upstream<K, R> for DerivedTable<K, V, R> {
     fn want_old(&self, force: bool) -> bool {
         if self.store.get().is_some() || self.above.want_old(force) {
             self.tells_old.set(true);
@@ -271,7 +271,7 @@ impl<K: Send + Sync + 'static, V: Datum, R: Datum> Upstream<K, R> for Derived<K,
 
 struct DerivedView<K, V, R> {
     above: Arc<dyn View<K, V>>,
-    map: Derive<K, V, R>,
+    map: RowMapper<K, V, R>,
 }
 
 impl<K: Send + Sync, V, R> View<K, R> for DerivedView<K, V, R> {
@@ -310,8 +310,8 @@ impl<K: Key, V: Datum> Keeper<K, V> {
         &self,
         context: &mut Context<'_>,
         change: Change<'_, K, V>,
-        next: &Arc<NextChange<K, V>>,
-    ) -> Outcome {
+        next: &Arc<ChangeForwarder<K, V>>,
+    ) -> ProcessResult {
         let Some(rows) = &self.rows else { return next.forward(context, change) };
         let row = rows.key(change.key);
         rows.set(context, &row, change.new, change.timestamp);

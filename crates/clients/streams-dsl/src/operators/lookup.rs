@@ -1,13 +1,13 @@
 //! Stream-table joins: each event is joined with a row of a table or global table.
 
 use crate::datum::{Codec, Datum, Key, Value};
-use crate::held::Held;
+use crate::held::BufferedChange;
 use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
 use crate::record::{Headers, Record};
-use crate::runtime::changelog_form::Form;
-use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot, each_record};
-use crate::runtime::graph::{StoreKind, Traits};
+use crate::runtime::changelog_form::ChangelogFormat;
+use crate::runtime::context::{AnyOperator, Context, OnRecord, ProcessResult, RecordForwarder, each_record};
+use crate::runtime::graph::{OperatorProperties, StoreKind};
 use crate::runtime::state::{View, unreadable};
 use crate::window::millis;
 use std::marker::PhantomData;
@@ -105,19 +105,28 @@ impl<K: Key, A: Value> KStream<K, A> {
                 graph.fail(format!("{name}: events can only wait for a versioned table whose history is as long"));
             }
             let store = graph.store(&format!("{name}-Buffer"), StoreKind::KeyValue);
-            graph.stores[store].form = Form::Plain;
+            graph.stores[store].form = ChangelogFormat::Plain;
             let changelog = graph.stores[store].changelog;
             Waiting { store, changelog, grace_ms, now: graph.clock(), number: graph.clock() }
         });
         stores.extend(waiting.iter().map(|waiting| waiting.store));
-        let traits = Traits { keeps_null_keys: is_left, ..Traits::default() };
+        let traits = OperatorProperties { keeps_null_keys: is_left, ..OperatorProperties::default() };
         let keys = self.keys.clone();
         let operator = graph.add(&[stream.operator], &name, traits, {
             let name = name.clone();
             move |writer| {
                 writer.processor(&name, &writer.parents(), &stores, move |next| {
-                    let (keys, view, join, next) = (keys.clone(), view.clone(), join.clone(), Next::new(next));
-                    Slot::on_record::<K, A>(Lookup { keys, view, join, is_left, waiting, next, types: PhantomData })
+                    let (keys, view, join, next) =
+                        (keys.clone(), view.clone(), join.clone(), RecordForwarder::new(next));
+                    AnyOperator::on_record::<K, A>(StreamTableJoin {
+                        keys,
+                        view,
+                        join,
+                        is_left,
+                        waiting,
+                        next,
+                        types: PhantomData,
+                    })
                 });
             }
         });
@@ -135,15 +144,15 @@ impl<K: Key, A: Value> KStream<K, A> {
         let mut graph = self.graph.borrow_mut();
         // Kafka Streams uses this name for the inner join too.
         let name = graph.name(self.given.as_deref(), "KSTREAM-LEFTJOIN-");
-        let traits = Traits { keeps_null_keys: is_left, ..Traits::default() };
+        let traits = OperatorProperties { keeps_null_keys: is_left, ..OperatorProperties::default() };
         let (view, select) = (table.view.clone(), Arc::new(select));
         let operator = graph.add(&[self.operator], &name, traits, {
             let name = name.clone();
             move |writer| {
                 writer.processor(&name, &writer.parents(), &[], move |next| {
                     let (select, view, join) = (select.clone(), view.clone(), join.clone());
-                    let next = Next::<K, R>::new(next);
-                    each_record(move |context: &mut Context<'_>, record: Record<'_, K, A>| -> Outcome {
+                    let next = RecordForwarder::<K, R>::new(next);
+                    each_record(move |context: &mut Context<'_>, record: Record<'_, K, A>| -> ProcessResult {
                         let Some(value) = record.value.some() else {
                             context.drop_record();
                             return Ok(());
@@ -167,13 +176,13 @@ impl<K: Key, A: Value> KStream<K, A> {
     }
 }
 
-struct Lookup<K, A: Value, B, R> {
+struct StreamTableJoin<K, A: Value, B, R> {
     keys: Codec<K>,
     view: Arc<dyn View<K, B>>,
     join: Joiner<A::Some, B, R>,
     is_left: bool,
     waiting: Option<Waiting>,
-    next: Next<K, R>,
+    next: RecordForwarder<K, R>,
     types: PhantomData<fn(A)>,
 }
 
@@ -187,8 +196,8 @@ struct Waiting {
     number: usize,
 }
 
-impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> OnRecord<K, A> for Lookup<K, A, B, R> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, A>) -> Outcome {
+impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> OnRecord<K, A> for StreamTableJoin<K, A, B, R> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, A>) -> ProcessResult {
         let value = record.value.some().filter(|_| record.key.is_some() || self.is_left);
         let Some(value) = value else {
             context.drop_record();
@@ -205,8 +214,8 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> OnRecord<K, A> for Lo
     }
 }
 
-impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> Lookup<K, A, B, R> {
-    fn join(&self, context: &mut Context<'_>, record: Record<'_, K, A::Some>) -> Outcome {
+impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A, B, R> {
+    fn join(&self, context: &mut Context<'_>, record: Record<'_, K, A::Some>) -> ProcessResult {
         let row = record.key.map(|key| self.view.get_as_of(context, key, record.timestamp)).transpose()?.flatten();
         match (self.join)(record.value, row.as_ref().map(|(row, _)| row)) {
             Some(joined) => self.next.forward(context, record.with_value(&joined)),
@@ -225,17 +234,17 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> Lookup<K, A, B, R> {
         record.value.encode(&mut new);
         let (timestamp, headers) = (record.timestamp, record.headers.clone());
         let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
-        let held = Held { timestamp, topic, offset, headers, prior: None, old: None, new: Some(new) };
+        let held = BufferedChange { timestamp, topic, offset, headers, prior: None, old: None, new: Some(new) };
         let held = held.encode(context.partition, Timestamp(0));
         context.log(waiting.changelog, &row, Some(&held), Timestamp::NONE, Headers::NONE);
         context.rows_mut(waiting.store).put(&row, Some(&[&held]));
     }
 
     /// Joins the events whose grace period has elapsed, in timestamp order.
-    fn release(&self, context: &mut Context<'_>, waiting: Waiting) -> Outcome {
+    fn release(&self, context: &mut Context<'_>, waiting: Waiting) -> ProcessResult {
         let until = context.clocks[waiting.now] - waiting.grace_ms;
         while let Some((row, value)) = context.rows(waiting.store).first(Bound::Unbounded) {
-            let held = Held::decode(&value).map_err(unreadable)?;
+            let held = BufferedChange::decode(&value).map_err(unreadable)?;
             if held.timestamp.0 > until {
                 break;
             }

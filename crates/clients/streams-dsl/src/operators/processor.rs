@@ -4,8 +4,10 @@ use crate::datum::{Datum, Value, by_type};
 use crate::fault::Fault;
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
-use crate::runtime::context::{Context, Next, OnRecord, Outcome, Punctuation, STREAM_TIME, Schedule, Slot};
-use crate::runtime::graph::Traits;
+use crate::runtime::context::{
+    AnyOperator, Context, OnRecord, ProcessResult, Punctuation, RecordForwarder, STREAM_TIME, Schedule,
+};
+use crate::runtime::graph::OperatorProperties;
 use crate::runtime::state::{KeyValueState, timed, unreadable};
 use std::ops::Bound;
 use types::Timestamp;
@@ -59,7 +61,7 @@ impl<K, V> Clone for KeyValueStore<K, V> {
 /// Gives a processor access to its stores and to downstream operators.
 pub struct ProcessorContext<'c, 't, K: Value, V> {
     context: &'c mut Context<'t>,
-    next: &'c Next<K::Some, V>,
+    next: &'c RecordForwarder<K::Some, V>,
     now: Timestamp,
     headers: &'c Headers,
 }
@@ -173,11 +175,14 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         }
         let schedules = make().schedules().into_iter();
         let schedules: Vec<(Schedule, usize)> = schedules.map(|schedule| (schedule, graph.clock())).collect();
-        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+        let operator = graph.add(&[self.operator], &name, OperatorProperties::default(), {
             let name = name.clone();
             move |writer| {
                 writer.processor(&name, &writer.parents(), &ids, move |next| {
-                    Slot::on_record::<K, V>(Own { processor: make(), next: Next::new(next) })
+                    AnyOperator::on_record::<K, V>(ProcessorAdapter {
+                        processor: make(),
+                        next: RecordForwarder::new(next),
+                    })
                 });
                 schedules.into_iter().for_each(|(schedule, next)| writer.schedule(schedule, next));
             }
@@ -187,18 +192,18 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     }
 }
 
-struct Own<K: Value, V, P> {
+struct ProcessorAdapter<K: Value, V, P> {
     processor: P,
-    next: Next<K::Some, V>,
+    next: RecordForwarder<K::Some, V>,
 }
 
-impl<K: 'static, V: 'static, P: Processor<K, V>> OnRecord<K, V> for Own<P::Key, P::Value, P> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+impl<K: 'static, V: 'static, P: Processor<K, V>> OnRecord<K, V> for ProcessorAdapter<P::Key, P::Value, P> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let (now, headers) = (record.timestamp, record.headers);
         self.processor.process(&mut ProcessorContext { context, next: &self.next, now, headers }, record)
     }
 
-    fn punctuate(&mut self, context: &mut Context<'_>, punctuation: Punctuation) -> Outcome {
+    fn punctuate(&mut self, context: &mut Context<'_>, punctuation: Punctuation) -> ProcessResult {
         let (now, headers) = (punctuation.time, Headers::NONE);
         self.processor.punctuate(&mut ProcessorContext { context, next: &self.next, now, headers }, punctuation)
     }

@@ -4,13 +4,13 @@ use crate::datum::{Datum, by_type};
 use crate::fault::Fault;
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
-use crate::runtime::context::{Context, Next, Outcome, each_record};
+use crate::runtime::context::{Context, ProcessResult, RecordForwarder, each_record};
 use std::sync::Arc;
 use types::{Offset, PartitionId, Timestamp};
 
 /// An undecoded event from a topic.
 #[derive(Clone, Copy, Debug)]
-pub struct Raw<'a> {
+pub struct RawEvent<'a> {
     /// The key.
     pub key: Option<&'a [u8]>,
     /// The value.
@@ -32,10 +32,10 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
     /// Equal keys must have equal bytes, because the events are not repartitioned.
     ///
     /// ```
-    /// # use thalweg_streams_dsl::{Raw, TestDriver, Topology};
+    /// # use thalweg_streams_dsl::{RawEvent, TestDriver, Topology};
     /// let topology = Topology::build("lengths", |builder| {
     ///     let lines = builder.stream::<Vec<u8>, Option<Vec<u8>>>("lines");
-    ///     let length = |raw: &Raw<'_>| Some((raw.key.map(<[u8]>::to_vec), raw.value?.len() as i64, raw.timestamp));
+    ///     let length = |raw: &RawEvent<'_>| Some((raw.key.map(<[u8]>::to_vec), raw.value?.len() as i64, raw.timestamp));
     ///     lines.decode(length).to("lengths");
     /// });
     /// let mut driver = TestDriver::new(&topology?);
@@ -46,7 +46,7 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
     #[must_use]
     pub fn decode<K: Datum, V: Send + Sync + 'static>(
         &self,
-        decode: impl Fn(&Raw<'_>) -> Option<(Option<K>, V, Timestamp)> + Send + Sync + 'static,
+        decode: impl Fn(&RawEvent<'_>) -> Option<(Option<K>, V, Timestamp)> + Send + Sync + 'static,
     ) -> KStream<K, V> {
         self.try_decode(move |raw| Ok(decode(raw)))
     }
@@ -55,23 +55,25 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
     #[must_use]
     pub fn try_decode<K: Datum, V: Send + Sync + 'static>(
         &self,
-        decode: impl Fn(&Raw<'_>) -> Result<Option<(Option<K>, V, Timestamp)>, Fault> + Send + Sync + 'static,
+        decode: impl Fn(&RawEvent<'_>) -> Result<Option<(Option<K>, V, Timestamp)>, Fault> + Send + Sync + 'static,
     ) -> KStream<K, V> {
         let decode = Arc::new(decode);
         self.then("KSTREAM-MAPVALUES-", by_type::<K>(), self.is_rekeyed, move |next| {
-            let (decode, next) = (decode.clone(), Next::<K, V>::new(next));
-            each_record(move |context: &mut Context<'_>, record: Record<'_, Vec<u8>, Option<Vec<u8>>>| -> Outcome {
-                let Record { key, value, timestamp, headers } = record;
-                let (key, value) = (key.map(Vec::as_slice), value.as_deref());
-                let (partition, offset) = (context.partition, context.origin.offset);
-                let raw = Raw { key, value, timestamp, headers, partition, offset };
-                match decode(&raw)? {
-                    Some((key, value, timestamp)) => {
-                        next.forward(context, Record { key: key.as_ref(), value: &value, timestamp, headers })
+            let (decode, next) = (decode.clone(), RecordForwarder::<K, V>::new(next));
+            each_record(
+                move |context: &mut Context<'_>, record: Record<'_, Vec<u8>, Option<Vec<u8>>>| -> ProcessResult {
+                    let Record { key, value, timestamp, headers } = record;
+                    let (key, value) = (key.map(Vec::as_slice), value.as_deref());
+                    let (partition, offset) = (context.partition, context.origin.offset);
+                    let raw = RawEvent { key, value, timestamp, headers, partition, offset };
+                    match decode(&raw)? {
+                        Some((key, value, timestamp)) => {
+                            next.forward(context, Record { key: key.as_ref(), value: &value, timestamp, headers })
+                        }
+                        None => Ok(()),
                     }
-                    None => Ok(()),
-                }
-            })
+                },
+            )
         })
     }
 }

@@ -6,9 +6,9 @@
 use crate::datum::{Codec, Datum, Key, Value};
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
-use crate::runtime::changelog_form::{Form, InChangelog};
-use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot, each_record};
-use crate::runtime::graph::{Graph, StoreKind, Traits};
+use crate::runtime::changelog_form::{ChangelogFormat, WindowChangelogFormat};
+use crate::runtime::context::{AnyOperator, Context, OnRecord, ProcessResult, RecordForwarder, each_record};
+use crate::runtime::graph::{Graph, OperatorProperties, StoreKind};
 use crate::runtime::state::{Segments, parts, unreadable};
 use crate::window::JoinWindows;
 use std::marker::PhantomData;
@@ -83,16 +83,16 @@ impl<K: Key, A: Value> KStream<K, A> {
         let sources = &left.sources | &right.sources;
         graph.copartitioned.push(sources.clone());
         let names = Names::new(&mut graph, given, kind);
-        let keeps = Sides {
+        let keeps = JoinStores {
             left: names.store(&mut graph, 0, windows),
             right: names.store(&mut graph, 1, windows),
-            lonely: (kind.left_alone && !windows.eager).then(|| Lonely::new(&mut graph, &names.numbered[0])),
+            lonely: (kind.left_alone && !windows.eager).then(|| OuterJoinStore::new(&mut graph, &names.numbered[0])),
             now: graph.clock(),
         };
         let keys = self.keys.clone();
         keep::<K, A>(&mut graph, left.operator, &names.windowed[0], keeps.left, keys.clone());
         keep::<K, B>(&mut graph, right.operator, &names.windowed[1], keeps.right, keys.clone());
-        let traits = Traits { keeps_null_keys: kind.left_alone, ..Traits::default() };
+        let traits = OperatorProperties { keeps_null_keys: kind.left_alone, ..OperatorProperties::default() };
         let merge = names.merge.clone();
         let operator = graph.add(&[left.operator, right.operator], &merge, traits, move |writer| {
             let Names { windowed: [this_above, other_above], joins, merge, .. } = names;
@@ -109,7 +109,7 @@ impl<K: Key, A: Value> KStream<K, A> {
             let stores: Vec<usize> = [keeps.left.store].into_iter().chain(lonely).collect();
             writer.processor(other, &[other_above], &stores, right_side.make());
             writer.processor(&merge, &joins, &[], |next| {
-                let next = Next::<K, R>::new(next);
+                let next = RecordForwarder::<K, R>::new(next);
                 each_record(move |context, record: Record<'_, K, R>| next.forward(context, record))
             });
         });
@@ -139,30 +139,33 @@ impl Names {
         Names { windowed, merge: graph.suffixed(given, "-merge", "KSTREAM-MERGE-"), numbered, joins }
     }
 
-    fn store(&self, graph: &mut Graph, side: usize, windows: JoinWindows) -> Numbered {
+    fn store(&self, graph: &mut Graph, side: usize, windows: JoinWindows) -> JoinWindowStore {
         let name = format!("{}-store", self.numbered[side]);
         let number = graph.clock();
-        Numbered { rows: Segments::new(graph, &name, windows.retention_ms(), InChangelog::Events { number }), number }
+        JoinWindowStore {
+            rows: Segments::new(graph, &name, windows.retention_ms(), WindowChangelogFormat::Events { number }),
+            number,
+        }
     }
 }
 
 #[derive(Clone, Copy)]
-struct Sides {
-    left: Numbered,
-    right: Numbered,
-    lonely: Option<Lonely>,
+struct JoinStores {
+    left: JoinWindowStore,
+    right: JoinWindowStore,
+    lonely: Option<OuterJoinStore>,
     /// Clock that tracks the highest timestamp of either stream.
     now: usize,
 }
 
 /// A store of events by key and timestamp. A sequence number distinguishes events that share both.
 #[derive(Clone, Copy)]
-struct Numbered {
+struct JoinWindowStore {
     rows: Segments,
     number: usize,
 }
 
-impl std::ops::Deref for Numbered {
+impl std::ops::Deref for JoinWindowStore {
     type Target = Segments;
 
     fn deref(&self) -> &Segments {
@@ -172,12 +175,12 @@ impl std::ops::Deref for Numbered {
 
 /// Adds the node that stores one side's events. It forwards each event before storing it, so that a self-join does not
 /// find it.
-fn keep<K: Key, V: Value>(graph: &mut Graph, above: usize, name: &str, store: Numbered, keys: Codec<K>) {
+fn keep<K: Key, V: Value>(graph: &mut Graph, above: usize, name: &str, store: JoinWindowStore, keys: Codec<K>) {
     let name = name.to_owned();
-    graph.add(&[above], &name.clone(), Traits::default(), move |writer| {
+    graph.add(&[above], &name.clone(), OperatorProperties::default(), move |writer| {
         writer.processor(&name, &writer.parents(), &[store.store], move |next| {
-            let (keys, next) = (keys.clone(), Next::<K, V>::new(next));
-            each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> Outcome {
+            let (keys, next) = (keys.clone(), RecordForwarder::<K, V>::new(next));
+            each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> ProcessResult {
                 next.forward(context, record)?;
                 let Some(key) = record.key else { return Ok(()) };
                 let (mut row, mut bytes) = (Vec::new(), Vec::new());
@@ -202,7 +205,7 @@ fn keep<K: Key, V: Value>(graph: &mut Graph, above: usize, name: &str, store: Nu
 /// Store of unmatched events, keyed by timestamp, side and key. Each row lists all events with that key in the Kafka
 /// Streams list format.
 #[derive(Clone, Copy)]
-struct Lonely {
+struct OuterJoinStore {
     store: usize,
     changelog: usize,
     /// Clock with the timestamp of a waiting event, before which nothing can expire. It is [`UNKNOWN`] if no event is
@@ -215,12 +218,12 @@ struct Lonely {
 
 const UNKNOWN: i64 = -1;
 
-impl Lonely {
-    fn new(graph: &mut Graph, join: &str) -> Lonely {
+impl OuterJoinStore {
+    fn new(graph: &mut Graph, join: &str) -> OuterJoinStore {
         let number = join.rsplit_once('-').map_or("", |(_, number)| number);
         let store = graph.store(&format!("KSTREAM-OUTERSHARED-{number}-store"), StoreKind::KeyValue);
-        graph.stores[store].form = Form::Plain;
-        Lonely { store, changelog: graph.stores[store].changelog, oldest: graph.clock() }
+        graph.stores[store].form = ChangelogFormat::Plain;
+        OuterJoinStore { store, changelog: graph.stores[store].changelog, oldest: graph.clock() }
     }
 
     fn key(at: i64, is_left: bool, key: &[u8]) -> Vec<u8> {
@@ -270,7 +273,7 @@ fn values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// `O`.
 struct Side<K, M: Value, O: Value, R> {
     other: Segments,
-    lonely: Option<Lonely>,
+    lonely: Option<OuterJoinStore>,
     now: usize,
     is_left: bool,
     alone: bool,
@@ -279,13 +282,13 @@ struct Side<K, M: Value, O: Value, R> {
     windows: JoinWindows,
     keys: Codec<K>,
     join: Joiner<M::Some, O::Some, R>,
-    next: Next<K, R>,
+    next: RecordForwarder<K, R>,
     types: PhantomData<fn(M, O)>,
 }
 
 impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
     fn new(
-        keeps: Sides,
+        keeps: JoinStores,
         windows: JoinWindows,
         is_left: bool,
         alone: bool,
@@ -296,20 +299,32 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
             true => (keeps.right.rows, (windows.before_ms, windows.after_ms)),
             false => (keeps.left.rows, (windows.after_ms, windows.before_ms)),
         };
-        let Sides { lonely, now, .. } = keeps;
-        Side { other, lonely, now, is_left, alone, span, windows, keys, join, next: Next::new(&[]), types: PhantomData }
+        let JoinStores { lonely, now, .. } = keeps;
+        Side {
+            other,
+            lonely,
+            now,
+            is_left,
+            alone,
+            span,
+            windows,
+            keys,
+            join,
+            next: RecordForwarder::new(&[]),
+            types: PhantomData,
+        }
     }
 
-    fn make(self) -> impl Fn(&[usize]) -> Slot + Send + Sync + 'static {
+    fn make(self) -> impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static {
         move |next| {
             let Side { other, lonely, now, is_left, alone, span, windows, types, .. } = self;
-            let (keys, join, next) = (self.keys.clone(), self.join.clone(), Next::new(next));
-            Slot::on_record(Side { other, lonely, now, is_left, alone, span, windows, keys, join, next, types })
+            let (keys, join, next) = (self.keys.clone(), self.join.clone(), RecordForwarder::new(next));
+            AnyOperator::on_record(Side { other, lonely, now, is_left, alone, span, windows, keys, join, next, types })
         }
     }
 
     /// Emits the unmatched events whose join window has closed.
-    fn give_up(&self, context: &mut Context<'_>, lonely: Lonely, now: i64) -> Outcome {
+    fn give_up(&self, context: &mut Context<'_>, lonely: OuterJoinStore, now: i64) -> ProcessResult {
         let grace_ms = self.windows.grace_ms;
         let oldest = context.clocks[lonely.oldest];
         if oldest != UNKNOWN && oldest + self.span.1 + grace_ms >= now {
@@ -353,7 +368,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
         is_left: bool,
         value: &[u8],
         timestamp: Timestamp,
-    ) -> Outcome {
+    ) -> ProcessResult {
         let joined = match is_left == self.is_left {
             true => (self.join)(Some(&M::Some::decode(value).map_err(unreadable)?), None),
             false => (self.join)(None, Some(&O::Some::decode(value).map_err(unreadable)?)),
@@ -363,7 +378,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
 }
 
 impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> OnRecord<K, M> for Side<K, M, O, R> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, M>) -> Outcome {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, M>) -> ProcessResult {
         let at = record.timestamp;
         let now = context.advance(self.now, at);
         let (key, value) = match (record.key, record.value.some()) {
@@ -385,7 +400,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> OnRecord<K, M> for Si
         for (partner, other) in &partners {
             let (_, time, _) = parts(partner);
             if let Some(lonely) = self.lonely {
-                lonely.remove(context, &Lonely::key(time, !self.is_left, &row), at);
+                lonely.remove(context, &OuterJoinStore::key(time, !self.is_left, &row), at);
             }
             let other = O::Some::decode(other).map_err(unreadable)?;
             let joined = (self.join)(Some(value), Some(&other));
@@ -396,7 +411,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> OnRecord<K, M> for Si
         }
         match self.lonely.filter(|_| at.0 + self.span.1 >= now) {
             Some(lonely) => {
-                lonely.add(context, &Lonely::key(at.0, self.is_left, &row), self.is_left, value, at);
+                lonely.add(context, &OuterJoinStore::key(at.0, self.is_left, &row), self.is_left, value, at);
                 Ok(())
             }
             None => self.next.forward(context, record.with_value(&(self.join)(Some(value), None))),

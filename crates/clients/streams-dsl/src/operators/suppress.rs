@@ -9,15 +9,15 @@
 //! The changelog is written when the task commits, so a change that was buffered and emitted between two commits never
 //! appears in it.
 
-use crate::datum::{Codec, Datum, Key, Undecodable};
+use crate::datum::{Codec, Datum, DeserializationError, Key};
 use crate::fault::Fault;
-use crate::held::Held;
+use crate::held::BufferedChange;
 use crate::operators::ktable::{KTable, Upstream};
 use crate::output::{Envelope, Output};
 use crate::record::{Change, Headers};
-use crate::runtime::changelog_form::Form;
-use crate::runtime::context::{Context, NextChange, OnChange, Outcome, Slot};
-use crate::runtime::graph::{StoreKind, StoreSpec, Traits};
+use crate::runtime::changelog_form::ChangelogFormat;
+use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, OnChange, ProcessResult};
+use crate::runtime::graph::{OperatorProperties, StoreKind, StoreSpec};
 use crate::runtime::state::{View, unreadable};
 use crate::store::Rows;
 use crate::window::{Windowed, millis};
@@ -56,7 +56,7 @@ impl Suppressed {
 }
 
 /// Returns the time by which a key's changes are ordered, in place of their own timestamps.
-type Order<K> = fn(&K) -> Timestamp;
+type BufferTimeFn<K> = fn(&K) -> Timestamp;
 
 impl<K: Key, V: Datum> KTable<K, V> {
     /// Suppresses intermediate updates according to `suppressed`.
@@ -65,7 +65,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
         self.hold(suppressed, None)
     }
 
-    fn hold(&self, limits: Suppressed, order: Option<Order<K>>) -> KTable<K, V> {
+    fn hold(&self, limits: Suppressed, order: Option<BufferTimeFn<K>>) -> KTable<K, V> {
         self.table.want_old(true);
         let mut graph = self.graph.borrow_mut();
         let name = self.given.clone().unwrap_or_else(|| graph.number("KTABLE-SUPPRESS-"));
@@ -74,9 +74,9 @@ impl<K: Key, V: Datum> KTable<K, V> {
             None => graph.number("KTABLE-SUPPRESS-STATE-STORE-"),
         };
         let store = graph.store(&store, StoreKind::Suppressed);
-        graph.stores[store].form = Form::HeldBack;
+        graph.stores[store].form = ChangelogFormat::HeldBack;
         let buffer = Buffer { store, now: graph.clock() };
-        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[self.operator], &name, traits, {
             let (name, keys) = (name.clone(), self.keys.clone());
             move |writer| {
@@ -85,8 +85,8 @@ impl<K: Key, V: Datum> KTable<K, V> {
                     writer.fail(format!("{name}: updates of a versioned table cannot be suppressed"));
                 }
                 writer.processor(&name, &parents, &[store], move |next| {
-                    let (keys, next) = (keys.clone(), NextChange::<K, V>::new(next));
-                    Slot::on_change(Suppressor { buffer, limits, order, keys, next })
+                    let (keys, next) = (keys.clone(), ChangeForwarder::<K, V>::new(next));
+                    AnyOperator::on_change(Suppressor { buffer, limits, order, keys, next })
                 });
             }
         });
@@ -129,14 +129,14 @@ fn ordered(time: &[u8], key: &[u8]) -> Vec<u8> {
 }
 
 impl Buffer {
-    fn get(self, context: &Context<'_>, key: &[u8]) -> Result<Option<(Vec<u8>, Held)>, Fault> {
+    fn get(self, context: &Context<'_>, key: &[u8]) -> Result<Option<(Vec<u8>, BufferedChange)>, Fault> {
         let rows = context.rows(self.store);
         let Some(time) = rows.get(&index(key)) else { return Ok(None) };
         let held = rows.get(&ordered(&time, key)).expect("every indexed change exists");
-        Ok(Some((time.to_vec(), Held::decode(&held).map_err(unreadable)?)))
+        Ok(Some((time.to_vec(), BufferedChange::decode(&held).map_err(unreadable)?)))
     }
 
-    fn put(self, context: &mut Context<'_>, key: &[u8], order: Timestamp, held: &Held) {
+    fn put(self, context: &mut Context<'_>, key: &[u8], order: Timestamp, held: &BufferedChange) {
         let row = held.encode(context.partition, order);
         put(context.rows_mut(self.store), key, &row);
     }
@@ -162,16 +162,16 @@ fn count(rows: &mut Rows, changes: i64, bytes: i64) {
 }
 
 /// Restores a change from the changelog.
-pub(crate) fn restore(rows: &mut Rows, key: &[u8], change: Option<&[u8]>) -> Result<(), Undecodable> {
+pub(crate) fn restore(rows: &mut Rows, key: &[u8], change: Option<&[u8]>) -> Result<(), DeserializationError> {
     if let Some(time) = rows.get(&index(key)).map(std::borrow::Cow::into_owned) {
         let row = ordered(&time, key);
-        let held = Held::decode(&rows.get(&row).expect("every indexed change exists"))?;
+        let held = BufferedChange::decode(&rows.get(&row).expect("every indexed change exists"))?;
         count(rows, -1, -size(key, &held));
         rows.put(&row, None);
         rows.put(&index(key), None);
     }
     if let Some(change) = change {
-        count(rows, 1, size(key, &Held::decode(change)?));
+        count(rows, 1, size(key, &BufferedChange::decode(change)?));
         put(rows, key, change);
     }
     Ok(())
@@ -180,13 +180,13 @@ pub(crate) fn restore(rows: &mut Rows, key: &[u8], change: Option<&[u8]>) -> Res
 struct Suppressor<K, V> {
     buffer: Buffer,
     limits: Suppressed,
-    order: Option<Order<K>>,
+    order: Option<BufferTimeFn<K>>,
     keys: Codec<K>,
-    next: NextChange<K, V>,
+    next: ChangeForwarder<K, V>,
 }
 
 impl<K: 'static, V: Datum> OnChange<K, V> for Suppressor<K, V> {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> Outcome {
+    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
         let now = context.advance(self.buffer.now, change.timestamp);
         let mut key = Vec::new();
         self.keys.encode(change.key, &mut key);
@@ -206,7 +206,7 @@ impl<K: 'static, V: Datum> OnChange<K, V> for Suppressor<K, V> {
         };
         let (timestamp, headers) = (change.timestamp, change.headers.clone());
         let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
-        let held = Held { timestamp, topic, offset, headers, prior, old, new };
+        let held = BufferedChange { timestamp, topic, offset, headers, prior, old, new };
         let before = waiting.map_or(0, |(_, held)| size(&key, &held));
         let is_new = i64::from(before == 0);
         count(context.rows_mut(self.buffer.store), is_new, size(&key, &held) - before);
@@ -216,7 +216,7 @@ impl<K: 'static, V: Datum> OnChange<K, V> for Suppressor<K, V> {
 }
 
 /// Returns the size of a buffered change in bytes, as Kafka Streams counts it.
-fn size(key: &[u8], held: &Held) -> i64 {
+fn size(key: &[u8], held: &BufferedChange) -> i64 {
     let length = |value: &Option<Vec<u8>>| value.as_ref().map_or(0, Vec::len);
     let headers: usize = held.headers.0.iter().map(|(name, value)| name.len() + length(value)).sum();
     let old = if held.old == held.prior { 0 } else { length(&held.old) };
@@ -226,7 +226,7 @@ fn size(key: &[u8], held: &Held) -> i64 {
 
 impl<K: 'static, V: Datum> Suppressor<K, V> {
     /// Emits the changes up to `until`, and then the oldest ones while the buffer exceeds its limits.
-    fn tell(&self, context: &mut Context<'_>, until: i64) -> Outcome {
+    fn tell(&self, context: &mut Context<'_>, until: i64) -> ProcessResult {
         let store = self.buffer.store;
         while let Some((row, value)) = context.rows(store).first(Bound::Included(&[1])).filter(|(row, _)| row[0] == 1) {
             let (time, key) = row[1..].split_first_chunk().expect("a row's timestamp precedes its key");
@@ -235,7 +235,7 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
             if i64::from_be_bytes(*time) > until && !is_over {
                 break;
             }
-            let held = Held::decode(&value).map_err(unreadable)?;
+            let held = BufferedChange::decode(&value).map_err(unreadable)?;
             self.forward(context, key, &held)?;
             let rows = context.rows_mut(store);
             count(rows, -1, -size(key, &held));
@@ -245,7 +245,7 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
         Ok(())
     }
 
-    fn forward(&self, context: &mut Context<'_>, key: &[u8], held: &Held) -> Outcome {
+    fn forward(&self, context: &mut Context<'_>, key: &[u8], held: &BufferedChange) -> ProcessResult {
         // Downstream operators never saw a window that was deleted before it closed.
         if held.new.is_none() && self.order.is_some() {
             return Ok(());
@@ -283,7 +283,7 @@ struct HeldBack<K, V> {
     keys: Codec<K>,
 }
 
-struct HeldBackView<K, V> {
+struct SuppressedView<K, V> {
     above: Arc<dyn View<K, V>>,
     buffer: Buffer,
     keys: Codec<K>,
@@ -295,7 +295,7 @@ impl<K: 'static, V: Datum> Upstream<K, V> for HeldBack<K, V> {
     }
 
     fn view(&self) -> Arc<dyn View<K, V>> {
-        Arc::new(HeldBackView { above: self.above.view(), buffer: self.buffer, keys: self.keys.clone() })
+        Arc::new(SuppressedView { above: self.above.view(), buffer: self.buffer, keys: self.keys.clone() })
     }
 
     fn stores(&self) -> Vec<usize> {
@@ -303,7 +303,7 @@ impl<K: 'static, V: Datum> Upstream<K, V> for HeldBack<K, V> {
     }
 }
 
-impl<K, V: Datum> View<K, V> for HeldBackView<K, V> {
+impl<K, V: Datum> View<K, V> for SuppressedView<K, V> {
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault> {
         let mut bytes = Vec::new();
         self.keys.encode(key, &mut bytes);

@@ -4,8 +4,8 @@ use crate::datum::{Codec, Datum, Key, Value};
 use crate::fault::Fault;
 use crate::operators::ktable::{KTable, Keeper, Upstream};
 use crate::record::Change;
-use crate::runtime::context::{Context, NextChange, OnChange, Outcome, Slot, each_change};
-use crate::runtime::graph::{Graph, Traits};
+use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, OnChange, ProcessResult, each_change};
+use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::state::{KeyValueState, View};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -78,7 +78,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
             rows: RefCell::default(),
             tells_old: Cell::default(),
         });
-        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let traits = OperatorProperties { versioned: Some(false), ..OperatorProperties::default() };
         let operator = graph.add(&[self.operator, other.operator], &name, traits, {
             let (name, joined) = (name.clone(), joined.clone());
             let parents = [self.name.clone(), other.name.clone()];
@@ -111,32 +111,32 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> Joined<K, A, B, R> {
         let [left, right] = parents;
         let join = join_rows.clone();
         writer.processor(this, &[left], &self.right.stores(), move |next| {
-            Slot::on_change(Side {
+            AnyOperator::on_change(Side {
                 other: right_view.clone(),
                 join: join.clone(),
                 needs_other: kind == Kind::Inner,
                 stays_alone: kind == Kind::Outer,
                 only_latest: is_versioned[0],
                 tells_old,
-                next: NextChange::new(next),
+                next: ChangeForwarder::new(next),
             })
         });
         let join: Joiner<B, A, R> = Arc::new(move |b, a| join_rows(a, b));
         writer.processor(other, &[right], &self.left.stores(), move |next| {
-            Slot::on_change(Side {
+            AnyOperator::on_change(Side {
                 other: left_view.clone(),
                 join: join.clone(),
                 needs_other: kind != Kind::Outer,
                 stays_alone: kind != Kind::Inner,
                 only_latest: is_versioned[1],
                 tells_old,
-                next: NextChange::new(next),
+                next: ChangeForwarder::new(next),
             })
         });
         let keeper = Keeper { rows: self.rows.borrow().clone(), tells_old };
         let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
         writer.processor(name, &names, &stores, move |next| {
-            let (keeper, next) = (keeper.clone(), Arc::new(NextChange::new(next)));
+            let (keeper, next) = (keeper.clone(), Arc::new(ChangeForwarder::new(next)));
             each_change(move |context, change: Change<'_, K, R>| keeper.tell(context, change, &next))
         });
     }
@@ -181,11 +181,11 @@ struct Side<K, M, O, R> {
     /// Whether to ignore out-of-order updates of a versioned table.
     only_latest: bool,
     tells_old: bool,
-    next: NextChange<K, R>,
+    next: ChangeForwarder<K, R>,
 }
 
 impl<K: 'static, M, O, R: 'static> OnChange<K, M> for Side<K, M, O, R> {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, M>) -> Outcome {
+    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, M>) -> ProcessResult {
         if self.only_latest && !change.latest {
             context.drop_record();
             return Ok(());

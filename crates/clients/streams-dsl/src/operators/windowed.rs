@@ -7,15 +7,15 @@ pub(crate) mod time_window;
 use crate::datum::{Codec, Datum, Key, Value};
 use crate::fault::Fault;
 use crate::operators::builder::Materialized;
-use crate::operators::grouped::{Aggregated, Fold, KGroupedStream};
+use crate::operators::grouped::{AggregateFunctions, AggregatedTable, KGroupedStream};
 use crate::operators::ktable::KTable;
-use crate::operators::windowed::session::{Merge, Sessions, merge};
+use crate::operators::windowed::session::{SessionMerger, Sessions, merge};
 use crate::operators::windowed::sliding::Sliding;
-use crate::operators::windowed::time_window::Aligned;
+use crate::operators::windowed::time_window::TimeWindowAggregate;
 use crate::record::{Change, Headers, Record};
-use crate::runtime::changelog_form::InChangelog;
-use crate::runtime::context::{Context, NextChange, Outcome, Slot};
-use crate::runtime::graph::{Graph, Traits};
+use crate::runtime::changelog_form::WindowChangelogFormat;
+use crate::runtime::context::{AnyOperator, ChangeForwarder, Context, ProcessResult};
+use crate::runtime::graph::{Graph, OperatorProperties};
 use crate::runtime::state::{Segments, View, parts, timed};
 use crate::window::{
     EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys, time_window_keys,
@@ -92,7 +92,7 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
             Windows::Sliding(_) => store.name(&mut graph, "KSTREAM-AGGREGATE-"),
         };
         drop(graph);
-        self.keep("KSTREAM-AGGREGATE-", &name, Fold::count())
+        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count())
     }
 
     /// Combines the values of each key and window with `reduce`.
@@ -103,7 +103,7 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, V::Some> {
         let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
-        self.keep("KSTREAM-REDUCE-", &name, Fold::reduce(reduce))
+        self.keep("KSTREAM-REDUCE-", &name, AggregateFunctions::reduce(reduce))
     }
 
     /// Aggregates the values of each key and window.
@@ -115,10 +115,10 @@ impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        self.keep("KSTREAM-AGGREGATE-", &name, Fold::aggregate(start, add))
+        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::aggregate(start, add))
     }
 
-    fn keep<A: Datum>(&self, prefix: &str, store: &str, fold: Fold<K, V, A>) -> KTable<Windowed<K>, A> {
+    fn keep<A: Datum>(&self, prefix: &str, store: &str, fold: AggregateFunctions<K, V, A>) -> KTable<Windowed<K>, A> {
         self.group.keep_windows(prefix, store, (Cut::Fixed(self.windows), self.emit), fold)
     }
 }
@@ -135,7 +135,7 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
     pub fn count(&self, store: impl Into<Materialized>) -> KTable<Windowed<K>, i64> {
         let name = store.into().name_of_count(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
         let add = |_: &K, so_far: Option<i64>, count: i64| Some(so_far.unwrap_or(0) + count);
-        self.keep("KSTREAM-AGGREGATE-", &name, Fold::count(), Arc::new(add))
+        self.keep("KSTREAM-AGGREGATE-", &name, AggregateFunctions::count(), Arc::new(add))
     }
 
     /// Combines the values of each key and session with `reduce`.
@@ -147,7 +147,7 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
     ) -> KTable<Windowed<K>, V::Some> {
         let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
         let reduce = Arc::new(reduce);
-        let fold = Fold::reduce({
+        let fold = AggregateFunctions::reduce({
             let reduce = reduce.clone();
             move |so_far, value| reduce(so_far, value)
         });
@@ -169,7 +169,7 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         store: impl Into<Materialized>,
     ) -> KTable<Windowed<K>, A> {
         let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
-        let fold = Fold::aggregate(start, add);
+        let fold = AggregateFunctions::aggregate(start, add);
         let merge = merge(fold.start.clone(), join);
         self.keep("KSTREAM-AGGREGATE-", &name, fold, merge)
     }
@@ -178,8 +178,8 @@ impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
         &self,
         prefix: &str,
         store: &str,
-        fold: Fold<K, V, A>,
-        merge: Merge<K, A>,
+        fold: AggregateFunctions<K, V, A>,
+        merge: SessionMerger<K, A>,
     ) -> KTable<Windowed<K>, A> {
         self.group.keep_windows(prefix, store, (Cut::Sessions(self.windows, merge), self.emit), fold)
     }
@@ -191,7 +191,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
         prefix: &str,
         store: &str,
         cut: (Cut<K, A>, EmitStrategy),
-        fold: Fold<K, V, A>,
+        fold: AggregateFunctions<K, V, A>,
     ) -> KTable<Windowed<K>, A> {
         let mut graph = self.stream.graph.borrow_mut();
         let name = graph.name(self.given(), prefix);
@@ -205,7 +205,7 @@ impl<K: Key, V: Value> KGroupedStream<K, V> {
 /// The window definition.
 pub(crate) enum Cut<K, A> {
     Fixed(Windows),
-    Sessions(SessionWindows, Merge<K, A>),
+    Sessions(SessionWindows, SessionMerger<K, A>),
 }
 
 impl<K, A> Clone for Cut<K, A> {
@@ -224,7 +224,7 @@ pub(crate) struct WindowTable<K, A> {
     grace_ms: i64,
     keys: Codec<K>,
     rows: Segments,
-    table: Rc<Aggregated<Windowed<K>, A>>,
+    table: Rc<AggregatedTable<Windowed<K>, A>>,
 }
 
 impl<K: Key, A: Datum> WindowTable<K, A> {
@@ -242,31 +242,43 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
             Cut::Sessions(SessionWindows { gap_ms, grace_ms }, _) => (gap_ms + grace_ms, gap_ms + grace_ms),
         };
         let (has_sessions, form) = match cut {
-            Cut::Fixed(_) => (false, InChangelog::Windows),
-            Cut::Sessions(..) => (true, InChangelog::Sessions),
+            Cut::Fixed(_) => (false, WindowChangelogFormat::Windows),
+            Cut::Sessions(..) => (true, WindowChangelogFormat::Sessions),
         };
         let rows = Segments::new(graph, store, retention_ms, form);
         let view = Arc::new(WindowView { rows, keys: keys.clone(), has_sessions, values: PhantomData });
-        let table = Rc::new(Aggregated::new(view, rows.store));
+        let table = Rc::new(AggregatedTable::new(view, rows.store));
         WindowTable { cut, emit, grace_ms, keys, rows, table }
     }
 
     /// Adds an operator that aggregates the events from `above` into their windows.
-    pub(crate) fn put<V: Value>(&self, graph: &mut Graph, above: usize, name: &str, fold: Fold<K, V, A>) -> usize {
-        let traits = Traits { versioned: Some(false), grace_ms: Some(self.grace_ms), ..Traits::default() };
+    pub(crate) fn put<V: Value>(
+        &self,
+        graph: &mut Graph,
+        above: usize,
+        name: &str,
+        fold: AggregateFunctions<K, V, A>,
+    ) -> usize {
+        let traits = OperatorProperties {
+            versioned: Some(false),
+            grace_ms: Some(self.grace_ms),
+            ..OperatorProperties::default()
+        };
         let (now, told) = (graph.clock(), graph.clock());
         let WindowTable { cut, emit, keys, rows, table, .. } = self;
         let (cut, emit, keys, rows, table) = (cut.clone(), *emit, keys.clone(), *rows, table.clone());
         let node = name.to_owned();
         graph.add(&[above], name, traits, move |writer| {
             let tells_old = table.tells_old.get();
-            let parts = Parts { rows, keys, fold, emit, now, told, tells_old };
+            let parts = WindowAggregateParts { rows, keys, fold, emit, now, told, tells_old };
             writer.processor(&node, &writer.parents(), &[rows.store], move |next| {
-                let (parts, next) = (parts.clone(), Arc::new(NextChange::new(next)));
+                let (parts, next) = (parts.clone(), Arc::new(ChangeForwarder::new(next)));
                 match cut.clone() {
-                    Cut::Fixed(Windows::Time(windows)) => Slot::on_record(Aligned { windows, parts, next }),
-                    Cut::Fixed(Windows::Sliding(windows)) => Slot::on_record(Sliding { windows, parts, next }),
-                    Cut::Sessions(windows, merge) => Slot::on_record(Sessions { windows, merge, parts, next }),
+                    Cut::Fixed(Windows::Time(windows)) => {
+                        AnyOperator::on_record(TimeWindowAggregate { windows, parts, next })
+                    }
+                    Cut::Fixed(Windows::Sliding(windows)) => AnyOperator::on_record(Sliding { windows, parts, next }),
+                    Cut::Sessions(windows, merge) => AnyOperator::on_record(Sessions { windows, merge, parts, next }),
                 }
             });
         })
@@ -291,10 +303,10 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
 }
 
 /// The parts of an aggregation that all kinds of windows have in common.
-pub(crate) struct Parts<K, V, A> {
+pub(crate) struct WindowAggregateParts<K, V, A> {
     pub(crate) rows: Segments,
     pub(crate) keys: Codec<K>,
-    pub(crate) fold: Fold<K, V, A>,
+    pub(crate) fold: AggregateFunctions<K, V, A>,
     pub(crate) emit: EmitStrategy,
     /// Clock that tracks the highest event timestamp.
     pub(crate) now: usize,
@@ -303,10 +315,10 @@ pub(crate) struct Parts<K, V, A> {
     pub(crate) tells_old: bool,
 }
 
-impl<K, V, A> Clone for Parts<K, V, A> {
+impl<K, V, A> Clone for WindowAggregateParts<K, V, A> {
     fn clone(&self) -> Self {
-        let Parts { rows, emit, now, told, tells_old, .. } = *self;
-        Parts { rows, keys: self.keys.clone(), fold: self.fold.clone(), emit, now, told, tells_old }
+        let WindowAggregateParts { rows, emit, now, told, tells_old, .. } = *self;
+        WindowAggregateParts { rows, keys: self.keys.clone(), fold: self.fold.clone(), emit, now, told, tells_old }
     }
 }
 
@@ -315,14 +327,14 @@ impl<K, V, A> Clone for Parts<K, V, A> {
 pub(crate) const NUMBER: &[u8] = &[0; 4];
 
 /// A window being updated.
-pub(crate) struct Update<A> {
+pub(crate) struct WindowUpdate<A> {
     pub(crate) start: i64,
     pub(crate) end: i64,
     /// The previous aggregate and its timestamp.
     pub(crate) was: Option<(A, Timestamp)>,
 }
 
-impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
+impl<K: Key, V: Value, A: Datum> WindowAggregateParts<K, V, A> {
     pub(crate) fn key(&self, key: &K) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.keys.encode(key, &mut bytes);
@@ -336,10 +348,10 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
         record: Record<'_, K, V>,
         key: &K,
         row: &[u8],
-        next: &Arc<NextChange<Windowed<K>, A>>,
-        update: Update<A>,
-    ) -> Outcome {
-        let Update { start, end, was } = update;
+        next: &Arc<ChangeForwarder<Windowed<K>, A>>,
+        update: WindowUpdate<A>,
+    ) -> ProcessResult {
+        let WindowUpdate { start, end, was } = update;
         let (was, at) = was.unzip();
         let at = at.map_or(record.timestamp, |at| at.max(record.timestamp));
         let was = was.or_else(|| (self.fold.start)());
@@ -379,11 +391,11 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
     pub(crate) fn tell(
         &self,
         context: &mut Context<'_>,
-        next: &Arc<NextChange<Windowed<K>, A>>,
+        next: &Arc<ChangeForwarder<Windowed<K>, A>>,
         (key, time, rest): (&[u8], i64, &[u8]),
         logged_at: Timestamp,
         change: Change<'_, Windowed<K>, A>,
-    ) -> Outcome {
+    ) -> ProcessResult {
         if self.emit == EmitStrategy::OnWindowClose {
             return Ok(());
         }
@@ -396,11 +408,11 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
     pub(crate) fn tell_closed(
         &self,
         context: &mut Context<'_>,
-        next: &Arc<NextChange<Windowed<K>, A>>,
+        next: &Arc<ChangeForwarder<Windowed<K>, A>>,
         first: i64,
         last: i64,
         size_ms: i64,
-    ) -> Outcome {
+    ) -> ProcessResult {
         for (row, value) in self.rows.fetch_all(context, first, last) {
             let (key, start, _) = parts(&row);
             let (new, timestamp) = timed::<A>(&value)?;

@@ -6,7 +6,7 @@ use crate::datum::{Datum, Key};
 use crate::record::{Change, Headers};
 use crate::row_map::RowMap;
 use crate::runtime::changelog_form::logged;
-use crate::runtime::context::{Context, NextChange, Origin, Outcome};
+use crate::runtime::context::{ChangeForwarder, Context, Origin, ProcessResult};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use types::Timestamp;
 /// Row changes waiting to be flushed.
 #[derive(Default)]
 pub(crate) struct Cache {
-    stores: BTreeMap<usize, OfStore>,
+    stores: BTreeMap<usize, StoreCache>,
     /// Sequence counter, used to emit changes in arrival order.
     number: u64,
 }
 
 /// The changes of one store.
 #[derive(Default)]
-struct OfStore {
+struct StoreCache {
     /// The index of each row in `waiting`. Both have the rows in the same order.
     indexes: RowMap,
     waiting: Vec<Waiting>,
 }
 
-impl OfStore {
+impl StoreCache {
     fn find(&mut self, row: &[u8]) -> Option<&mut Waiting> {
         let index = self.indexes.get(row)??.try_into().expect("a stored index is a complete usize");
         Some(&mut self.waiting[usize::from_ne_bytes(index)])
@@ -39,19 +39,19 @@ struct Waiting {
     /// Whether the row existed before its first cached change.
     was_there: bool,
     number: u64,
-    /// A [`Pending`] with the row's types, set once the operator has emitted the change.
-    change: Option<Box<dyn Tell>>,
+    /// A [`CachedChange`] with the row's types, set once the operator has emitted the change.
+    change: Option<Box<dyn AnyCachedChange>>,
 }
 
 /// A type-erased cached change.
-trait Tell: Any + Send {
-    fn tell(&self, context: &mut Context<'_>) -> Outcome;
+trait AnyCachedChange: Any + Send {
+    fn tell(&self, context: &mut Context<'_>) -> ProcessResult;
     fn is_deletion(&self) -> bool;
     /// Returns the timestamp of the changelog record.
     fn logged_at(&self) -> Timestamp;
 }
 
-struct Pending<K, V> {
+struct CachedChange<K, V> {
     key: K,
     new: Option<V>,
     /// The value that was last emitted for the row.
@@ -60,12 +60,12 @@ struct Pending<K, V> {
     logged_at: Timestamp,
     headers: Headers,
     origin: Origin,
-    next: Arc<NextChange<K, V>>,
+    next: Arc<ChangeForwarder<K, V>>,
 }
 
-impl<K: Key, V: Datum> Tell for Pending<K, V> {
-    fn tell(&self, context: &mut Context<'_>) -> Outcome {
-        let Pending { key, timestamp, headers, .. } = self;
+impl<K: Key, V: Datum> AnyCachedChange for CachedChange<K, V> {
+    fn tell(&self, context: &mut Context<'_>) -> ProcessResult {
+        let CachedChange { key, timestamp, headers, .. } = self;
         let (new, old, timestamp) = (self.new.as_ref(), self.old.as_ref(), *timestamp);
         context.origin = self.origin;
         self.next.forward(context, Change { key, new, old, latest: true, timestamp, headers })
@@ -91,7 +91,7 @@ impl Cache {
 
     /// Records that a row is about to change. `is_there` is called only for the row's first change.
     pub(crate) fn note(&mut self, store: usize, row: &[u8], is_there: impl FnOnce() -> bool) {
-        let OfStore { indexes, waiting } = self.stores.entry(store).or_default();
+        let StoreCache { indexes, waiting } = self.stores.entry(store).or_default();
         if indexes.get(row).is_none() {
             indexes.insert(row, Some(&waiting.len().to_ne_bytes()));
             waiting.push(Waiting { was_there: is_there(), number: 0, change: None });
@@ -100,7 +100,7 @@ impl Cache {
 }
 
 /// Flushes all cached changes and those they cause, store by store, and in arrival order within a store.
-pub(crate) fn tell_all(context: &mut Context<'_>) -> Outcome {
+pub(crate) fn tell_all(context: &mut Context<'_>) -> ProcessResult {
     while let Some((store, of_store)) = context.cache.as_mut().and_then(|cache| cache.stores.pop_first()) {
         let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.waiting).collect();
         changes.sort_by_key(|(_, waiting)| waiting.number);
@@ -117,7 +117,7 @@ pub(crate) fn tell_all(context: &mut Context<'_>) -> Outcome {
     Ok(())
 }
 
-impl<K: Key, V: Datum> NextChange<K, V> {
+impl<K: Key, V: Datum> ChangeForwarder<K, V> {
     /// Emits a change of a stored row immediately, or at commit if the task has a cache. `logged_at` is the timestamp
     /// of the changelog record.
     pub(crate) fn tell(
@@ -127,14 +127,14 @@ impl<K: Key, V: Datum> NextChange<K, V> {
         row: impl FnOnce() -> Vec<u8>,
         logged_at: Timestamp,
         change: Change<'_, K, V>,
-    ) -> Outcome {
+    ) -> ProcessResult {
         let Some(cache) = &mut context.cache else { return self.forward(context, change) };
         cache.number += 1;
         let waiting = cache.stores.get_mut(&store).and_then(|store| store.find(&row()));
         let waiting = waiting.expect("a row is cached before it changes");
         waiting.number = cache.number;
         let told = waiting.change.take().map(|before| before as Box<dyn Any>);
-        let old = match told.map(|before| before.downcast::<Pending<K, V>>()) {
+        let old = match told.map(|before| before.downcast::<CachedChange<K, V>>()) {
             Some(Ok(before)) => before.old,
             // A new row has no old value: downstream operators never saw the row or its initial aggregate.
             _ => change.old.filter(|_| waiting.was_there).cloned(),
@@ -142,7 +142,7 @@ impl<K: Key, V: Datum> NextChange<K, V> {
         let Change { key, new, timestamp, headers, .. } = change;
         let (key, new, headers, next) = (key.clone(), new.cloned(), headers.clone(), self.clone());
         let origin = context.origin;
-        waiting.change = Some(Box::new(Pending { key, new, old, timestamp, logged_at, headers, origin, next }));
+        waiting.change = Some(Box::new(CachedChange { key, new, old, timestamp, logged_at, headers, origin, next }));
         Ok(())
     }
 }

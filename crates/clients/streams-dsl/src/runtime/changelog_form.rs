@@ -5,7 +5,7 @@ use crate::runtime::state::{Segments, parts};
 
 /// How a store's rows are derived from its changelog records.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Form {
+pub(crate) enum ChangelogFormat {
     /// The row is the record's timestamp followed by its value.
     Timed,
     /// The row is the record's value.
@@ -14,14 +14,14 @@ pub(crate) enum Form {
     Versions {
         seen: usize,
     },
-    Segments(Segments, InChangelog),
+    Segments(Segments, WindowChangelogFormat),
     /// The rows are a suppression buffer.
     HeldBack,
 }
 
 /// The suffix of a windowed changelog key, and how the value is stored.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum InChangelog {
+pub(crate) enum WindowChangelogFormat {
     /// Window start and a sequence number of 0. The stored value is prefixed with the record's timestamp.
     Windows,
     /// Session end and start.
@@ -34,12 +34,12 @@ pub(crate) enum InChangelog {
 pub(crate) fn logged<'r>(spec: &StoreSpec, row: &[u8], value: Option<&'r [u8]>) -> (Vec<u8>, Option<&'r [u8]>) {
     let after_time = |value: &'r [u8]| &value[8..];
     match spec.form {
-        Form::Timed => (row.to_vec(), value.map(after_time)),
-        Form::Segments(_, form) => {
+        ChangelogFormat::Timed => (row.to_vec(), value.map(after_time)),
+        ChangelogFormat::Segments(_, form) => {
             let (key, time, rest) = parts(row);
             let key = [key, &time.to_be_bytes(), rest].concat();
-            (key, if matches!(form, InChangelog::Windows) { value.map(after_time) } else { value })
+            (key, if matches!(form, WindowChangelogFormat::Windows) { value.map(after_time) } else { value })
         }
-        Form::Plain | Form::Versions { .. } | Form::HeldBack => (row.to_vec(), value),
+        ChangelogFormat::Plain | ChangelogFormat::Versions { .. } | ChangelogFormat::HeldBack => (row.to_vec(), value),
     }
 }

@@ -4,7 +4,7 @@
 //! topology has no cycles, so no operator is reentered.
 
 use crate::fault::Fault;
-use crate::held::Held;
+use crate::held::BufferedChange;
 use crate::output::{Envelope, Output};
 use crate::record::{Change, Headers, Record};
 use crate::runtime::cache::Cache;
@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::{Offset, PartitionId, Timestamp};
 
-pub(crate) type Outcome = Result<(), Fault>;
+pub(crate) type ProcessResult = Result<(), Fault>;
 
 /// A task's state, borrowed while it processes a record.
 pub(crate) struct Context<'t> {
-    pub(crate) slots: &'t mut [Option<Slot>],
+    pub(crate) slots: &'t mut [Option<AnyOperator>],
     /// Stores by index. Only those of this subtopology are present.
     pub(crate) stores: &'t mut [Option<Rows>],
     /// The stores of global tables, which all tasks share.
@@ -58,7 +58,7 @@ impl Context<'_> {
         self.stores[store].as_mut().expect("a task has the stores that its operators are connected to")
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`NextChange::tell`].
+    /// Sets or deletes a row whose change is then emitted with [`ChangeForwarder::tell`].
     pub(crate) fn set(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
         let rows = self.stores[store].as_mut().expect("a task has the stores that its operators are connected to");
         if let Some(cache) = &mut self.cache {
@@ -73,7 +73,11 @@ impl Context<'_> {
     }
 
     /// Runs `work` for a buffered record with its original topic and offset as the origin.
-    pub(crate) fn resume(&mut self, held: &Held, work: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
+    pub(crate) fn resume(
+        &mut self,
+        held: &BufferedChange,
+        work: impl FnOnce(&mut Self) -> ProcessResult,
+    ) -> ProcessResult {
         let topic = self.topics.iter().position(|topic| **topic == *held.topic);
         let origin = std::mem::replace(&mut self.origin, Origin { topic, offset: held.offset });
         let outcome = work(self);
@@ -114,23 +118,23 @@ impl Context<'_> {
 
 /// An operator that processes events.
 pub(crate) trait OnRecord<K, V>: Send {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome;
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult;
 
     /// Called when a scheduled punctuation is due.
-    fn punctuate(&mut self, _context: &mut Context<'_>, _punctuation: Punctuation) -> Outcome {
+    fn punctuate(&mut self, _context: &mut Context<'_>, _punctuation: Punctuation) -> ProcessResult {
         Ok(())
     }
 }
 
 /// An operator that processes table changes.
 pub(crate) trait OnChange<K, V>: Send {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> Outcome;
+    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult;
 }
 
 /// A type-erased operator.
-pub(crate) struct Slot {
+pub(crate) struct AnyOperator {
     operator: Box<dyn Any + Send>,
-    punctuate: fn(&mut dyn Any, &mut Context<'_>, Punctuation) -> Outcome,
+    punctuate: fn(&mut dyn Any, &mut Context<'_>, Punctuation) -> ProcessResult,
 }
 
 type Events<K, V> = Box<dyn OnRecord<K, V>>;
@@ -139,52 +143,57 @@ type Changes<K, V> = Box<dyn OnChange<K, V>>;
 const TYPED: &str = "the DSL ensures that an operator's output type matches its children's input type";
 const ACYCLIC: &str = "a topology has no cycles";
 
-impl Slot {
-    pub(crate) fn on_record<K: 'static, V: 'static>(operator: impl OnRecord<K, V> + 'static) -> Slot {
+impl AnyOperator {
+    pub(crate) fn on_record<K: 'static, V: 'static>(operator: impl OnRecord<K, V> + 'static) -> AnyOperator {
         let typed: Events<K, V> = Box::new(operator);
         let punctuate = |operator: &mut dyn Any, context: &mut Context<'_>, punctuation| {
             operator.downcast_mut::<Events<K, V>>().expect(TYPED).punctuate(context, punctuation)
         };
-        Slot { operator: Box::new(typed), punctuate }
+        AnyOperator { operator: Box::new(typed), punctuate }
     }
 
-    pub(crate) fn on_change<K: 'static, V: 'static>(operator: impl OnChange<K, V> + 'static) -> Slot {
+    pub(crate) fn on_change<K: 'static, V: 'static>(operator: impl OnChange<K, V> + 'static) -> AnyOperator {
         let typed: Changes<K, V> = Box::new(operator);
-        Slot { operator: Box::new(typed), punctuate: |_, _, _| Ok(()) }
+        AnyOperator { operator: Box::new(typed), punctuate: |_, _, _| Ok(()) }
     }
 }
 
 impl Context<'_> {
     /// Takes an operator out of its slot, runs `work`, and puts it back.
-    fn with(&mut self, slot: usize, work: impl FnOnce(&mut Slot, &mut Self) -> Outcome) -> Outcome {
+    fn with(&mut self, slot: usize, work: impl FnOnce(&mut AnyOperator, &mut Self) -> ProcessResult) -> ProcessResult {
         let mut taken = self.slots[slot].take().expect(ACYCLIC);
         let outcome = work(&mut taken, self);
         self.slots[slot] = Some(taken);
         outcome
     }
 
-    pub(crate) fn punctuate(&mut self, slot: usize, punctuation: Punctuation) -> Outcome {
+    pub(crate) fn punctuate(&mut self, slot: usize, punctuation: Punctuation) -> ProcessResult {
         self.with(slot, |taken, context| (taken.punctuate)(taken.operator.as_mut(), context, punctuation))
     }
 }
 
 /// The downstream operators of an operator that emits events.
-pub(crate) struct Next<K, V> {
+pub(crate) struct RecordForwarder<K, V> {
     slots: Box<[usize]>,
     types: PhantomData<fn(K, V)>,
 }
 
-impl<K: 'static, V: 'static> Next<K, V> {
-    pub(crate) fn new(slots: &[usize]) -> Next<K, V> {
-        Next { slots: slots.into(), types: PhantomData }
+impl<K: 'static, V: 'static> RecordForwarder<K, V> {
+    pub(crate) fn new(slots: &[usize]) -> RecordForwarder<K, V> {
+        RecordForwarder { slots: slots.into(), types: PhantomData }
     }
 
-    pub(crate) fn forward(&self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+    pub(crate) fn forward(&self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         (0..self.slots.len()).try_for_each(|child| self.forward_to(child, context, record))
     }
 
     /// Forwards the record to one downstream operator.
-    pub(crate) fn forward_to(&self, child: usize, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+    pub(crate) fn forward_to(
+        &self,
+        child: usize,
+        context: &mut Context<'_>,
+        record: Record<'_, K, V>,
+    ) -> ProcessResult {
         context.with(self.slots[child], |slot, context| {
             slot.operator.downcast_mut::<Events<K, V>>().expect(TYPED).take(context, record)
         })
@@ -192,17 +201,17 @@ impl<K: 'static, V: 'static> Next<K, V> {
 }
 
 /// The downstream operators of an operator that emits table changes.
-pub(crate) struct NextChange<K, V> {
+pub(crate) struct ChangeForwarder<K, V> {
     slots: Box<[usize]>,
     types: PhantomData<fn(K, V)>,
 }
 
-impl<K: 'static, V: 'static> NextChange<K, V> {
-    pub(crate) fn new(slots: &[usize]) -> NextChange<K, V> {
-        NextChange { slots: slots.into(), types: PhantomData }
+impl<K: 'static, V: 'static> ChangeForwarder<K, V> {
+    pub(crate) fn new(slots: &[usize]) -> ChangeForwarder<K, V> {
+        ChangeForwarder { slots: slots.into(), types: PhantomData }
     }
 
-    pub(crate) fn forward(&self, context: &mut Context<'_>, change: Change<'_, K, V>) -> Outcome {
+    pub(crate) fn forward(&self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
         self.slots.iter().try_for_each(|&slot| {
             context.with(slot, |slot, context| {
                 slot.operator.downcast_mut::<Changes<K, V>>().expect(TYPED).take(context, change)
@@ -211,32 +220,32 @@ impl<K: 'static, V: 'static> NextChange<K, V> {
     }
 }
 
-struct Each<F>(F);
+struct ClosureOperator<F>(F);
 
-impl<K, V, F: FnMut(&mut Context<'_>, Record<'_, K, V>) -> Outcome + Send> OnRecord<K, V> for Each<F> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+impl<K, V, F: FnMut(&mut Context<'_>, Record<'_, K, V>) -> ProcessResult + Send> OnRecord<K, V> for ClosureOperator<F> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         (self.0)(context, record)
     }
 }
 
-impl<K, V, F: FnMut(&mut Context<'_>, Change<'_, K, V>) -> Outcome + Send> OnChange<K, V> for Each<F> {
-    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> Outcome {
+impl<K, V, F: FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send> OnChange<K, V> for ClosureOperator<F> {
+    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> ProcessResult {
         (self.0)(context, change)
     }
 }
 
 /// Creates an operator that calls `take` for each event.
 pub(crate) fn each_record<K: 'static, V: 'static>(
-    take: impl FnMut(&mut Context<'_>, Record<'_, K, V>) -> Outcome + Send + 'static,
-) -> Slot {
-    Slot::on_record(Each(take))
+    take: impl FnMut(&mut Context<'_>, Record<'_, K, V>) -> ProcessResult + Send + 'static,
+) -> AnyOperator {
+    AnyOperator::on_record(ClosureOperator(take))
 }
 
 /// Creates an operator that calls `take` for each change.
 pub(crate) fn each_change<K: 'static, V: 'static>(
-    take: impl FnMut(&mut Context<'_>, Change<'_, K, V>) -> Outcome + Send + 'static,
-) -> Slot {
-    Slot::on_change(Each(take))
+    take: impl FnMut(&mut Context<'_>, Change<'_, K, V>) -> ProcessResult + Send + 'static,
+) -> AnyOperator {
+    AnyOperator::on_change(ClosureOperator(take))
 }
 
 /// Index of the stream-time clock: the highest timestamp that a task has processed.

@@ -5,9 +5,9 @@
 //! and which must emit old values. Its order determines the order in which an operator's children receive a record, and
 //! how subtopologies are numbered.
 
-use crate::runtime::changelog_form::Form;
-use crate::runtime::context::{Schedule, Slot};
-use crate::runtime::source::{Extractor, Source};
+use crate::runtime::changelog_form::ChangelogFormat;
+use crate::runtime::context::{AnyOperator, Schedule};
+use crate::runtime::source::{Source, TimestampExtractor};
 use regex::Regex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -23,7 +23,7 @@ pub(crate) struct Operator {
     parents: Vec<usize>,
     children: Vec<usize>,
     priority: usize,
-    pub(crate) traits: Traits,
+    pub(crate) traits: OperatorProperties,
     write: Option<Write>,
 }
 
@@ -31,7 +31,7 @@ type Write = Box<dyn FnOnce(&mut Writer<'_>)>;
 
 /// Properties of an operator that other operators depend on.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Traits {
+pub(crate) struct OperatorProperties {
     /// The topic of a stream source. Sources of the same topic are merged.
     pub(crate) source_topic: Option<String>,
     /// Set for a left or outer stream join, which must receive records with null keys.
@@ -49,7 +49,7 @@ pub(crate) struct StoreSpec {
     pub(crate) kind: StoreKind,
     /// The changelog topic's index, from [`Graph::topic`].
     pub(crate) changelog: usize,
-    pub(crate) form: Form,
+    pub(crate) form: ChangelogFormat,
 }
 
 /// The kind of a store, which determines its changelog topic's configuration.
@@ -88,7 +88,7 @@ pub(crate) struct Graph {
     /// The source patterns, keyed by the index in `topics` that represents all matching topics.
     pub(crate) patterns: BTreeMap<usize, Regex>,
     /// Timestamp extractors by topic name or pattern, as the user gave it.
-    pub(crate) extractors: BTreeMap<String, Extractor>,
+    pub(crate) extractors: BTreeMap<String, TimestampExtractor>,
     /// The number of clocks that the operators use.
     pub(crate) clocks: usize,
     /// Sets of source nodes whose topics must be co-partitioned.
@@ -107,7 +107,7 @@ impl Graph {
             parents: Vec::new(),
             children: Vec::new(),
             priority: 0,
-            traits: Traits::default(),
+            traits: OperatorProperties::default(),
             write: None,
         };
         Graph {
@@ -155,7 +155,7 @@ impl Graph {
 
     pub(crate) fn store(&mut self, name: &str, kind: StoreKind) -> usize {
         let changelog = self.topic(&format!("{name}-changelog"), true);
-        self.stores.push(StoreSpec { name: name.to_owned(), kind, changelog, form: Form::Timed });
+        self.stores.push(StoreSpec { name: name.to_owned(), kind, changelog, form: ChangelogFormat::Timed });
         self.stores.len() - 1
     }
 
@@ -169,7 +169,7 @@ impl Graph {
         &mut self,
         parents: &[usize],
         name: &str,
-        traits: Traits,
+        traits: OperatorProperties,
         write: impl FnOnce(&mut Writer<'_>) + 'static,
     ) -> usize {
         let id = self.operators.len();
@@ -254,7 +254,7 @@ impl Graph {
     }
 
     /// Runs the second pass, writing each operator after all its parents and otherwise in call order.
-    pub(crate) fn write(&mut self) -> Result<(Vec<Node>, Vec<Scheduled>), Invalid> {
+    pub(crate) fn write(&mut self) -> Result<(Vec<Node>, Vec<ScheduledNode>), Invalid> {
         self.merge_sources();
         let mut writes: Vec<Option<Write>> = self.operators.iter_mut().map(|operator| operator.write.take()).collect();
         let invalid = self.invalid.take();
@@ -293,7 +293,7 @@ pub(crate) struct Node {
 pub(crate) enum Role {
     Source {
         topic: usize,
-        make: MakeSource,
+        make: SourceFactory,
     },
     /// Reads a global table, outside of all tasks.
     GlobalSource {
@@ -301,15 +301,15 @@ pub(crate) enum Role {
     },
     /// Stores the rows of a global table.
     GlobalTable,
-    Processor(Make),
+    Processor(ProcessorFactory),
     Sink {
         topic: usize,
-        make: Make,
+        make: ProcessorFactory,
     },
 }
 
 /// A node with a punctuation schedule.
-pub(crate) struct Scheduled {
+pub(crate) struct ScheduledNode {
     pub(crate) node: usize,
     pub(crate) schedule: Schedule,
     /// Clock that holds the next punctuation time.
@@ -317,16 +317,16 @@ pub(crate) struct Scheduled {
 }
 
 /// Creates a source for a task, given the indexes of its children.
-pub(crate) type MakeSource = Box<dyn Fn(&[usize]) -> Box<dyn Source> + Send + Sync>;
+pub(crate) type SourceFactory = Box<dyn Fn(&[usize]) -> Box<dyn Source> + Send + Sync>;
 
 /// Creates a processor for a task, given the indexes of its children.
-pub(crate) type Make = Box<dyn Fn(&[usize]) -> Slot + Send + Sync>;
+pub(crate) type ProcessorFactory = Box<dyn Fn(&[usize]) -> AnyOperator + Send + Sync>;
 
 /// Collects the operators' nodes in order.
 pub(crate) struct Writer<'g> {
     graph: &'g Graph,
     nodes: Vec<Node>,
-    schedules: Vec<Scheduled>,
+    schedules: Vec<ScheduledNode>,
     /// The operator that is being written.
     operator: usize,
     invalid: Option<Invalid>,
@@ -351,7 +351,7 @@ impl Writer<'_> {
         named.is_some_and(|&id| self.graph.is_versioned(id))
     }
 
-    pub(crate) fn source(&mut self, name: &str, topic: usize, make: MakeSource) {
+    pub(crate) fn source(&mut self, name: &str, topic: usize, make: SourceFactory) {
         self.check_source(topic);
         self.node(name, &[], &[], Role::Source { topic, make });
     }
@@ -381,14 +381,14 @@ impl Writer<'_> {
         name: &str,
         parents: &[String],
         stores: &[usize],
-        make: impl Fn(&[usize]) -> Slot + Send + Sync + 'static,
+        make: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
     ) {
         self.node(name, parents, stores, Role::Processor(Box::new(make)));
     }
 
     /// Schedules punctuation for the last node written. `next` is a clock dedicated to this schedule.
     pub(crate) fn schedule(&mut self, schedule: Schedule, next: usize) {
-        self.schedules.push(Scheduled { node: self.nodes.len() - 1, schedule, next });
+        self.schedules.push(ScheduledNode { node: self.nodes.len() - 1, schedule, next });
     }
 
     pub(crate) fn sink(
@@ -396,7 +396,7 @@ impl Writer<'_> {
         name: &str,
         parents: &[String],
         topic: usize,
-        make: impl Fn(&[usize]) -> Slot + Send + Sync + 'static,
+        make: impl Fn(&[usize]) -> AnyOperator + Send + Sync + 'static,
     ) {
         self.node(name, parents, &[], Role::Sink { topic, make: Box::new(make) });
     }

@@ -1,9 +1,9 @@
 //! Source operators, which deserialize the records that enter a task.
 
-use crate::datum::{Codec, Datum, Undecodable, Value};
+use crate::datum::{Codec, Datum, DeserializationError, Value};
 use crate::fault::Fault;
 use crate::record::{Headers, Record};
-use crate::runtime::context::{Context, Next, Outcome};
+use crate::runtime::context::{Context, ProcessResult, RecordForwarder};
 use std::marker::PhantomData;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -24,34 +24,36 @@ pub struct Incoming<'a> {
 }
 
 /// Extracts the event time from a record's value and timestamp.
-pub(crate) type Extractor = Arc<dyn Fn(&[u8], Timestamp) -> Result<Timestamp, Undecodable> + Send + Sync>;
+pub(crate) type TimestampExtractor =
+    Arc<dyn Fn(&[u8], Timestamp) -> Result<Timestamp, DeserializationError> + Send + Sync>;
 
 /// The operator that reads a topic.
 pub(crate) trait Source: Send {
-    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> Outcome;
+    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> ProcessResult;
 }
 
 /// A source that decodes keys and values into a stream's types.
 pub(crate) struct TypedSource<K, V> {
     keys: Codec<K>,
-    next: Next<K, V>,
+    next: RecordForwarder<K, V>,
     types: PhantomData<fn() -> V>,
 }
 
 impl<K: 'static, V: Value> TypedSource<K, V> {
     pub(crate) fn new(keys: Codec<K>, children: &[usize]) -> TypedSource<K, V> {
-        TypedSource { keys, next: Next::new(children), types: PhantomData }
+        TypedSource { keys, next: RecordForwarder::new(children), types: PhantomData }
     }
 }
 
 impl<K: 'static, V: Value> Source for TypedSource<K, V> {
-    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> Outcome {
+    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> ProcessResult {
         let Incoming { timestamp, headers, .. } = incoming;
-        let unreadable = |Undecodable(why)| Fault::Record(Undecodable(why));
+        let unreadable = |DeserializationError(why)| Fault::Record(DeserializationError(why));
         let key = incoming.key.map(|key| self.keys.decode(key)).transpose().map_err(unreadable)?;
         let value = incoming.value.map(V::Some::decode).transpose().map_err(unreadable)?;
-        let null =
-            || Undecodable("the value is null; read the topic with values of type Option to see nulls".to_owned());
+        let null = || {
+            DeserializationError("the value is null; read the topic with values of type Option to see nulls".to_owned())
+        };
         let value = V::from_topic(value).ok_or_else(null).map_err(unreadable)?;
         self.next.forward(context, Record { key: key.as_ref(), value: &value, timestamp, headers })
     }

@@ -10,10 +10,10 @@
 //! Windows are grouped into time segments, so expired ones can be deleted as a range while the windows of one key stay
 //! adjacent.
 
-use crate::datum::{Codec, Datum, Undecodable};
+use crate::datum::{Codec, Datum, DeserializationError};
 use crate::fault::Fault;
 use crate::record::Headers;
-use crate::runtime::changelog_form::{Form, InChangelog};
+use crate::runtime::changelog_form::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::context::Context;
 use crate::runtime::graph::{Graph, StoreKind};
 use crate::store::Row;
@@ -32,8 +32,8 @@ pub(crate) trait View<K, V>: Send + Sync {
 }
 
 /// Creates the error for a row that cannot be decoded because its type's encoding has changed.
-pub(crate) fn unreadable(Undecodable(why): Undecodable) -> Fault {
-    Fault::Row(Undecodable(why))
+pub(crate) fn unreadable(DeserializationError(why): DeserializationError) -> Fault {
+    Fault::Row(DeserializationError(why))
 }
 
 /// A timestamped key-value store.
@@ -66,7 +66,7 @@ impl<K, V: Datum> KeyValueState<K, V> {
         context.rows(self.store).get(key).map(|row| timed(&row)).transpose()
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::NextChange::tell`]. With a
+    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::tell`]. With a
     /// cache, the changelog write is deferred until the change is flushed.
     pub(crate) fn set(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
         if context.cache.is_none() {
@@ -146,12 +146,12 @@ const PREFIX: usize = 12;
 
 impl Segments {
     /// Creates a store with this name. `windows` selects its changelog format.
-    pub(crate) fn new(graph: &mut Graph, name: &str, retention_ms: i64, windows: InChangelog) -> Segments {
+    pub(crate) fn new(graph: &mut Graph, name: &str, retention_ms: i64, windows: WindowChangelogFormat) -> Segments {
         let store = graph.store(name, StoreKind::Windowed { retention_ms });
         let (changelog, seen) = (graph.stores[store].changelog, graph.clock());
         // This keeps two or three segments at a time, like Kafka Streams.
         let segments = Segments { store, changelog, seen, retention_ms, interval_ms: (retention_ms / 2).max(1) };
-        graph.stores[store].form = Form::Segments(segments, windows);
+        graph.stores[store].form = ChangelogFormat::Segments(segments, windows);
         segments
     }
 
@@ -207,7 +207,7 @@ impl Segments {
         }
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::NextChange::tell`]. With a
+    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::tell`]. With a
     /// cache, the changelog write is deferred until the change is flushed.
     pub(crate) fn set(
         self,
@@ -305,7 +305,7 @@ impl<K, V: Datum> VersionedState<K, V> {
         let rows = KeyValueState::new(graph, name, keys);
         let seen = graph.clock();
         graph.stores[rows.store].kind = StoreKind::Versioned { history_ms };
-        graph.stores[rows.store].form = Form::Versions { seen };
+        graph.stores[rows.store].form = ChangelogFormat::Versions { seen };
         VersionedState { rows, seen, history_ms }
     }
 

@@ -3,8 +3,8 @@
 use crate::TOPICS;
 use crate::process::{Process, new_group};
 use client::{
-    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start,
-    ToSend,
+    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions,
+    ProducerRecord, Start,
 };
 use std::ops::{ControlFlow, Range};
 use thalweg_streams::Error;
@@ -17,7 +17,7 @@ pub(crate) async fn run(bootstrap: &str, operation: &str, records: u64, command:
     for (topic, count) in TOPICS.into_iter().zip([records, KEYS, 0]) {
         fill(&client, topic, count, KEYS).await?;
     }
-    let (admin, mut results) = (Admin::new(client.clone()), Results::from_now(&client).await?);
+    let (admin, mut results) = (Admin::new(client.clone()), ResultConsumer::from_now(&client).await?);
     let begun = Instant::now();
     let mut process = Process::start(command, bootstrap, operation, &new_group(operation))?;
     let first = async { results.next().await.map(|_| begun.elapsed().as_millis()) };
@@ -28,14 +28,14 @@ pub(crate) async fn run(bootstrap: &str, operation: &str, records: u64, command:
 }
 
 /// A consumer of the applications' committed results.
-pub(crate) struct Results(Consumer);
+pub(crate) struct ResultConsumer(Consumer);
 
-impl Results {
-    pub(crate) async fn from_now(client: &Client) -> Result<Results, Error> {
+impl ResultConsumer {
+    pub(crate) async fn from_now(client: &Client) -> Result<ResultConsumer, Error> {
         let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(client.clone(), options);
         consumer.assign(TOPICS[2], 0, Start::Latest).await?;
-        Ok(Results(consumer))
+        Ok(ResultConsumer(consumer))
     }
 
     /// Waits for a fetch that has results and returns the value of its first one.
@@ -76,7 +76,7 @@ pub(crate) async fn write(client: &Client, topic: &str, numbers: Range<u64>, key
         // A table row is slightly older than the first record with its key, so every record finds a match in a join.
         let age_ms = i64::from(topic == TOPICS[1]);
         let timestamp_ms = 1_790_000_000_000 + i64::try_from(number / 100).unwrap_or(0) - age_ms;
-        producer.send(topic, &ToSend { key, value, timestamp_ms, ..ToSend::default() }).await?;
+        producer.send(topic, &ProducerRecord { key, value, timestamp_ms, ..ProducerRecord::default() }).await?;
     }
     Ok(producer.flush().await?)
 }

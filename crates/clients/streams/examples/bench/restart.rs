@@ -1,7 +1,7 @@
 //! Restart benchmark: lets a process count a number of keys, kills and restarts it, and waits for the next count of the
 //! first key.
 
-use crate::measure::{Results, fill, write};
+use crate::measure::{ResultConsumer, fill, write};
 use crate::process::{Process, new_group};
 use crate::{ROWS, TOPICS};
 use client::{Admin, Client, ClientOptions, Isolation};
@@ -16,7 +16,7 @@ pub(crate) async fn run(bootstrap: &str, rows: u64, command: &[&str]) -> Result<
     let mut process = Process::start(command, bootstrap, &topic, &group)?;
     process.wait_until_read(&Admin::new(client.clone()), &topic).await?;
     let before = process.kill()?;
-    let mut results = Results::from_now(&client).await?;
+    let mut results = ResultConsumer::from_now(&client).await?;
     write(&client, &topic, 0..1, rows).await?;
     let begun = Instant::now();
     let process = Process::start(command, bootstrap, &topic, &group)?;

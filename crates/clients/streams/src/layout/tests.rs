@@ -1,4 +1,4 @@
-use super::Layout;
+use super::ResolvedTopology;
 use crate::error::Error;
 use crate::task_id::TaskId;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use streams_dsl::{JoinWindows, StreamsBuilder, TimeWindows, Topology};
 fn layout(counts: &[(&str, i32)], define: impl FnOnce(&StreamsBuilder)) -> Result<Vec<(String, i32, String)>, Error> {
     let topology = Topology::build("app", define).expect("a topology");
     let count = |name: &str| counts.iter().find(|(topic, _)| *topic == name).map(|(_, count)| *count);
-    let layout = Layout::new(&topology, count)?;
+    let layout = ResolvedTopology::new(&topology, count)?;
     let words = layout.internal.iter().map(|topic| {
         let configs: Vec<String> = topic.configs.iter().map(|(name, value)| format!("{name}={value}")).collect();
         (topic.name.to_string(), topic.partitions, configs.join(" "))

@@ -8,11 +8,11 @@ mod store;
 
 use super::Fault;
 use super::shared::{Shared, WeakShared};
-use crate::assignor::Stored;
+use crate::assignor::TaskOffsetSums;
 use crate::error::Error;
 use crate::memory::Memory;
 use crate::task_id::TaskId;
-use budget::Budget;
+use budget::StoreMemoryBudget;
 use fjall::config::PartitioningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 use parking_lot::Mutex;
@@ -27,17 +27,21 @@ use types::{Offset, Uuid};
 
 /// A database, which several applications may share.
 #[derive(Clone)]
-pub(crate) struct Files {
+pub(crate) struct StateDatabase {
     database: Database,
     folder: PathBuf,
-    budget: Arc<Budget>,
+    budget: Arc<StoreMemoryBudget>,
 }
 
-impl Files {
-    pub(crate) fn open(folder: &Path, memory: Memory) -> Result<Files, Error> {
+impl StateDatabase {
+    pub(crate) fn open(folder: &Path, memory: Memory) -> Result<StateDatabase, Error> {
         let database = Database::builder(folder).cache_size(memory.block_cache_bytes() as u64).worker_threads(1);
         let database = database.open().map_err(|error| failed(folder, &error))?;
-        Ok(Files { database, folder: folder.to_owned(), budget: Arc::new(Budget::new(memory.rows_bytes())) })
+        Ok(StateDatabase {
+            database,
+            folder: folder.to_owned(),
+            budget: Arc::new(StoreMemoryBudget::new(memory.rows_bytes())),
+        })
     }
 
     /// Deletes all stores whose names start with `prefix`.
@@ -68,7 +72,7 @@ impl Files {
 
 /// The stores of one application.
 pub(super) struct Disk {
-    files: Files,
+    files: StateDatabase,
     /// The prefix of every store name.
     prefix: String,
     /// The stores that are open.
@@ -77,14 +81,14 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) fn new(files: Files, prefix: String, fault: &Fault) -> Disk {
+    pub(super) fn new(files: StateDatabase, prefix: String, fault: &Fault) -> Disk {
         Disk { files, prefix, open: Mutex::default(), fault: fault.clone() }
     }
 
     /// Opens a store that is filled from a topic. `ends` has the end offset of each partition that it reads.
     pub(super) fn store(&self, name: &str, topic: Uuid, ends: &[Offset]) -> Result<OpenStore, Error> {
         let name = format!("{}{name}", self.prefix);
-        let Files { folder, budget, .. } = &self.files;
+        let StateDatabase { folder, budget, .. } = &self.files;
         let (rows, progress) = self.files.rows(&name, topic, ends).map_err(|error| failed(folder, &error))?;
         let store = Shared::new(DiskStore::new(rows, progress, budget.clone(), self.fault.clone()));
         budget.add(store.downgrade());
@@ -104,9 +108,9 @@ impl Disk {
         open.iter().for_each(|store| store.write().write_out());
     }
 
-    pub(super) fn stored(&self) -> Result<Stored, Error> {
-        let Files { database, folder, .. } = &self.files;
-        let mut stored = Stored::new();
+    pub(super) fn stored(&self) -> Result<TaskOffsetSums, Error> {
+        let StateDatabase { database, folder, .. } = &self.files;
+        let mut stored = TaskOffsetSums::new();
         for name in database.list_keyspace_names() {
             let Some(task) = name.strip_prefix(&self.prefix).and_then(read_task) else { continue };
             let progress = database.keyspace(&name, options).and_then(|rows| Progress::read(&rows));
@@ -123,7 +127,7 @@ impl Disk {
 pub(super) struct OpenStore {
     store: Shared<DiskStore>,
     partition: usize,
-    budget: Arc<Budget>,
+    budget: Arc<StoreMemoryBudget>,
 }
 
 impl OpenStore {
@@ -181,14 +185,14 @@ fn read_task(name: &str) -> Option<TaskId> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Changes, Disk, Fault, Files, Memory, Offset, StateStore, Uuid};
+    use super::{Changes, Disk, Fault, Memory, Offset, StateDatabase, StateStore, Uuid};
     use test_util::Scratch;
 
     /// Each store in turn receives twice the shared memory limit and then goes idle.
     #[test]
     fn stores_share_memory_limit_without_losing_rows() {
         let (scratch, memory) = (Scratch::new("budget"), Memory { bytes_max: 256 * 1024, threads: 1 });
-        let files = Files::open(&scratch, memory).expect("a folder");
+        let files = StateDatabase::open(&scratch, memory).expect("a folder");
         let disk = Disk::new(files.clone(), String::new(), &Fault::default());
         let mut stores = ["a", "b", "c"].map(|name| disk.store(name, Uuid::ONE, &[Offset(0)]).expect("it opens"));
         for store in &mut stores {

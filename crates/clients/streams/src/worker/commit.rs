@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::options::Guarantee;
 use crate::task_id::TaskId;
 use crate::{offset_metadata, time, topics};
-use client::{Admin, Client, CommittedOffset, Place, Producer, ProducerOptions, ToSend, Transactional};
+use client::{Admin, Client, CommittedOffset, Place, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 use record::Header;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
@@ -21,7 +21,7 @@ impl Shared {
     /// Creates a producer with this transactional ID, fencing the previous one.
     pub(super) async fn new_producer(&self, client: &Client, id: String) -> Result<Producer, Error> {
         let transactional = match self.options.guarantee {
-            Guarantee::ExactlyOnce => Some(Transactional { id, timeout: TRANSACTION_TIMEOUT }),
+            Guarantee::ExactlyOnce => Some(TransactionOptions { id, timeout: TRANSACTION_TIMEOUT }),
             Guarantee::AtLeastOnce => None,
         };
         let buffer_bytes = self.options.memory().producer_bytes();
@@ -47,7 +47,7 @@ impl Worker {
             let headers = record.headers.0.iter().map(|(key, value)| Header { key, value: value.as_deref() });
             let headers: Vec<Header<'_>> = headers.collect();
             let timestamp = if record.timestamp.0 < 0 { time::now() } else { record.timestamp };
-            let to_send = ToSend {
+            let to_send = ProducerRecord {
                 partition: record.partition.map(|partition| partition.0),
                 key: record.key,
                 value: record.value,

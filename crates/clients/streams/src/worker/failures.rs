@@ -5,7 +5,7 @@
 //! an oversized result, the thread halves the number of records per commit until it has isolated one.
 
 use super::Tasks;
-use crate::active_task::{GivenUp, Position};
+use crate::active_task::{FailedRecords, RecordPosition};
 use crate::dead_letters::Fate;
 use crate::error::Error;
 use crate::task_id::TaskId;
@@ -17,12 +17,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 const IN_A_ROW_MAX: usize = 100;
 
 /// State of the search for a failing record.
-pub(super) struct Failures {
+pub(super) struct FailureTracker {
     stops: bool,
-    pub(super) given_up: GivenUp,
+    pub(super) given_up: FailedRecords,
     /// The number of records since the last commit that may have caused a failure, and the last of them.
     suspects: usize,
-    last: Option<Position>,
+    last: Option<RecordPosition>,
     /// The maximum number of records to process between two commits.
     suspects_max: usize,
     /// Whether a wall-clock punctuation has produced results since the last commit. A failure then cannot be attributed
@@ -32,11 +32,11 @@ pub(super) struct Failures {
     rows: BTreeMap<(usize, i32), (i64, usize)>,
 }
 
-impl Failures {
-    pub(super) fn new(fate: &Fate) -> Failures {
-        Failures {
+impl FailureTracker {
+    pub(super) fn new(fate: &Fate) -> FailureTracker {
+        FailureTracker {
             stops: *fate == Fate::Stop,
-            given_up: GivenUp::new(),
+            given_up: FailedRecords::new(),
             suspects: 0,
             last: None,
             suspects_max: usize::MAX,
@@ -63,7 +63,7 @@ impl Failures {
     }
 
     /// Records the outcome of a task's processing and the last record that it took.
-    pub(super) fn worked(&mut self, outcome: &Result<usize, Error>, last: Option<Position>) {
+    pub(super) fn worked(&mut self, outcome: &Result<usize, Error>, last: Option<RecordPosition>) {
         match outcome {
             Ok(0) => {}
             Ok(count) => (self.suspects, self.last) = (self.suspects + count, last),
@@ -95,7 +95,7 @@ impl Failures {
 
     /// Marks a record to be skipped. Returns `false` after too many consecutive skips, or if the record was already
     /// marked, which means that writing its dead-letter record fails.
-    fn give_up(&mut self, position: Position, error: &Error) -> bool {
+    fn give_up(&mut self, position: RecordPosition, error: &Error) -> bool {
         let (topic, partition, offset) = position;
         let (before, count) = self.rows.entry((topic, partition)).or_insert((offset, 0));
         // A transaction marker may separate two consecutive records.
@@ -106,28 +106,28 @@ impl Failures {
 
 #[cfg(test)]
 mod tests {
-    use super::{Error, Failures, Fate, IN_A_ROW_MAX, TaskId};
+    use super::{Error, FailureTracker, Fate, IN_A_ROW_MAX, TaskId};
 
     fn panic() -> Error {
         Error::Panic { task: TaskId { subtopology: 0, partition: 0 }, message: "as planned".to_owned() }
     }
 
-    fn survives(failures: &mut Failures, offset: i64) -> bool {
+    fn survives(failures: &mut FailureTracker, offset: i64) -> bool {
         failures.worked(&Err(panic()), Some((0, 0, offset)));
         failures.recovers_from(&panic())
     }
 
     #[test]
     fn application_stops_if_every_record_fails() {
-        let (mut every, mut some) = (Failures::new(&Fate::Skip), Failures::new(&Fate::Skip));
+        let (mut every, mut some) = (FailureTracker::new(&Fate::Skip), FailureTracker::new(&Fate::Skip));
         assert_eq!((0..1_000).take_while(|offset| survives(&mut every, *offset)).count(), IN_A_ROW_MAX);
         assert!((0..1_000).all(|number| survives(&mut some, number * 10)));
-        assert!(!survives(&mut Failures::new(&Fate::Stop), 0));
+        assert!(!survives(&mut FailureTracker::new(&Fate::Stop), 0));
     }
 
     #[test]
     fn wall_clock_punctuation_failure_skips_no_record() {
-        let mut failures = Failures::new(&Fate::Skip);
+        let mut failures = FailureTracker::new(&Fate::Skip);
         failures.worked(&Ok(1), Some((0, 0, 7)));
         failures.has_clock_results = true;
         assert!(!failures.recovers_from(&panic()) && failures.given_up.is_empty());

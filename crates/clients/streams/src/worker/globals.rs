@@ -3,7 +3,7 @@
 
 use crate::active_task::headers_of;
 use crate::error::Error;
-use crate::layout::Layout;
+use crate::layout::ResolvedTopology;
 use crate::stores::{GlobalStore, Stores};
 use crate::worker::Shared;
 use client::{Client, Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
@@ -19,7 +19,7 @@ use types::Offset;
 const LATEST: i64 = -1;
 
 /// The global tables of an application.
-pub(crate) struct Globals {
+pub(crate) struct GlobalTables {
     /// The tables by store name.
     tables: BTreeMap<String, Table>,
     is_read: watch::Sender<bool>,
@@ -32,15 +32,15 @@ struct Table {
     ends: Vec<Offset>,
 }
 
-impl Globals {
+impl GlobalTables {
     /// Opens the stores, keeping their existing rows.
     pub(crate) async fn open(
         client: &Client,
         topology: &Topology,
-        layout: &Layout,
+        layout: &ResolvedTopology,
         stores: &Stores,
         isolation: Isolation,
-    ) -> Result<Globals, Error> {
+    ) -> Result<GlobalTables, Error> {
         let mut tables = BTreeMap::new();
         for part in layout.subtopologies.iter().filter(|part| part.is_global) {
             let (topic, name) = (topology.topics()[part.sources[0]].clone(), &part.stores[0].name);
@@ -51,7 +51,7 @@ impl Globals {
             let store = stores.open_global(name, described.id, &ends)?;
             tables.insert(name.clone(), Table { topic, store, ends });
         }
-        Ok(Globals { is_read: watch::Sender::new(tables.is_empty()), tables })
+        Ok(GlobalTables { is_read: watch::Sender::new(tables.is_empty()), tables })
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -112,7 +112,7 @@ impl Handle {
                 Error::Invalid("querying other instances requires store.questions.enable=true on all instances".into())
             };
             let (sender, (answer, answered)) = (sender.ok_or_else(off)?, oneshot::channel());
-            let question = Question { store: store.to_owned(), key: encoded(key), answer };
+            let question = RemoteQuery { store: store.to_owned(), key: encoded(key), answer };
             let again = Instant::now() + ASK_AGAIN;
             let exchange = async { sender.send(question).await.ok().and(answered.await.ok()) };
             match tokio::time::timeout_at(again, exchange).await {
@@ -154,7 +154,7 @@ pub(crate) fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<O
 }
 
 /// A query from this process to another instance.
-pub(crate) struct Question {
+pub(crate) struct RemoteQuery {
     pub(crate) store: String,
     pub(crate) key: Vec<u8>,
     pub(crate) answer: oneshot::Sender<Row>,

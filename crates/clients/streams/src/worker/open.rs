@@ -1,8 +1,8 @@
 //! Opens a thread's assigned tasks: their stores, clocks and starting offsets.
 
 use super::Worker;
-use super::place::Share;
-use crate::active_task::{ActiveTask, Input};
+use super::place::ThreadAssignment;
+use crate::active_task::{ActiveTask, InputPartition};
 use crate::error::Error;
 use crate::task_id::TaskId;
 use crate::{assignor, offset_metadata};
@@ -15,20 +15,20 @@ use types::{Offset, PartitionId};
 /// The ListOffsets timestamp for the end of a log.
 const LATEST: i64 = -1;
 
-type Committed = BTreeMap<Place, CommittedOffset>;
+type CommittedOffsets = BTreeMap<Place, CommittedOffset>;
 /// The end offsets of changelog partitions.
-type Ends = BTreeMap<(Arc<str>, i32), Offset>;
+type ChangelogEndOffsets = BTreeMap<(Arc<str>, i32), Offset>;
 
 impl Worker {
     /// Opens the active and standby tasks of an assignment.
-    pub(super) async fn open(&mut self, share: &Share) -> Result<(), Error> {
+    pub(super) async fn open(&mut self, share: &ThreadAssignment) -> Result<(), Error> {
         let (tasks, standbys) = match share {
-            Share::All => (self.shared.layout.all_tasks(), BTreeSet::new()),
-            Share::Tasks { active, standbys } => {
+            ThreadAssignment::All => (self.shared.layout.all_tasks(), BTreeSet::new()),
+            ThreadAssignment::Tasks { active, standbys } => {
                 self.end_alone().await?;
                 (active.clone(), standbys.clone())
             }
-            Share::Assigned(assigned) => {
+            ThreadAssignment::Assigned(assigned) => {
                 self.end_alone().await?;
                 (self.assigned_tasks(assigned)?, assignor::standbys(&assigned.user_data))
             }
@@ -71,7 +71,13 @@ impl Worker {
         Ok(tasks)
     }
 
-    fn open_task(&self, id: TaskId, clocks: &[i64], inputs: Vec<Input>, ends: &Ends) -> Result<ActiveTask, Error> {
+    fn open_task(
+        &self,
+        id: TaskId,
+        clocks: &[i64],
+        inputs: Vec<InputPartition>,
+        ends: &ChangelogEndOffsets,
+    ) -> Result<ActiveTask, Error> {
         let mut stores = self.open_stores(id, ends)?;
         let open = |name: &str| stores.remove(name).expect("a sub-topology names all of its stores");
         let task = Task::new(&self.shared.topology, id.subtopology, PartitionId(id.partition), clocks, open);
@@ -79,7 +85,7 @@ impl Worker {
     }
 
     /// Returns the end offsets of the tasks' changelogs, including records of open transactions.
-    async fn changelog_ends(&self, tasks: &BTreeSet<TaskId>) -> Result<Ends, Error> {
+    async fn changelog_ends(&self, tasks: &BTreeSet<TaskId>) -> Result<ChangelogEndOffsets, Error> {
         let topics = self.shared.topology.topics();
         let changelogs = tasks.iter().flat_map(|task| {
             let stores = &self.shared.layout.subtopologies[task.subtopology].stores;
@@ -92,7 +98,7 @@ impl Worker {
     }
 
     /// Starts reading a task's input partitions.
-    async fn assign(&mut self, id: TaskId, committed: &Committed) -> Result<Vec<Input>, Error> {
+    async fn assign(&mut self, id: TaskId, committed: &CommittedOffsets) -> Result<Vec<InputPartition>, Error> {
         let mut inputs = Vec::new();
         for &topic in &self.shared.layout.subtopologies[id.subtopology].sources {
             let name = self.shared.topology.topics()[topic].clone();
@@ -107,14 +113,14 @@ impl Worker {
             };
             let start = known.map_or(begin, |known| Start::Offset(known.offset));
             let position = self.consumer.assign(&name, id.partition, start).await?;
-            inputs.push(Input::new(topic, name, position, known.map_or(0, |known| known.offset)));
+            inputs.push(InputPartition::new(topic, name, position, known.map_or(0, |known| known.offset)));
         }
         Ok(inputs)
     }
 
     /// Returns the clocks committed with the offsets. Takes the maximum of each if the topics were committed
     /// separately.
-    fn clocks(&self, inputs: &[Input], id: TaskId, committed: &Committed) -> Vec<i64> {
+    fn clocks(&self, inputs: &[InputPartition], id: TaskId, committed: &CommittedOffsets) -> Vec<i64> {
         let count = self.shared.topology.clocks();
         let known = inputs.iter().filter_map(|input| committed.get(&(input.name.to_string(), id.partition)));
         known.map(|known| offset_metadata::read(&known.metadata, count)).fold(vec![-1; count], |clocks, others| {
@@ -122,7 +128,11 @@ impl Worker {
         })
     }
 
-    fn open_stores(&self, id: TaskId, ends: &Ends) -> Result<BTreeMap<String, Box<dyn StateStore>>, Error> {
+    fn open_stores(
+        &self,
+        id: TaskId,
+        ends: &ChangelogEndOffsets,
+    ) -> Result<BTreeMap<String, Box<dyn StateStore>>, Error> {
         let stores = &self.shared.layout.subtopologies[id.subtopology].stores;
         let open = |store: &streams_dsl::Store| {
             let changelog = &self.shared.topology.topics()[store.changelog];

@@ -40,7 +40,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(10);
 const NEVER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A thread's assignment.
-pub(super) enum Share {
+pub(super) enum ThreadAssignment {
     /// All tasks.
     All,
     /// The active and standby tasks assigned by a streams group.
@@ -55,7 +55,7 @@ pub(super) struct Place {
     pub(super) streams: Option<Box<StreamsMembership>>,
     membership: Membership,
     /// Set while the thread runs alone and joins in the background.
-    alone: Option<Alone>,
+    alone: Option<BackgroundJoin>,
     /// Whether the thread has not yet checked for other members.
     pub(super) is_new: bool,
     /// Whether the thread is in a streams group and uses the producer for running alone.
@@ -161,7 +161,7 @@ impl Place {
         }
     }
 
-    /// Sends a heartbeat and returns whether the thread still owns its tasks.
+    /// SendSizeRecorder a heartbeat and returns whether the thread still owns its tasks.
     pub(super) async fn is_kept(&mut self) -> Result<bool, Error> {
         if let Some(streams) = &mut self.streams {
             return Ok(streams.heartbeat().await?);
@@ -197,7 +197,10 @@ impl Place {
 
 impl Worker {
     /// Returns the thread's current assignment, or `None` if the application is stopping.
-    pub(super) async fn find_share(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Option<Share>, Error> {
+    pub(super) async fn find_share(
+        &mut self,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<Option<ThreadAssignment>, Error> {
         if !self.place.is_classic {
             let share = tokio::select! {
                 biased;
@@ -215,9 +218,13 @@ impl Worker {
         self.find_classic_share(stop).await
     }
 
-    async fn find_classic_share(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Option<Share>, Error> {
+    async fn find_classic_share(
+        &mut self,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<Option<ThreadAssignment>, Error> {
         if std::mem::take(&mut self.place.is_new) {
-            let alone = self.place.alone.insert(Alone::begin(self.shared.membership(&self.client, self.number)?));
+            let alone =
+                self.place.alone.insert(BackgroundJoin::begin(self.shared.membership(&self.client, self.number)?));
             let producer = tokio::select! {
                 biased;
                 () = alone.answer() => None,
@@ -226,7 +233,7 @@ impl Worker {
             };
             if let Some(producer) = producer {
                 self.producer = producer;
-                return Ok(Some(Share::All));
+                return Ok(Some(ThreadAssignment::All));
             }
         }
         if let Some(alone) = &self.place.alone {
@@ -242,7 +249,7 @@ impl Worker {
             self.renew_producer().await?;
             match joined {
                 Err(error) if error.code() == Some(ErrorCode::InconsistentGroupProtocol) => {}
-                joined => return Ok(Some(Share::Assigned(joined?))),
+                joined => return Ok(Some(ThreadAssignment::Assigned(joined?))),
             }
         }
         self.place.membership.set_assignor(self.shared.assignor()?);
@@ -255,7 +262,7 @@ impl Worker {
 
     /// Joins the classic group, or the streams group that other instances have converted it to in the meantime. A
     /// stopped Kafka Streams application does not leave its group, so its session must expire first.
-    async fn join(&mut self) -> Result<Share, Error> {
+    async fn join(&mut self) -> Result<ThreadAssignment, Error> {
         let begun = Instant::now();
         loop {
             match self.place.membership.join().await {
@@ -277,7 +284,7 @@ impl Worker {
                         }
                     }
                 }
-                joined => return Ok(Share::Assigned(joined?)),
+                joined => return Ok(ThreadAssignment::Assigned(joined?)),
             }
         }
     }
@@ -292,19 +299,19 @@ impl Worker {
 }
 
 /// A member and the result of its join.
-type Joined = (Membership, Result<Assignment, client::Error>);
+type JoinOutcome = (Membership, Result<Assignment, client::Error>);
 
 /// A JoinGroup in flight while the thread processes tasks.
-struct Alone {
+struct BackgroundJoin {
     /// The join task. It yields `None` if it was canceled.
-    joining: JoinHandle<Option<Joined>>,
+    joining: JoinHandle<Option<JoinOutcome>>,
     is_answered: watch::Receiver<bool>,
     given_up: Arc<Notify>,
     begun: Instant,
 }
 
-impl Alone {
-    fn begin(mut membership: Membership) -> Alone {
+impl BackgroundJoin {
+    fn begin(mut membership: Membership) -> BackgroundJoin {
         let (answered, is_answered) = watch::channel(false);
         let given_up = Arc::new(Notify::new());
         let give_up = Arc::clone(&given_up);
@@ -322,7 +329,7 @@ impl Alone {
             answered.send_replace(true);
             Some((membership, joined))
         });
-        Alone { joining, is_answered, given_up, begun: Instant::now() }
+        BackgroundJoin { joining, is_answered, given_up, begun: Instant::now() }
     }
 
     /// Waits until the coordinator has responded.
@@ -332,7 +339,7 @@ impl Alone {
         let _ = is_answered.wait_for(|is_answered| *is_answered).await;
     }
 
-    async fn finish(mut self) -> Result<Joined, Error> {
+    async fn finish(mut self) -> Result<JoinOutcome, Error> {
         let joined = (&mut self.joining).await.ok().flatten();
         joined.ok_or_else(|| Error::State("a thread stopped while joining its group".to_owned()))
     }
@@ -348,7 +355,7 @@ impl Alone {
     }
 }
 
-impl Drop for Alone {
+impl Drop for BackgroundJoin {
     fn drop(&mut self) {
         self.joining.abort();
     }

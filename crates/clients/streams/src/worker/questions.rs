@@ -7,8 +7,8 @@
 use crate::error::Error;
 use crate::topics;
 use crate::worker::Shared;
-use crate::worker::handle::{Question, Row, read_of_task};
-use client::{Client, Consumer, ConsumerOptions, OutOfRange, Producer, ProducerOptions, Start, ToSend};
+use crate::worker::handle::{RemoteQuery, Row, read_of_task};
+use client::{Client, Consumer, ConsumerOptions, OutOfRange, Producer, ProducerOptions, ProducerRecord, Start};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
@@ -30,15 +30,15 @@ const PAUSE: Duration = Duration::from_secs(1);
 const ID_BYTES: usize = 16 + 8 + 8;
 
 /// The channel that carries queries from the application's threads to [`serve`].
-pub(crate) struct Questions {
-    pub(crate) sender: mpsc::Sender<Question>,
-    unsent: Mutex<mpsc::Receiver<Question>>,
+pub(crate) struct RemoteQueryChannel {
+    pub(crate) sender: mpsc::Sender<RemoteQuery>,
+    unsent: Mutex<mpsc::Receiver<RemoteQuery>>,
 }
 
-impl Questions {
-    pub(crate) fn new() -> Questions {
+impl RemoteQueryChannel {
+    pub(crate) fn new() -> RemoteQueryChannel {
         let (sender, unsent) = mpsc::channel(WAITING_MAX);
-        Questions { sender, unsent: Mutex::new(unsent) }
+        RemoteQueryChannel { sender, unsent: Mutex::new(unsent) }
     }
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn topic(application: &str) -> String {
 }
 
 /// Sends this process's queries and responds to those of other instances. Errors do not stop the application.
-pub(crate) async fn serve(shared: &Shared, questions: &Questions, client: Client) -> Infallible {
+pub(crate) async fn serve(shared: &Shared, questions: &RemoteQueryChannel, client: Client) -> Infallible {
     let mut unsent = questions.unsent.lock().await;
     loop {
         let Err(error) = exchange(shared, &mut unsent, &client).await;
@@ -59,7 +59,7 @@ pub(crate) async fn serve(shared: &Shared, questions: &Questions, client: Client
 
 async fn exchange(
     shared: &Shared,
-    unsent: &mut mpsc::Receiver<Question>,
+    unsent: &mut mpsc::Receiver<RemoteQuery>,
     client: &Client,
 ) -> Result<Infallible, Error> {
     let topic = topic(&shared.application);
@@ -75,7 +75,7 @@ async fn exchange(
         let mut to_send: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::new();
         tokio::select! {
             biased;
-            Some(Question { store, key, answer }) = unsent.recv() => {
+            Some(RemoteQuery { store, key, answer }) = unsent.recv() => {
                 number += 1;
                 let id = [&own[..], &number.to_be_bytes(), store.as_bytes(), &[0], &key].concat();
                 if waiting.len() == WAITING_MAX {
@@ -102,7 +102,9 @@ async fn exchange(
             },
         }
         for (id, value) in to_send {
-            match producer.send(&topic, &ToSend { key: Some(&id), value: value.as_deref(), ..ToSend::default() }).await
+            match producer
+                .send(&topic, &ProducerRecord { key: Some(&id), value: value.as_deref(), ..ProducerRecord::default() })
+                .await
             {
                 Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {
                     tracing::warn!(%error, "a key or row is too large to send to another instance");

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use types::Offset;
 
 /// The changelog partitions still being restored, each with its end offset.
-type Behind = BTreeMap<(Arc<str>, i32), i64>;
+type RestoringChangelogs = BTreeMap<(Arc<str>, i32), i64>;
 
 impl Worker {
     /// Restores the stores. Returns `false` if interrupted by a rebalance or by shutdown.
@@ -51,7 +51,7 @@ impl Worker {
         Ok(true)
     }
 
-    async fn find_behind(&self, consumer: &mut Consumer) -> Result<Behind, Error> {
+    async fn find_behind(&self, consumer: &mut Consumer) -> Result<RestoringChangelogs, Error> {
         let topics = self.shared.topology.topics();
         let changelogs = self.tasks.values().flat_map(|task| {
             task.changelogs.iter().map(|(&changelog, from)| ((topics[changelog].clone(), task.id.partition), from.0))
@@ -62,7 +62,7 @@ impl Worker {
         // Read up to the high watermark, not the last stable offset: a transaction that is still completing is part of
         // the state and must be waited for.
         let ends = self.client.list_offsets(&places, -1, Isolation::ReadUncommitted).await?;
-        let mut behind = Behind::new();
+        let mut behind = RestoringChangelogs::new();
         for (place, from) in &changelogs {
             let end = ends[&(&*place.0, place.1)];
             if *from < end {

@@ -3,10 +3,10 @@
 //! The member ID is derived from the thread and its process. A killed process therefore restarts as the same member and
 //! gets its tasks back immediately.
 
-use super::place::Share;
+use super::place::ThreadAssignment;
 use super::{REBALANCE_TIMEOUT, Shared, Worker};
 use crate::error::Error;
-use crate::layout::Layout;
+use crate::layout::ResolvedTopology;
 use crate::options::{GroupProtocol, Options};
 use crate::task_id::TaskId;
 use client::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
@@ -18,7 +18,7 @@ use types::ErrorCode;
 
 impl Worker {
     /// Joins the streams group and returns the thread's tasks, or `None` if it must use a classic group instead.
-    pub(super) async fn join_streams_group(&mut self) -> Result<Option<Share>, Error> {
+    pub(super) async fn join_streams_group(&mut self) -> Result<Option<ThreadAssignment>, Error> {
         let assigned = match self.ask_for_tasks().await {
             Err(Error::Client(error)) if is_refused(&error) => return self.do_without_streams_group(&error),
             assigned => assigned?,
@@ -29,13 +29,16 @@ impl Worker {
             && let Some(producer) = self.shared.producer_if_alone(&self.client, self.number).await
         {
             (self.producer, self.place.is_alone_in_streams_group) = (producer, true);
-            return Ok(Some(Share::All));
+            return Ok(Some(ThreadAssignment::All));
         }
         if self.place.is_alone_in_streams_group {
             self.renew_producer().await?;
         }
         let copies = assigned.standby.union(&assigned.warmup);
-        Ok(Some(Share::Tasks { active: self.task_ids(assigned.active.iter())?, standbys: self.task_ids(copies)? }))
+        Ok(Some(ThreadAssignment::Tasks {
+            active: self.task_ids(assigned.active.iter())?,
+            standbys: self.task_ids(copies)?,
+        }))
     }
 
     async fn ask_for_tasks(&mut self) -> Result<StreamsAssignment, Error> {
@@ -54,7 +57,7 @@ impl Worker {
         }
     }
 
-    fn do_without_streams_group(&mut self, refusal: &client::Error) -> Result<Option<Share>, Error> {
+    fn do_without_streams_group(&mut self, refusal: &client::Error) -> Result<Option<ThreadAssignment>, Error> {
         self.place.streams = None;
         if self.shared.options.group_protocol == GroupProtocol::Streams {
             return Err(Error::Invalid(format!(
@@ -94,7 +97,8 @@ impl Shared {
             group: self.application.clone(),
             member: self.thread_id(number),
             process: self.folder.process().to_string(),
-            topology: Described { topology: &self.topology, layout: &self.layout, options: &self.options }.topology(),
+            topology: TopologyDescriber { topology: &self.topology, layout: &self.layout, options: &self.options }
+                .topology(),
             rebalance_timeout: REBALANCE_TIMEOUT,
         }
     }
@@ -102,13 +106,13 @@ impl Shared {
 
 /// Describes a topology to the coordinator. Kafka rejects a member whose topology differs from the group's in any way,
 /// so the format and order match Kafka Streams.
-struct Described<'a> {
+struct TopologyDescriber<'a> {
     topology: &'a Topology,
-    layout: &'a Layout,
+    layout: &'a ResolvedTopology,
     options: &'a Options,
 }
 
-impl Described<'_> {
+impl TopologyDescriber<'_> {
     fn topology(&self) -> wire::Topology<'static> {
         let with_tasks = self.layout.subtopologies.iter().enumerate().filter(|(_, part)| !part.is_global);
         let subtopologies = with_tasks.map(|(id, part)| self.subtopology(id, part)).collect();
@@ -172,7 +176,7 @@ fn indexes(topics: &[usize], wanted: &[usize]) -> Vec<i16> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Described, Layout, Options, Topology};
+    use super::{Options, ResolvedTopology, Topology, TopologyDescriber};
 
     #[test]
     fn describes_topics_and_copartition_groups_of_rekeyed_join() {
@@ -182,8 +186,8 @@ mod tests {
             events.join_table(&rows, |event, row| format!("{event}{row}")).to("out");
         });
         let topology = topology.expect("a sound topology");
-        let layout = Layout::new(&topology, |_| Some(2)).expect("its topics fit");
-        let told = Described { topology: &topology, layout: &layout, options: &Options::default() }.topology();
+        let layout = ResolvedTopology::new(&topology, |_| Some(2)).expect("its topics fit");
+        let told = TopologyDescriber { topology: &topology, layout: &layout, options: &Options::default() }.topology();
         let [join, select] = &told.subtopologies[..] else { panic!("{told:?}") };
         assert_eq!((&*join.source_topics[0], &*select.source_topics[0]), ("rows", "events"));
         assert_eq!(select.repartition_sink_topics, [join.repartition_source_topics[0].name.clone()]);

@@ -2,13 +2,13 @@
 //!
 //! Space is allocated in advance only for responses that this side has requested.
 //!
-//! Buffer capacity beyond [`BUFFER_BYTES`] is charged to the connection's [`Share`] of the node's request memory.
+//! Buffer capacity beyond [`BUFFER_BYTES`] is charged to the connection's [`RequestReservation`] of the node's request memory.
 
 use crate::error::ProtocolError;
 use crate::pool::{BUFFER_BYTES, Pool};
-use crate::request_memory::{Grant, Share};
+use crate::request_memory::{Grant, RequestReservation};
 use crate::transport::Transport;
-use crate::transport::tls::{Below, KernelTls};
+use crate::transport::tls::{KernelTls, ReadAheadSocket};
 use bytes::BufMut;
 use bytes::buf::Limit;
 use std::future::Future;
@@ -39,7 +39,7 @@ const RESPONSE_BYTES_BELIEVED: usize = 2 * 1024 * 1024;
 
 /// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Received {
+pub(crate) enum ReceiveOutcome {
     /// No data is available. The task is woken when some arrives.
     Nothing,
     /// The number of bytes read.
@@ -51,7 +51,7 @@ pub(crate) enum Received {
 }
 
 /// The receive buffer. `buffer[start..]` has been received but not yet handled.
-pub(crate) struct Input<P> {
+pub(crate) struct ReceiveBuffer<P> {
     pool: P,
     buffer: Vec<u8>,
     start: usize,
@@ -62,7 +62,7 @@ pub(crate) struct Input<P> {
     read_bytes: usize,
     /// When the first frame in the buffer started to arrive, if it is incomplete.
     partial_since: Option<Instant>,
-    share: Share,
+    share: RequestReservation,
     held: Held,
 }
 
@@ -82,8 +82,8 @@ impl Held {
     }
 }
 
-impl<P: Pool> Input<P> {
-    pub(crate) fn new(pool: P, share: Share, frame_bytes_max: usize) -> Self {
+impl<P: Pool> ReceiveBuffer<P> {
+    pub(crate) fn new(pool: P, share: RequestReservation, frame_bytes_max: usize) -> Self {
         Self {
             pool,
             buffer: Vec::new(),
@@ -97,7 +97,7 @@ impl<P: Pool> Input<P> {
         }
     }
 
-    /// Returns the bytes of a frame returned by [`Input::next_frame`].
+    /// Returns the bytes of a frame returned by [`ReceiveBuffer::next_frame`].
     pub(crate) fn bytes(&self, frame: Range<usize>) -> &[u8] {
         &self.buffer[frame]
     }
@@ -134,7 +134,7 @@ impl<P: Pool> Input<P> {
         Ok(Some(begin..self.start))
     }
 
-    /// Returns a frame from [`Input::next_frame`] as an owned buffer, including its size prefix. Hands over the receive
+    /// Returns a frame from [`ReceiveBuffer::next_frame`] as an owned buffer, including its size prefix. Hands over the receive
     /// buffer itself if it holds only this frame and is at least half full.
     pub(crate) fn take_frame(&mut self, frame: Range<usize>) -> Vec<u8> {
         let whole = frame.start == SIZE_BYTES && frame.end == self.buffer.len();
@@ -195,15 +195,15 @@ impl<P: Pool> Input<P> {
     }
 
     /// Reads once. Returns the buffer to the pool if no data is available and none is buffered.
-    pub(crate) fn receive(&mut self, transport: &mut Transport, cx: &mut Context<'_>) -> io::Result<Received> {
+    pub(crate) fn receive(&mut self, transport: &mut Transport, cx: &mut Context<'_>) -> io::Result<ReceiveOutcome> {
         // With TLS, data may also be buffered above the socket, which only a read reveals.
         if let Transport::Plain(stream) = transport
             && stream.poll_read_ready(cx)?.is_pending()
         {
             self.release();
-            return Ok(Received::Nothing);
+            return Ok(ReceiveOutcome::Nothing);
         }
-        let Some(room) = self.make_room(cx)? else { return Ok(Received::Starved) };
+        let Some(room) = self.make_room(cx)? else { return Ok(ReceiveOutcome::Starved) };
         let mut limited = (&mut self.buffer).limit(room);
         // Avoid `try_read_buf`: only with `read_buf` does the runtime treat a short read as draining the socket, which
         // saves a system call that would return no data.
@@ -213,7 +213,7 @@ impl<P: Pool> Input<P> {
             Transport::Kernel(tls) => read_opened(&tls.socket, &mut limited, cx),
         };
         match read {
-            Poll::Ready(Ok(0)) => Ok(Received::End),
+            Poll::Ready(Ok(0)) => Ok(ReceiveOutcome::End),
             Poll::Ready(Ok(bytes)) => {
                 self.adapt(bytes, room);
                 self.partial_since.get_or_insert_with(Instant::now);
@@ -221,15 +221,15 @@ impl<P: Pool> Input<P> {
                     self.held.received += bytes as u64;
                     self.held.last_received = Instant::now();
                 }
-                Ok(Received::Bytes(bytes))
+                Ok(ReceiveOutcome::Bytes(bytes))
             }
             // A peer may close without TLS's close_notify. Frames are length-prefixed, so a truncated one cannot pass
             // as complete.
-            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Received::End),
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(ReceiveOutcome::End),
             Poll::Ready(Err(error)) => Err(error),
             Poll::Pending => {
                 self.release();
-                Ok(Received::Nothing)
+                Ok(ReceiveOutcome::Nothing)
             }
         }
     }
@@ -290,7 +290,7 @@ impl<P: Pool> Input<P> {
         Ok((there > 0).then(|| room.min(there)))
     }
 
-    /// Reserves space so that a large frame ends up alone in its buffer, which [`Input::take_frame`] then hands over.
+    /// Reserves space so that a large frame ends up alone in its buffer, which [`ReceiveBuffer::take_frame`] then hands over.
     /// The first read is short and yields the size, so only those bytes are moved when the buffer grows.
     fn make_room_for_one_frame(&mut self) -> io::Result<usize> {
         self.buffer.drain(..std::mem::take(&mut self.start));
@@ -353,7 +353,7 @@ impl<P: Pool> Input<P> {
 
 /// Reads until the buffer is full or no data is left. TLS yields one record at a time, which may be less than a frame.
 fn read_records(
-    stream: &mut TlsStream<Below>,
+    stream: &mut TlsStream<ReadAheadSocket>,
     room: &mut Limit<&mut Vec<u8>>,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {

@@ -2,7 +2,7 @@
 //! slices with sendfile, and their headers with MSG_MORE. With TLS, all data passes through this process in chunks,
 //! unless the kernel encrypts.
 
-use crate::service::{Outgoing, SendFile, Service, Warming};
+use crate::service::{OutgoingResponse, PrefetchFuture, SendFile, Service};
 use crate::transport::Transport;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use std::cell::RefCell;
@@ -46,7 +46,7 @@ thread_local! {
 
 /// The result of a send.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Sent {
+pub(crate) enum SendOutcome {
     /// Nothing was sent: the socket is full, a file range is not in memory, or the queue is empty.
     Nothing,
     /// Bytes were sent. `slice` is set if they completed a file slice.
@@ -56,7 +56,7 @@ pub(crate) enum Sent {
 /// The queue of outgoing responses.
 #[derive(Default)]
 pub(crate) struct Output {
-    queue: VecDeque<Outgoing>,
+    queue: VecDeque<OutgoingResponse>,
     /// Progress in the front response: buffer bytes sent, file ranges completed, and bytes sent of the next range.
     bytes_sent: usize,
     pieces_sent: usize,
@@ -65,11 +65,11 @@ pub(crate) struct Output {
     wire_len: usize,
     /// Memory used by the queued responses, in bytes.
     held: usize,
-    warming: Option<Warming>,
+    warming: Option<PrefetchFuture>,
     /// Number of file bytes from the cursor on that are known to be in memory.
     warm: usize,
     /// The completed prefetch. The data that it loaded stays in memory as long as this is held.
-    brought: Option<Warming>,
+    brought: Option<PrefetchFuture>,
     /// Number of file bytes beyond [`COPY_BYTES`] to pass to TLS next.
     encrypted_more: usize,
     /// A send offloaded to another thread, which returns the bytes sent. Nothing else may be sent until it completes.
@@ -91,7 +91,7 @@ impl Output {
     }
 
     /// Queues a response. Small file ranges that are already in memory are copied now, so that it takes a single send.
-    pub(crate) fn push(&mut self, mut outgoing: Outgoing, service: &impl Service) {
+    pub(crate) fn push(&mut self, mut outgoing: OutgoingResponse, service: &impl Service) {
         outgoing.files.retain(|piece| piece.len > 0);
         let file_bytes: usize = outgoing.files.iter().map(|piece| piece.len).sum();
         if outgoing.wire_len() == 0 {
@@ -102,7 +102,7 @@ impl Output {
             && is_warm(&outgoing, service)
             && let Some(bytes) = inline(&outgoing)
         {
-            outgoing = Outgoing::from_bytes(bytes);
+            outgoing = OutgoingResponse::from_bytes(bytes);
         }
         self.wire_len += outgoing.wire_len();
         self.held += outgoing.held();
@@ -116,16 +116,16 @@ impl Output {
         transport: &mut Transport,
         service: &impl Service,
         cx: &mut Context<'_>,
-    ) -> Result<Sent, Option<String>> {
+    ) -> Result<SendOutcome, Option<String>> {
         if let Some(aside) = &mut self.aside {
-            let Poll::Ready(sent) = Pin::new(aside).poll(cx) else { return Ok(Sent::Nothing) };
+            let Poll::Ready(sent) = Pin::new(aside).poll(cx) else { return Ok(SendOutcome::Nothing) };
             self.aside = None;
             match sent {
                 Ok(0) => {}
                 Ok(bytes) => {
                     self.advance_file(bytes);
                     count_for_key(transport, bytes)?;
-                    return Ok(Sent::Some { bytes, slice: true });
+                    return Ok(SendOutcome::Some { bytes, slice: true });
                 }
                 // The offloaded send was canceled before it started.
                 Err(error) if error.is_cancelled() => {}
@@ -140,7 +140,7 @@ impl Output {
             let sent = match transport {
                 Transport::Plain(_) | Transport::Kernel(_) => {
                     let stream = transport.socket();
-                    let Poll::Ready(ready) = stream.poll_write_ready(cx) else { return Ok(Sent::Nothing) };
+                    let Poll::Ready(ready) = stream.poll_write_ready(cx) else { return Ok(SendOutcome::Nothing) };
                     ready.map_err(|_| None)?;
                     // The socket may stay full for a long time, and the slice may be evicted from memory meanwhile.
                     let sent = if in_file { self.send_file(stream) } else { self.send_bytes(stream) };
@@ -156,13 +156,13 @@ impl Output {
                 Transport::Tls(_) => match self.encrypt(transport, in_file, cx) {
                     Poll::Pending => {
                         self.cool_down();
-                        return Ok(Sent::Nothing);
+                        return Ok(SendOutcome::Nothing);
                     }
                     Poll::Ready(sent) => sent,
                 },
             };
             match sent {
-                Ok(bytes) => return Ok(Sent::Some { bytes, slice: in_file && self.warm == 0 }),
+                Ok(bytes) => return Ok(SendOutcome::Some { bytes, slice: in_file && self.warm == 0 }),
                 Err(SendError::Full) => {}
                 Err(SendError::Peer) => return Err(None),
                 Err(SendError::File(reason)) => return Err(Some(reason)),
@@ -170,7 +170,7 @@ impl Output {
         }
         match transport.poll_flush(cx) {
             Poll::Ready(Err(_)) => Err(None),
-            Poll::Ready(Ok(())) | Poll::Pending => Ok(Sent::Nothing),
+            Poll::Ready(Ok(())) | Poll::Pending => Ok(SendOutcome::Nothing),
         }
     }
 
@@ -448,13 +448,13 @@ fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     sent
 }
 
-fn is_warm(outgoing: &Outgoing, service: &impl Service) -> bool {
+fn is_warm(outgoing: &OutgoingResponse, service: &impl Service) -> bool {
     outgoing.files.iter().all(|piece| service.before_send(&piece.file, piece.position, piece.len).is_none())
 }
 
 /// Returns the response with its file ranges copied in, or `None` if a file cannot be read. The later send reports that
 /// error.
-fn inline(outgoing: &Outgoing) -> Option<Vec<u8>> {
+fn inline(outgoing: &OutgoingResponse) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(outgoing.wire_len());
     let mut done = 0;
     for piece in &outgoing.files {

@@ -3,7 +3,9 @@
 use super::*;
 use crate::quotas::{ConnectionQuotas, QuotaLimits};
 use crate::request_memory::RequestMemory;
-use crate::service::{ConnContext, FilePiece, HeldSend, Observer, Outgoing, Reply, SendFile, Warming};
+use crate::service::{
+    ConnContext, FileSplice, Observer, OffloadedSend, OutgoingResponse, PrefetchFuture, Reply, SendFile,
+};
 use crate::shutdown::ShutdownTrigger;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -18,18 +20,18 @@ mod memory;
 mod tls;
 
 /// A file range and its position in a response.
-type Placed = (usize, Arc<dyn SendFile>, u64, usize);
+type PositionedFileRange = (usize, Arc<dyn SendFile>, u64, usize);
 
 /// A service scripted by the first byte of each frame: `e` echo, `l` echo when the gate opens, `n` no response, `c`
 /// close, `f` send files, `b` respond with a large body, `w` echo after CPU work.
 #[derive(Default)]
-struct Script {
+struct ScriptedService {
     calls: Cell<usize>,
     /// Number of calls for which a later frame was already buffered.
     followed: Cell<usize>,
     gate: Rc<Gate>,
     /// The file ranges of the response to an `f` frame. `header` holds the bytes between and around them.
-    files: RefCell<Vec<Placed>>,
+    files: RefCell<Vec<PositionedFileRange>>,
     header: RefCell<Vec<u8>>,
     warmings: Cell<usize>,
     warming_gate: Option<Rc<Gate>>,
@@ -68,7 +70,7 @@ impl Gate {
     }
 }
 
-impl Service for Script {
+impl Service for ScriptedService {
     type Session = ();
 
     fn connected(&self, peer: &Peer) {
@@ -79,14 +81,14 @@ impl Service for Script {
     fn call(&self, cx: &mut ConnContext<()>, frame: &[u8]) -> Reply {
         self.calls.set(self.calls.get() + 1);
         self.followed.set(self.followed.get() + usize::from(cx.is_followed));
-        let echo = Outgoing::from_bytes(framed(frame));
+        let echo = OutgoingResponse::from_bytes(framed(frame));
         match frame[0] {
             b'e' => Reply::Now(echo),
             b'w' => {
                 work();
                 Reply::Now(echo)
             }
-            b'b' => Reply::Now(Outgoing::from_bytes(framed(&vec![b'b'; 100_000]))),
+            b'b' => Reply::Now(OutgoingResponse::from_bytes(framed(&vec![b'b'; 100_000]))),
             b'l' => {
                 let gate = Rc::clone(&self.gate);
                 Reply::Later(Box::pin(async move {
@@ -95,21 +97,21 @@ impl Service for Script {
                 }))
             }
             b'n' => Reply::Nothing,
-            b'f' => Reply::Now(Outgoing {
+            b'f' => Reply::Now(OutgoingResponse {
                 files: self.files.borrow().iter().map(piece).collect(),
-                ..Outgoing::from_bytes(self.header.borrow().clone())
+                ..OutgoingResponse::from_bytes(self.header.borrow().clone())
             }),
             _ => Reply::Close("told to".to_owned()),
         }
     }
 
-    fn before_send(&self, _: &Arc<dyn SendFile>, _: u64, _: usize) -> Option<Warming> {
+    fn before_send(&self, _: &Arc<dyn SendFile>, _: u64, _: usize) -> Option<PrefetchFuture> {
         self.warmings.set(self.warmings.get() + 1);
         let gate = Rc::clone(self.warming_gate.as_ref()?);
         Some(Box::pin(gate.pass()))
     }
 
-    fn aside(&self, send: HeldSend) -> Option<tokio::task::JoinHandle<usize>> {
+    fn aside(&self, send: OffloadedSend) -> Option<tokio::task::JoinHandle<usize>> {
         self.asides.set(self.asides.get() + 1);
         let gate = Rc::clone(&self.aside_gate);
         let sending = tokio::task::spawn_local(async move {
@@ -130,8 +132,8 @@ fn work() {
     assert_ne!(steps, 0);
 }
 
-fn piece((at, file, position, len): &Placed) -> FilePiece {
-    FilePiece { at: *at, file: Arc::clone(file), position: *position, len: *len }
+fn piece((at, file, position, len): &PositionedFileRange) -> FileSplice {
+    FileSplice { at: *at, file: Arc::clone(file), position: *position, len: *len }
 }
 
 fn framed(body: &[u8]) -> Vec<u8> {
@@ -160,13 +162,13 @@ fn options() -> ListenerOptions {
 }
 
 /// A listener with two loops on this thread.
-struct Running {
+struct RunningListener {
     address: SocketAddr,
     trigger: ShutdownTrigger,
     ended: tokio::task::JoinHandle<()>,
 }
 
-impl Running {
+impl RunningListener {
     async fn connect(&self) -> TcpStream {
         TcpStream::connect(self.address).await.expect("the listener accepts")
     }
@@ -174,8 +176,8 @@ impl Running {
 
 async fn serving<F: Future>(
     options: ListenerOptions,
-    service: Rc<Script>,
-    test: impl FnOnce(Running) -> F,
+    service: Rc<ScriptedService>,
+    test: impl FnOnce(RunningListener) -> F,
 ) -> F::Output {
     LocalSet::new()
         .run_until(async move {
@@ -190,7 +192,7 @@ async fn serving<F: Future>(
                 tasks.spawn_local(connection_loop.run(Rc::clone(&service), shutdown.clone()));
             }
             let ended = tokio::task::spawn_local(async move { while tasks.join_next().await.is_some() {} });
-            test(Running { address, trigger, ended }).await
+            test(RunningListener { address, trigger, ended }).await
         })
         .await
 }
@@ -223,7 +225,7 @@ fn local_connections_are_unpaced_and_remote_use_system_default() {
 #[test]
 fn reserve_all_binds_ipv6_and_ipv4() {
     let listener = Listener::reserve_all(0, options()).expect("a free port");
-    listener.opener().and_then(Opener::listen).expect("listening");
+    listener.opener().and_then(ReservedSocket::listen).expect("listening");
     let bound = listener.local_addr().expect("bound");
     assert!(bound.ip().is_unspecified());
     let mut reached = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, bound.port()))];
@@ -247,9 +249,9 @@ fn falls_back_to_ipv4_only_if_ipv6_is_unavailable() {
 
 #[tokio::test]
 async fn responses_keep_request_order_when_one_is_delayed() {
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options(), Rc::clone(&service), async |running: Running| {
+    serving(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let bodies: Vec<Vec<u8>> =
             vec![b"e1".into(), b"l2".into(), b"n3".into(), b"e4".into(), b"l5".into(), b"e6".into()];
@@ -270,7 +272,7 @@ async fn responses_keep_request_order_when_one_is_delayed() {
 
 #[tokio::test]
 async fn frame_may_be_split_at_any_byte() {
-    serving(options(), Rc::new(Script::default()), async |running: Running| {
+    serving(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let bytes: Vec<u8> = [framed(b"e-first"), framed(b"e-second-one"), framed(b"e3")].concat();
         for split in 0..=bytes.len() {
             let mut stream = running.connect().await;
@@ -291,7 +293,7 @@ async fn frame_may_be_split_at_any_byte() {
 
 #[tokio::test]
 async fn frames_larger_than_buffer_are_echoed_intact() {
-    serving(options(), Rc::new(Script::default()), async |running: Running| {
+    serving(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
         for len in [1, 100, 16_379, 16_380, 16_381, 65_536, 300_000, 3_000_000, 5, 70_000] {
             let body: Vec<u8> = std::iter::once(b'e').chain((1..len).map(|i| (i % 251) as u8)).collect();
@@ -314,7 +316,7 @@ async fn frames_larger_than_buffer_are_echoed_intact() {
 #[tokio::test]
 async fn s02_invalid_frame_size_closes_only_its_connection() {
     let options = ListenerOptions { request_bytes_max: 1000, ..options() };
-    serving(options, Rc::new(Script::default()), async |running: Running| {
+    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut good = running.connect().await;
         for size in [0, -1, i32::MIN, 1001, i32::MAX, i32::from_be_bytes(*b"GET ")] {
             let mut bad = running.connect().await;
@@ -332,9 +334,9 @@ async fn s02_invalid_frame_size_closes_only_its_connection() {
 
 #[tokio::test]
 async fn rejected_frame_closes_connection_after_earlier_responses() {
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options(), Rc::clone(&service), async |running: Running| {
+    serving(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&[framed(b"l1"), framed(b"e2"), framed(b"c"), framed(b"e4")].concat()).await.expect("writes");
         while service.calls.get() < 3 {
@@ -351,10 +353,10 @@ async fn rejected_frame_closes_connection_after_earlier_responses() {
 
 #[tokio::test]
 async fn disconnect_frees_connection_slot_and_drops_pending_responses() {
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let options = options();
     let quotas = Arc::clone(&options.quotas);
-    serving(options, Rc::clone(&service), async |running: Running| {
+    serving(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&[framed(b"l1"), framed(b"l2")].concat()).await.expect("writes");
         while service.calls.get() < 2 {
@@ -371,9 +373,9 @@ async fn disconnect_frees_connection_slot_and_drops_pending_responses() {
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_completes_in_flight_requests_and_accepts_no_more() {
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options(), Rc::clone(&service), async |running: Running| {
+    serving(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let mut idle = running.connect().await;
         stream.write_all(&framed(b"l1")).await.expect("writes");
@@ -394,8 +396,8 @@ async fn shutdown_completes_in_flight_requests_and_accepts_no_more() {
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_respects_its_deadline() {
-    let service = Rc::new(Script::default());
-    serving(options(), Rc::clone(&service), async |running: Running| {
+    let service = Rc::new(ScriptedService::default());
+    serving(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&framed(b"l1")).await.expect("writes");
         while service.calls.get() < 1 {

@@ -11,7 +11,7 @@ mod versions;
 
 use crate::outbound::channel::task::{Command, Notify, State, Task};
 use crate::outbound::client_security::ClientSecurity;
-use crate::outbound::peers::{Address, Peers};
+use crate::outbound::peers::{Address, PeerTransport};
 use crate::transport::Transport;
 pub use on_behalf::OnBehalfOf;
 use protocol::wire::{DecodeError, Encode, EncodeError, Reader, Request, Sink};
@@ -58,7 +58,7 @@ pub struct ChannelOptions {
     /// The user that requests are authorized as, instead of the one in `security`.
     pub on_behalf_of: Option<Arc<OnBehalfOf>>,
     /// In-memory transport used by the simulator instead of a socket.
-    pub peers: Option<Arc<dyn Peers>>,
+    pub peers: Option<Arc<dyn PeerTransport>>,
 }
 
 impl Default for ChannelOptions {
@@ -161,7 +161,7 @@ struct Shared {
     commands: mpsc::Sender<Command>,
     correlation: AtomicI32,
     state: Arc<State>,
-    served: OnceLock<versions::Served>,
+    served: OnceLock<versions::SupportedApis>,
     /// When the SASL session expires (KIP-368). The client then opens a new connection.
     session_end: parking_lot::Mutex<Option<tokio::time::Instant>>,
 }
@@ -235,7 +235,7 @@ impl Channel {
     }
 
     /// Creates a channel that sends through `peers` instead of a socket.
-    fn through(peers: Arc<dyn Peers>, address: &str, options: ChannelOptions) -> Option<Channel> {
+    fn through(peers: Arc<dyn PeerTransport>, address: &str, options: ChannelOptions) -> Option<Channel> {
         let socket_address: SocketAddr = address.parse().ok()?;
         let to = Address { host: socket_address.ip().to_string(), port: socket_address.port() };
         let (commands, receiver) = mpsc::channel(HANDOVER_MAX);
@@ -380,16 +380,16 @@ impl Channel {
         version: i16,
         body: &[u8],
         timeout: Duration,
-    ) -> Result<Exchange, ChannelError> {
-        self.begin(self.frame(key, &Encoded(body), version)?, timeout).await
+    ) -> Result<RawInFlight, ChannelError> {
+        self.begin(self.frame(key, &EncodedBody(body), version)?, timeout).await
     }
 
-    async fn begin(&self, frame: Frame, timeout: Duration) -> Result<Exchange, ChannelError> {
+    async fn begin(&self, frame: Frame, timeout: Duration) -> Result<RawInFlight, ChannelError> {
         let (reply, response) = oneshot::channel();
         let (key, version, correlation_id) = (frame.key, frame.version, frame.correlation_id);
         self.enqueue(frame, Notify::Answered(reply)).await?;
         let deadline = tokio::time::Instant::now() + timeout;
-        Ok(Exchange { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
+        Ok(RawInFlight { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
     }
 
     /// Sends a request that has no response (Produce with `acks=0`). Returns once the kernel has accepted its last
@@ -433,9 +433,9 @@ struct Frame {
 }
 
 /// A body that is already encoded.
-pub(crate) struct Encoded<'b>(pub(crate) &'b [u8]);
+pub(crate) struct EncodedBody<'b>(pub(crate) &'b [u8]);
 
-impl Encode for Encoded<'_> {
+impl Encode for EncodedBody<'_> {
     fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
         sink.put(self.0);
         Ok(())
@@ -443,7 +443,7 @@ impl Encode for Encoded<'_> {
 }
 
 /// An in-flight request of any type.
-pub struct Exchange {
+pub struct RawInFlight {
     channel: Channel,
     response: oneshot::Receiver<Vec<u8>>,
     key: ApiKey,
@@ -453,7 +453,7 @@ pub struct Exchange {
     timeout: Duration,
 }
 
-impl Exchange {
+impl RawInFlight {
     /// Waits for the response.
     ///
     /// # Errors
@@ -505,7 +505,7 @@ impl Deref for ResponseBody {
 
 /// An in-flight request of type `R`.
 pub struct InFlight<R> {
-    exchange: Exchange,
+    exchange: RawInFlight,
     request: PhantomData<fn() -> R>,
 }
 

@@ -27,10 +27,10 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The TLS and SASL settings of a client's connections.
 #[derive(Debug)]
-pub struct ClientSecurity(ArcSwap<Parts>);
+pub struct ClientSecurity(ArcSwap<SecuritySettings>);
 
 #[derive(Debug)]
-struct Parts {
+struct SecuritySettings {
     tls: Option<TlsClient>,
     login: Option<Login>,
 }
@@ -124,7 +124,7 @@ impl ClientSecurity {
             false => None,
         };
         let login = if has_login { Some(login()?) } else { None };
-        Ok(Some(Arc::new(ClientSecurity(ArcSwap::from_pointee(Parts { tls, login })))))
+        Ok(Some(Arc::new(ClientSecurity(ArcSwap::from_pointee(SecuritySettings { tls, login })))))
     }
 
     /// Reloads the TLS files if any has changed.

@@ -3,7 +3,7 @@
 //! Every request completes with exactly one response or error. An exited process is distinguished from an unresponsive
 //! one: its connections close, and a new one is refused.
 
-use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, Encoded, ResponseBody};
+use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, EncodedBody, ResponseBody};
 use crate::outbound::client_security::ClientSecurity;
 use parking_lot::Mutex;
 use protocol::wire::{Decode, Encode, EncodeError, Reader, Request, Writer};
@@ -81,7 +81,7 @@ impl Outbound {
     ///
     /// Fails if it exceeds the maximum frame size.
     pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Vec<u8>, EncodeError> {
-        frame::encode_request(self.key, self.version, correlation_id, Some(client_id), &Encoded(&self.body))
+        frame::encode_request(self.key, self.version, correlation_id, Some(client_id), &EncodedBody(&self.body))
     }
 }
 
@@ -110,7 +110,7 @@ pub type Gone = Box<dyn Fn(bool) + Send + Sync>;
 pub type Watch = Box<dyn Send + Sync>;
 
 /// The transport to the other nodes.
-pub trait Peers: fmt::Debug + Send + Sync {
+pub trait PeerTransport: fmt::Debug + Send + Sync {
     /// Sends a request. Requests to one address are sent in the order of these calls.
     fn ask(&self, to: &Address, request: Outbound, answered: Answered);
 
@@ -122,7 +122,7 @@ pub trait Peers: fmt::Debug + Send + Sync {
     fn run_on_this_loop(&self) {}
 }
 
-impl dyn Peers {
+impl dyn PeerTransport {
     /// Sends a request and passes the decoded response to `see`.
     ///
     /// # Errors
@@ -188,13 +188,13 @@ struct Command {
 }
 
 /// The socket transport: one connection per node, all on one thread.
-pub struct SocketPeers {
+pub struct SocketPeerTransport {
     runtime: Arc<OnceLock<Runtime>>,
     options: ChannelOptions,
     nodes: Mutex<BTreeMap<Address, mpsc::Sender<Command>>>,
 }
 
-impl fmt::Debug for SocketPeers {
+impl fmt::Debug for SocketPeerTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SocketPeers").field("nodes", &self.nodes.lock().keys().collect::<Vec<_>>()).finish()
     }
@@ -218,7 +218,7 @@ impl Runtime {
     }
 }
 
-impl SocketPeers {
+impl SocketPeerTransport {
     /// Creates a transport whose connections use `client_id` and `security`. Its thread starts with the first request,
     /// so a standalone node has none.
     #[must_use]
@@ -239,7 +239,7 @@ impl SocketPeers {
         Arc::new(Self { runtime, options, nodes: Mutex::default() })
     }
 
-    /// Creates a transport like [`SocketPeers::on_demand`], on an event loop that the caller runs.
+    /// Creates a transport like [`SocketPeerTransport::on_demand`], on an event loop that the caller runs.
     #[must_use]
     pub fn new(runtime: Handle, client_id: String) -> Arc<Self> {
         let peers = Self::on_demand(client_id, None);
@@ -264,7 +264,7 @@ impl SocketPeers {
     }
 }
 
-impl Peers for SocketPeers {
+impl PeerTransport for SocketPeerTransport {
     fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
         let refused = self.sender(to).try_send(Command { request, answered });
         if let Err(mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command)) = refused {
@@ -274,7 +274,7 @@ impl Peers for SocketPeers {
 
     fn watch(&self, address: &Address, gone: Gone) -> Watch {
         let task = self.runtime().spawn(watch(address.to_string(), self.options.clone(), gone));
-        Box::new(Watching(task.abort_handle()))
+        Box::new(LivenessProbeGuard(task.abort_handle()))
     }
 
     fn run_on_this_loop(&self) {
@@ -282,9 +282,9 @@ impl Peers for SocketPeers {
     }
 }
 
-struct Watching(AbortHandle);
+struct LivenessProbeGuard(AbortHandle);
 
-impl Drop for Watching {
+impl Drop for LivenessProbeGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -368,7 +368,7 @@ async fn serve(address: String, options: ChannelOptions, commands: mpsc::Receive
     }
 }
 
-async fn begin(channel: &Channel, request: &Outbound) -> Result<crate::outbound::channel::Exchange, ChannelError> {
+async fn begin(channel: &Channel, request: &Outbound) -> Result<crate::outbound::channel::RawInFlight, ChannelError> {
     let Outbound { key, version, body, timeout } = request;
     if !channel.broker_versions(*key).is_some_and(|range| (range.min..=range.max).contains(version)) {
         return Err(ChannelError::UnsupportedVersion {

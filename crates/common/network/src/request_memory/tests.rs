@@ -5,30 +5,30 @@ use types::SeededRng;
 
 /// A waker that records whether it was woken.
 #[derive(Default)]
-struct Flag(AtomicBool);
+struct FlagWaker(AtomicBool);
 
-impl Wake for Flag {
+impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-impl Flag {
+impl FlagWaker {
     fn take(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)
     }
 }
 
 /// A simulated connection that is receiving one frame.
-struct Asking {
-    share: Share,
+struct FakeConnection {
+    share: RequestReservation,
     frame: usize,
-    flag: Arc<Flag>,
+    flag: Arc<FlagWaker>,
 }
 
-impl Asking {
-    fn new(memory: &Arc<RequestMemory>, frame: usize) -> Asking {
-        Asking { share: Share::of(memory), frame, flag: Arc::default() }
+impl FakeConnection {
+    fn new(memory: &Arc<RequestMemory>, frame: usize) -> FakeConnection {
+        FakeConnection { share: RequestReservation::of(memory), frame, flag: Arc::default() }
     }
 
     fn grow(&mut self, bytes: usize) -> Grant {
@@ -43,7 +43,7 @@ const LARGE: usize = 10 << 20;
 fn waiters_are_served_in_arrival_order() {
     let memory = RequestMemory::new(100);
     let (mut holder, mut first, mut second) =
-        (Asking::new(&memory, LARGE), Asking::new(&memory, LARGE), Asking::new(&memory, LARGE));
+        (FakeConnection::new(&memory, LARGE), FakeConnection::new(&memory, LARGE), FakeConnection::new(&memory, LARGE));
     assert_eq!(holder.grow(80), Grant::Given);
     assert_eq!((first.grow(40), second.grow(20)), (Grant::Refused, Grant::Refused));
     assert_eq!((memory.used(), memory.waiting()), (80, 2), "what is small enough does not overtake");
@@ -60,8 +60,11 @@ fn waiters_are_served_in_arrival_order() {
 #[test]
 fn small_frame_has_priority_over_large_ones() {
     let memory = RequestMemory::new(100);
-    let (mut holder, mut large, mut small) =
-        (Asking::new(&memory, LARGE), Asking::new(&memory, LARGE), Asking::new(&memory, 1 << 20));
+    let (mut holder, mut large, mut small) = (
+        FakeConnection::new(&memory, LARGE),
+        FakeConnection::new(&memory, LARGE),
+        FakeConnection::new(&memory, 1 << 20),
+    );
     assert_eq!((holder.grow(90), large.grow(50)), (Grant::Given, Grant::Refused));
     assert_eq!(small.grow(5), Grant::Given);
     assert_eq!(small.grow(20), Grant::Refused);
@@ -74,7 +77,7 @@ fn small_frame_has_priority_over_large_ones() {
 #[test]
 fn one_holder_may_exceed_limit_when_all_holders_wait() {
     let memory = RequestMemory::new(100);
-    let (mut one, mut other) = (Asking::new(&memory, LARGE), Asking::new(&memory, LARGE));
+    let (mut one, mut other) = (FakeConnection::new(&memory, LARGE), FakeConnection::new(&memory, LARGE));
     assert_eq!((one.grow(50), other.grow(50)), (Grant::Given, Grant::Given));
     assert_eq!(one.grow(60), Grant::Refused, "the other one may yet finish");
     assert_eq!(other.grow(60), Grant::Refused);
@@ -91,9 +94,9 @@ fn one_holder_may_exceed_limit_when_all_holders_wait() {
 #[test]
 fn dropped_share_releases_memory_and_queue_position() {
     let memory = RequestMemory::new(100);
-    let mut holder = Asking::new(&memory, LARGE);
+    let mut holder = FakeConnection::new(&memory, LARGE);
     assert_eq!(holder.grow(90), Grant::Given);
-    let (mut first, mut second) = (Asking::new(&memory, LARGE), Asking::new(&memory, LARGE));
+    let (mut first, mut second) = (FakeConnection::new(&memory, LARGE), FakeConnection::new(&memory, LARGE));
     assert_eq!((first.grow(10), first.grow(20), second.grow(10)), (Grant::Given, Grant::Refused, Grant::Refused));
     drop(first);
     assert!(second.flag.take());
@@ -112,7 +115,7 @@ fn s03_every_frame_completes_within_memory_bound() {
     for seed in 0..200 {
         let mut rng = SeededRng::new(seed);
         let memory = RequestMemory::new(LIMIT);
-        let mut connections: Vec<_> = (0..20).map(|_| Asking::new(&memory, 0)).collect();
+        let mut connections: Vec<_> = (0..20).map(|_| FakeConnection::new(&memory, 0)).collect();
         let mut frames_left = [3; 20];
         let mut ready: Vec<usize> = (0..20).collect();
         while !ready.is_empty() {

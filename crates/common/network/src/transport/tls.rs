@@ -10,7 +10,7 @@ mod trust;
 
 use crate::transport::Transport;
 use arc_swap::ArcSwap;
-pub(crate) use below::Below;
+pub(crate) use below::ReadAheadSocket;
 pub(crate) use kernel::KernelTls;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
@@ -32,10 +32,10 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const RECORDS_BYTES_MAX: usize = 256 * 1024;
 
 /// A TLS-encrypted socket.
-pub type TlsSocket = TlsStream<Below>;
+pub type TlsSocket = TlsStream<ReadAheadSocket>;
 
 /// TLS settings and the rustls config built from them, which is rebuilt when the files change.
-struct Current<C> {
+struct ReloadableTlsConfig<C> {
     settings: TlsSettings,
     make: fn(&TlsSettings) -> Result<C, ConfigError>,
     config: ArcSwap<C>,
@@ -46,13 +46,13 @@ struct Current<C> {
 /// A file's path with its size and modification time, or `None` if it is missing.
 type FileState = (PathBuf, Option<(u64, SystemTime)>);
 
-impl<C> fmt::Debug for Current<C> {
+impl<C> fmt::Debug for ReloadableTlsConfig<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Current").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 
-impl<C> Current<C> {
+impl<C> ReloadableTlsConfig<C> {
     fn new(settings: TlsSettings, make: fn(&TlsSettings) -> Result<C, ConfigError>) -> Result<Self, ConfigError> {
         let seen = Mutex::new(states(&settings));
         let config = ArcSwap::from_pointee(make(&settings)?);
@@ -94,7 +94,7 @@ fn shown(files: &[FileState]) -> String {
 
 /// The TLS configuration of a listener.
 #[derive(Debug)]
-pub struct TlsServer(ArcSwap<Current<settings::Server>>);
+pub struct TlsServer(ArcSwap<ReloadableTlsConfig<settings::Server>>);
 
 impl TlsServer {
     /// Loads the keystore and truststore.
@@ -103,7 +103,8 @@ impl TlsServer {
     ///
     /// Fails if a config or its file is invalid. The message names both and the reason.
     pub fn new(settings: TlsSettings) -> Result<Arc<Self>, ConfigError> {
-        Current::new(settings, settings::server).map(|current| Arc::new(Self(ArcSwap::from_pointee(current))))
+        ReloadableTlsConfig::new(settings, settings::server)
+            .map(|current| Arc::new(Self(ArcSwap::from_pointee(current))))
     }
 
     /// Reloads the files if any has changed.
@@ -122,7 +123,7 @@ impl TlsServer {
     ///
     /// Fails if the handshake is incompatible with the settings or times out.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsSocket> {
-        self.shake_hands(Below::new(stream)).await.map(TlsStream::Server)
+        self.shake_hands(ReadAheadSocket::new(stream)).await.map(TlsStream::Server)
     }
 
     /// Runs [`TlsServer::accept`], and then switches to kernel TLS if that is enabled and available.
@@ -130,7 +131,7 @@ impl TlsServer {
         if !self.0.load().settings.prefers_kernel {
             return self.accept(stream).await.map(|stream| Transport::Tls(Box::new(stream)));
         }
-        let mut stream = self.shake_hands(Below::by_records(stream)).await?;
+        let mut stream = self.shake_hands(ReadAheadSocket::by_records(stream)).await?;
         let (below, connection) = stream.get_mut();
         let has_read_on = connection.process_new_packets().map_err(io::Error::other)?.plaintext_bytes_to_read() > 0;
         if below.end_by_records() && !has_read_on && kernel::prepare(below.socket()) {
@@ -140,7 +141,7 @@ impl TlsServer {
         Ok(Transport::Tls(Box::new(TlsStream::Server(stream))))
     }
 
-    async fn shake_hands(&self, below: Below) -> io::Result<server::TlsStream<Below>> {
+    async fn shake_hands(&self, below: ReadAheadSocket) -> io::Result<server::TlsStream<ReadAheadSocket>> {
         let config = self.0.load().config.load_full();
         let shaken = async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), below).await?;
@@ -162,7 +163,7 @@ pub(crate) fn certificate_of(connection: &CommonState) -> Option<Arc<[u8]>> {
 
 /// The TLS configuration of a client.
 #[derive(Debug)]
-pub struct TlsClient(Current<ClientConfig>);
+pub struct TlsClient(ReloadableTlsConfig<ClientConfig>);
 
 impl TlsClient {
     /// Loads the keystore and truststore.
@@ -171,7 +172,7 @@ impl TlsClient {
     ///
     /// Fails if a config or its file is invalid. The message names both and the reason.
     pub fn new(settings: TlsSettings) -> Result<Self, ConfigError> {
-        Current::new(settings, settings::client).map(Self)
+        ReloadableTlsConfig::new(settings, settings::client).map(Self)
     }
 
     /// Reloads the files if any has changed.
@@ -184,9 +185,12 @@ impl TlsClient {
     /// # Errors
     ///
     /// Fails if the server's certificate is rejected or the handshake is incompatible with the settings.
-    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<Below>> {
+    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<ReadAheadSocket>> {
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        TlsConnector::from(self.0.config.load_full()).connect(name, Below::new(stream)).await.map(TlsStream::Client)
+        TlsConnector::from(self.0.config.load_full())
+            .connect(name, ReadAheadSocket::new(stream))
+            .await
+            .map(TlsStream::Client)
     }
 }

@@ -14,7 +14,7 @@ const MUTATIONS: usize = 24;
 
 /// Ways in which the other codec deviates from Kafka 4.4, whose classes generated the vectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Differs {
+enum CodecDeviation {
     /// Its API table lists the version because the response has it, but its request rejects the version as too new. It
     /// omits a request's latest version while Kafka marks that as unstable.
     RequestLacksVersion,
@@ -24,18 +24,18 @@ enum Differs {
 }
 
 /// All known differences, verified by [`each_known_difference_is_still_there`].
-const KNOWN: &[(&str, i16, Differs)] = &[
-    ("InitProducerIdRequest", 6, Differs::RequestLacksVersion), // KIP-939: prepared transactions
-    ("OffsetCommitRequest", 10, Differs::RequestLacksVersion),  // topic ids instead of names
-    ("OffsetFetchRequest", 10, Differs::RequestLacksVersion),   // topic ids instead of names
-    ("DescribeTopicPartitionsRequest", 0, Differs::PresenceByte),
-    ("DescribeTopicPartitionsResponse", 0, Differs::PresenceByte),
-    ("ConsumerGroupHeartbeatResponse", 0, Differs::PresenceByte),
-    ("ConsumerGroupHeartbeatResponse", 1, Differs::PresenceByte),
-    ("ShareGroupHeartbeatResponse", 1, Differs::PresenceByte),
+const KNOWN: &[(&str, i16, CodecDeviation)] = &[
+    ("InitProducerIdRequest", 6, CodecDeviation::RequestLacksVersion), // KIP-939: prepared transactions
+    ("OffsetCommitRequest", 10, CodecDeviation::RequestLacksVersion),  // topic ids instead of names
+    ("OffsetFetchRequest", 10, CodecDeviation::RequestLacksVersion),   // topic ids instead of names
+    ("DescribeTopicPartitionsRequest", 0, CodecDeviation::PresenceByte),
+    ("DescribeTopicPartitionsResponse", 0, CodecDeviation::PresenceByte),
+    ("ConsumerGroupHeartbeatResponse", 0, CodecDeviation::PresenceByte),
+    ("ConsumerGroupHeartbeatResponse", 1, CodecDeviation::PresenceByte),
+    ("ShareGroupHeartbeatResponse", 1, CodecDeviation::PresenceByte),
 ];
 
-fn known(message: &str, version: i16) -> Option<Differs> {
+fn known(message: &str, version: i16) -> Option<CodecDeviation> {
     KNOWN.iter().find(|known| (known.0, known.1) == (message, version)).map(|known| known.2)
 }
 
@@ -82,7 +82,7 @@ fn each_shared(mut check: impl FnMut(&Vector, i16, &Codec, (TheirKey, bool)) -> 
 #[test]
 fn other_codec_output_round_trips() {
     each_shared(|vector, version, codec, api| {
-        if known(vector.message, version) == Some(Differs::RequestLacksVersion) {
+        if known(vector.message, version) == Some(CodecDeviation::RequestLacksVersion) {
             return Ok(());
         }
         let written = theirs(api, &vector.bytes, version)?;
@@ -99,7 +99,7 @@ fn both_codecs_encode_mutated_vectors_identically() {
     let mut compared = 0;
     each_shared(|vector, version, codec, api| {
         let known = known(vector.message, version);
-        if known == Some(Differs::RequestLacksVersion) {
+        if known == Some(CodecDeviation::RequestLacksVersion) {
             return Ok(());
         }
         for _ in 0..MUTATIONS {
@@ -113,7 +113,7 @@ fn both_codecs_encode_mutated_vectors_identically() {
                 continue;
             }
             let ours = (codec.round_trip)(&bytes, version).unwrap();
-            if known == Some(Differs::PresenceByte) {
+            if known == Some(CodecDeviation::PresenceByte) {
                 // Our encoding uses a presence byte that both codecs interpret alike.
                 bytes.clone_from(&ours);
             }
@@ -137,8 +137,8 @@ fn each_known_difference_is_still_there() {
         let mut filled =
             vectors.iter().filter(|one| !one.refused && one.message == message && one.versions.contains(&version));
         let gone = match differs {
-            Differs::RequestLacksVersion => filled.any(|one| theirs(api, &one.bytes, version).is_ok()),
-            Differs::PresenceByte => !filled.any(|one| {
+            CodecDeviation::RequestLacksVersion => filled.any(|one| theirs(api, &one.bytes, version).is_ok()),
+            CodecDeviation::PresenceByte => !filled.any(|one| {
                 // Find a byte for which our codec treats 2 like 1, but theirs does not.
                 let changed = (0..one.bytes.len()).filter(|&at| one.bytes[at] == 1).map(|at| {
                     let mut bytes = one.bytes.clone();

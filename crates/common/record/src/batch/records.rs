@@ -4,7 +4,7 @@
 
 mod rewrite;
 
-pub use rewrite::{Horizon, Judge, Left};
+pub use rewrite::{DeleteHorizon, Judge, Left};
 
 use crate::compress::{Codec, CompressError, DECOMPRESSED_BATCH_BYTES_MAX, Reader, Scratch};
 use crate::header::{BatchError, BatchHeader, TimestampType};
@@ -32,7 +32,7 @@ impl<'a> RecordView<'a> {
     /// Returns the headers in order. Keys may repeat.
     #[must_use]
     pub fn headers(&self) -> HeaderIter<'a> {
-        HeaderIter { rest: Fields(self.headers), left: self.header_count }
+        HeaderIter { rest: FieldCursor(self.headers), left: self.header_count }
     }
 
     /// Returns the total size of the key, value and headers in bytes.
@@ -44,7 +44,7 @@ impl<'a> RecordView<'a> {
     /// Parses a record from `body`, which excludes the length prefix.
     #[inline]
     fn read(header: &BatchHeader, body: &'a [u8]) -> Result<RecordView<'a>, &'static str> {
-        let mut fields = Fields(body);
+        let mut fields = FieldCursor(body);
         fields.take(1)?;
         let timestamp_delta = fields.long()?;
         let offset_delta = fields.int()?;
@@ -62,7 +62,7 @@ impl<'a> RecordView<'a> {
 /// key is replaced; no broker rejects such keys.
 #[derive(Clone, Debug)]
 pub struct HeaderIter<'a> {
-    rest: Fields<'a>,
+    rest: FieldCursor<'a>,
     left: i32,
 }
 
@@ -83,13 +83,13 @@ impl<'a> Iterator for HeaderIter<'a> {
 #[derive(Clone, Debug)]
 pub struct RecordIter<'a> {
     header: BatchHeader,
-    rest: Fields<'a>,
+    rest: FieldCursor<'a>,
     index: i32,
 }
 
 impl<'a> RecordIter<'a> {
     pub(crate) fn new(header: &BatchHeader, payload: &'a [u8]) -> Self {
-        Self { header: *header, rest: Fields(payload), index: 0 }
+        Self { header: *header, rest: FieldCursor(payload), index: 0 }
     }
 
     /// Returns the number of unread bytes.
@@ -113,13 +113,13 @@ impl<'a> Iterator for RecordIter<'a> {
             if self.rest.0.is_empty() {
                 return None;
             }
-            self.rest = Fields(&[]);
+            self.rest = FieldCursor(&[]);
             return Some(Err(BatchError::Record { index: self.index, what: "bytes after the last record" }));
         }
         let record = self.read().map_err(|what| BatchError::Record { index: self.index, what });
         self.index = if record.is_ok() { self.index + 1 } else { i32::MAX };
         if record.is_err() {
-            self.rest = Fields(&[]);
+            self.rest = FieldCursor(&[]);
         }
         Some(record)
     }
@@ -237,7 +237,7 @@ impl Stream<'_, '_> {
         if length > record_bytes_max {
             return Err(CompressError::TooLarge(record_bytes_max));
         }
-        let mut head = Fields(&window[len..window.len().min(len + length)]);
+        let mut head = FieldCursor(&window[len..window.len().min(len + length)]);
         let deltas = head.take(1).and_then(|_| Ok((head.long()?, head.int()?)));
         if !self.pass(len + length)? {
             return Ok(Err("a length exceeds the remaining bytes"));
@@ -285,11 +285,11 @@ impl Stream<'_, '_> {
 
 /// A cursor over a record's fields.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
+pub(crate) struct FieldCursor<'a>(pub(crate) &'a [u8]);
 
 const BAD_VARINT: &str = "a variable-length integer is cut off or too long";
 
-impl<'a> Fields<'a> {
+impl<'a> FieldCursor<'a> {
     #[inline(always)]
     pub(crate) fn int(&mut self) -> Result<i32, &'static str> {
         let (value, len) = get_i32(self.0).ok_or(BAD_VARINT)?;

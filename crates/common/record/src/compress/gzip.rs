@@ -18,7 +18,7 @@ const FLAGS_RESERVED: u8 = 0xe0;
 pub(super) struct Contexts {
     inflate: Option<Decompress>,
     deflate: Option<(i32, Compress)>,
-    sum: Sum,
+    sum: GzipTrailer,
 }
 
 impl Contexts {
@@ -37,24 +37,24 @@ impl Contexts {
             (level.level() as i32, Compress::new(level, false))
         });
         deflate.reset();
-        self.sum = Sum::default();
+        self.sum = GzipTrailer::default();
         Writer { deflate, sum: &mut self.sum }
     }
 }
 
 /// The checksum and size in a gzip member's trailer.
-struct Sum {
+struct GzipTrailer {
     crc: Digest,
     size: u32,
 }
 
-impl Default for Sum {
+impl Default for GzipTrailer {
     fn default() -> Self {
         Self { crc: Digest::new(CrcAlgorithm::Crc32IsoHdlc), size: 0 }
     }
 }
 
-impl Sum {
+impl GzipTrailer {
     fn add(&mut self, bytes: &[u8]) {
         self.crc.update(bytes);
         self.size = self.size.wrapping_add(bytes.len() as u32);
@@ -71,7 +71,7 @@ impl Sum {
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     inflate: &'a mut Decompress,
-    sum: &'a mut Sum,
+    sum: &'a mut GzipTrailer,
     in_member: bool,
     members: u32,
 }
@@ -87,7 +87,7 @@ impl Reader<'_> {
                 }
                 self.rest = after_header(self.rest).ok_or(CORRUPT)?;
                 self.inflate.reset(false);
-                *self.sum = Sum::default();
+                *self.sum = GzipTrailer::default();
                 self.in_member = true;
             }
             let (read_before, made_before) = (self.inflate.total_in(), self.inflate.total_out());
@@ -135,7 +135,7 @@ fn after_header(bytes: &[u8]) -> Option<&[u8]> {
 
 pub(crate) struct Writer<'a> {
     deflate: &'a mut Compress,
-    sum: &'a mut Sum,
+    sum: &'a mut GzipTrailer,
 }
 
 impl Writer<'_> {

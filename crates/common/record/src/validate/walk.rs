@@ -1,6 +1,6 @@
 //! Scans records without retaining them, either in a slice or in a decompressed stream through a small window.
 
-use crate::batch::records::Fields;
+use crate::batch::records::FieldCursor;
 use crate::compress::{CompressError, Reader};
 use crate::varint::{get_i32, get_i64};
 
@@ -11,7 +11,7 @@ const VARINT_MAX: usize = 10;
 
 /// The fields of a record that the scan reports.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Walk {
+pub(super) struct ScannedRecord {
     pub(super) index: i32,
     pub(super) timestamp_delta: i64,
     pub(super) has_key: bool,
@@ -19,7 +19,7 @@ pub(super) struct Walk {
 
 /// The error that stopped a scan. Kept small because every step returns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum RecordScanError {
     /// A record is malformed, or bytes follow the last record.
     Malformed(&'static str),
     /// The records cannot be decompressed or exceed the decompressed size limit.
@@ -28,15 +28,15 @@ pub(super) enum Fault {
     RecordTooLarge(usize),
 }
 
-impl From<CompressError> for Fault {
+impl From<CompressError> for RecordScanError {
     fn from(error: CompressError) -> Self {
-        Fault::Compression(error)
+        RecordScanError::Compression(error)
     }
 }
 
-impl From<&'static str> for Fault {
+impl From<&'static str> for RecordScanError {
     fn from(what: &'static str) -> Self {
-        Fault::Malformed(what)
+        RecordScanError::Malformed(what)
     }
 }
 
@@ -45,7 +45,11 @@ const AFTER_LAST: &str = "bytes after the last record";
 const NEGATIVE: &str = "a negative length";
 
 /// Scans `count` records that must fill `payload` exactly. An error includes the index of the invalid record.
-pub(super) fn slice(payload: &[u8], count: i32, mut each: impl FnMut(Walk)) -> Result<(), (i32, Fault)> {
+pub(super) fn slice(
+    payload: &[u8],
+    count: i32,
+    mut each: impl FnMut(ScannedRecord),
+) -> Result<(), (i32, RecordScanError)> {
     let mut rest = payload;
     for index in 0..count {
         // `each` is called in two places so that the common case stays in registers. Going through memory would cost
@@ -54,12 +58,13 @@ pub(super) fn slice(payload: &[u8], count: i32, mut each: impl FnMut(Walk)) -> R
             each(walk);
             rest = after;
         } else {
-            let (walk, after) = any_with_length(rest, index).map_err(|what| (index, Fault::Malformed(what)))?;
+            let (walk, after) =
+                any_with_length(rest, index).map_err(|what| (index, RecordScanError::Malformed(what)))?;
             each(walk);
             rest = after;
         }
     }
-    if rest.is_empty() { Ok(()) } else { Err((count, Fault::Malformed(AFTER_LAST))) }
+    if rest.is_empty() { Ok(()) } else { Err((count, RecordScanError::Malformed(AFTER_LAST))) }
 }
 
 /// Fast path: reads the record at the start of `bytes` if it has no headers and no varint longer than 3 bytes, and also
@@ -68,7 +73,7 @@ pub(super) fn slice(payload: &[u8], count: i32, mut each: impl FnMut(Walk)) -> R
 /// Varints are read from fixed-size arrays, which need no bounds checks. An array may extend into the next record, but
 /// fields that do so fail the final comparison.
 #[inline(always)]
-fn common(bytes: &[u8], index: i32) -> Option<(Walk, &[u8])> {
+fn common(bytes: &[u8], index: i32) -> Option<(ScannedRecord, &[u8])> {
     let head: &[u8; 16] = bytes.first_chunk()?;
     let (length, body) = short(head, 0)?;
     let (timestamp, at) = short(head, body + 1)?;
@@ -82,7 +87,7 @@ fn common(bytes: &[u8], index: i32) -> Option<(Walk, &[u8])> {
         return None;
     }
     let timestamp_delta = i64::from(timestamp >> 1) ^ -i64::from(timestamp & 1);
-    Some((Walk { index, timestamp_delta, has_key: key != ZIGZAG_NULL }, after))
+    Some((ScannedRecord { index, timestamp_delta, has_key: key != ZIGZAG_NULL }, after))
 }
 
 /// The zigzag encoding of -1.
@@ -117,16 +122,16 @@ fn short<const N: usize>(bytes: &[u8; N], at: usize) -> Option<(u32, usize)> {
 
 /// Slow path: reads any record at the start of `bytes`, and also returns the remaining bytes.
 #[inline(never)]
-fn any_with_length(bytes: &[u8], index: i32) -> Result<(Walk, &[u8]), &'static str> {
-    let mut fields = Fields(bytes);
+fn any_with_length(bytes: &[u8], index: i32) -> Result<(ScannedRecord, &[u8]), &'static str> {
+    let mut fields = FieldCursor(bytes);
     let length = usize::try_from(fields.int()?).map_err(|_| NEGATIVE)?;
     let body = fields.take(length)?;
     Ok((any(body, index)?, fields.0))
 }
 
 /// Reads a record body, without the length prefix.
-fn any(body: &[u8], index: i32) -> Result<Walk, &'static str> {
-    let mut fields = Fields(body);
+fn any(body: &[u8], index: i32) -> Result<ScannedRecord, &'static str> {
+    let mut fields = FieldCursor(body);
     fields.take(1)?;
     let timestamp_delta = fields.long()?;
     if fields.int()? != index {
@@ -136,7 +141,7 @@ fn any(body: &[u8], index: i32) -> Result<Walk, &'static str> {
     fields.bytes()?;
     let headers = fields.int()?;
     fields.check_headers(headers)?;
-    Ok(Walk { index, timestamp_delta, has_key })
+    Ok(ScannedRecord { index, timestamp_delta, has_key })
 }
 
 /// Bounds on what a stream may decompress to, in bytes.
@@ -153,8 +158,8 @@ pub(super) fn stream(
     limits: Limits,
     window: &mut Vec<u8>,
     count: i32,
-    mut each: impl FnMut(Walk),
-) -> (usize, Result<(), (i32, Fault)>) {
+    mut each: impl FnMut(ScannedRecord),
+) -> (usize, Result<(), (i32, RecordScanError)>) {
     window.resize(WINDOW, 0);
     let mut stream = Stream { source, limits, passed: 0, window, from: 0, to: 0, left: 0 };
     let walked = stream.walk(count, &mut each);
@@ -173,18 +178,18 @@ struct Stream<'a, 'w> {
 }
 
 impl Stream<'_, '_> {
-    fn walk(&mut self, count: i32, each: &mut impl FnMut(Walk)) -> Result<(), (i32, Fault)> {
+    fn walk(&mut self, count: i32, each: &mut impl FnMut(ScannedRecord)) -> Result<(), (i32, RecordScanError)> {
         for index in 0..count {
             self.record(index, each).map_err(|fault| (index, fault))?;
         }
         match self.at_end() {
             Ok(true) => Ok(()),
-            Ok(false) => Err((count, Fault::Malformed(AFTER_LAST))),
+            Ok(false) => Err((count, RecordScanError::Malformed(AFTER_LAST))),
             Err(fault) => Err((count, fault)),
         }
     }
 
-    fn record(&mut self, index: i32, each: &mut impl FnMut(Walk)) -> Result<(), Fault> {
+    fn record(&mut self, index: i32, each: &mut impl FnMut(ScannedRecord)) -> Result<(), RecordScanError> {
         let bytes = &self.window[self.from..self.to];
         if let Some((walk, after)) = common(bytes, index)
             && bytes.len() - after.len() <= self.limits.record
@@ -196,7 +201,7 @@ impl Stream<'_, '_> {
         self.left = usize::MAX;
         let length = usize::try_from(self.int()?).map_err(|_| NEGATIVE)?;
         if length > self.limits.record {
-            return Err(Fault::RecordTooLarge(length));
+            return Err(RecordScanError::RecordTooLarge(length));
         }
         // Most records fit entirely in the window and can be parsed as a slice.
         if let Some(body) = self.window[self.from..self.to].get(..length) {
@@ -225,11 +230,11 @@ impl Stream<'_, '_> {
         if self.left != 0 {
             return Err("bytes after the last header".into());
         }
-        each(Walk { index, timestamp_delta, has_key });
+        each(ScannedRecord { index, timestamp_delta, has_key });
         Ok(())
     }
 
-    fn int(&mut self) -> Result<i32, Fault> {
+    fn int(&mut self) -> Result<i32, RecordScanError> {
         self.need_varint()?;
         let found = get_i32(&self.window[self.from..self.to]);
         let (value, len) = found.ok_or("a variable-length integer is cut off or too long")?;
@@ -237,7 +242,7 @@ impl Stream<'_, '_> {
         Ok(value)
     }
 
-    fn long(&mut self) -> Result<i64, Fault> {
+    fn long(&mut self) -> Result<i64, RecordScanError> {
         self.need_varint()?;
         let found = get_i64(&self.window[self.from..self.to]);
         let (value, len) = found.ok_or("a variable-length integer is cut off or too long")?;
@@ -245,14 +250,14 @@ impl Stream<'_, '_> {
         Ok(value)
     }
 
-    fn taken(&mut self, len: usize) -> Result<(), Fault> {
+    fn taken(&mut self, len: usize) -> Result<(), RecordScanError> {
         self.left = self.left.checked_sub(len).ok_or("its fields are longer than its declared length")?;
         self.from += len;
         Ok(())
     }
 
     /// Skips a length-prefixed byte array. Returns false if it is null.
-    fn skip_bytes(&mut self) -> Result<bool, Fault> {
+    fn skip_bytes(&mut self) -> Result<bool, RecordScanError> {
         match self.int()? {
             -1 => Ok(false),
             len => {
@@ -262,7 +267,7 @@ impl Stream<'_, '_> {
         }
     }
 
-    fn skip(&mut self, mut len: usize) -> Result<(), Fault> {
+    fn skip(&mut self, mut len: usize) -> Result<(), RecordScanError> {
         self.left = self.left.checked_sub(len).ok_or("its fields are longer than its declared length")?;
         loop {
             let here = len.min(self.to - self.from);
@@ -279,13 +284,13 @@ impl Stream<'_, '_> {
 
     /// Fills the window until it holds a complete varint or the rest of the stream.
     #[inline]
-    fn need_varint(&mut self) -> Result<(), Fault> {
+    fn need_varint(&mut self) -> Result<(), RecordScanError> {
         while self.to - self.from < VARINT_MAX && self.fill()? {}
         Ok(())
     }
 
     /// Reads more data after the bytes remaining in the window. Returns false at the end of the stream.
-    fn fill(&mut self) -> Result<bool, Fault> {
+    fn fill(&mut self) -> Result<bool, RecordScanError> {
         self.window.copy_within(self.from..self.to, 0);
         (self.from, self.to) = (0, self.to - self.from);
         if self.to == self.window.len() {
@@ -300,7 +305,7 @@ impl Stream<'_, '_> {
         Ok(n > 0)
     }
 
-    fn at_end(&mut self) -> Result<bool, Fault> {
+    fn at_end(&mut self) -> Result<bool, RecordScanError> {
         Ok(self.from == self.to && !self.fill()?)
     }
 }

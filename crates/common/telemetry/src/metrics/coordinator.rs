@@ -1,13 +1,13 @@
 //! Partition metrics common to all coordinators.
 
-use super::{Gauge, Gauges, Histogram, line};
-use crate::catalog::MetricRow;
+use super::{Gauge, Histogram, LabeledGauge, line};
+use crate::catalog::MetricDefinition;
 
 /// Metrics of a coordinator's partitions.
 #[derive(Debug, Default)]
 pub struct CoordinatorMetrics {
     /// Partitions by state.
-    pub partitions: Gauges,
+    pub partitions: LabeledGauge,
     /// Requests that are waiting for a response.
     pub waiting_requests: Gauge,
     /// Time to load a partition.
@@ -20,7 +20,7 @@ pub struct CoordinatorMetrics {
 
 impl CoordinatorMetrics {
     /// Renders `row` if it is one of these metrics under `prefix`. Returns whether it was.
-    pub(super) fn render_row(&self, out: &mut String, row: &MetricRow, prefix: &str) -> bool {
+    pub(super) fn render_row(&self, out: &mut String, row: &MetricDefinition, prefix: &str) -> bool {
         match row.name.strip_prefix(prefix) {
             Some("partitions") => self.partitions.render(out, row.name, row.label.unwrap_or_default()),
             Some("waiting_requests") => line(out, row.name, "", self.waiting_requests.get()),

@@ -3,8 +3,8 @@
 //! `thalweg_request_seconds`.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, Gauge, Gauges, line};
-use crate::catalog::MetricRow;
+use super::{Counter, Gauge, LabeledGauge, line};
+use crate::catalog::MetricDefinition;
 
 /// The group coordinator's metrics.
 #[derive(Debug, Default)]
@@ -12,13 +12,13 @@ pub struct GroupMetrics {
     /// Metrics of the coordinator's partitions.
     pub coordinator: CoordinatorMetrics,
     /// Classic groups by state.
-    pub classic_groups: Gauges,
+    pub classic_groups: LabeledGauge,
     /// Consumer groups by state.
-    pub consumer_groups: Gauges,
+    pub consumer_groups: LabeledGauge,
     /// Streams groups by state.
-    pub streams_groups: Gauges,
+    pub streams_groups: LabeledGauge,
     /// Share groups by state.
-    pub share_groups: Gauges,
+    pub share_groups: LabeledGauge,
     /// Committed offsets.
     pub offsets: Gauge,
     /// Completed classic group rebalances (generations that the leader has assigned).
@@ -39,7 +39,7 @@ pub struct GroupMetrics {
 
 impl GroupMetrics {
     /// Renders `row` if it is one of these metrics. Returns whether it was.
-    pub(super) fn render_row(&self, out: &mut String, row: &MetricRow) -> bool {
+    pub(super) fn render_row(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {
             "thalweg_classic_groups" => self.classic_groups.render(out, row.name, label),

@@ -2,7 +2,7 @@
 
 use super::coordinator::CoordinatorMetrics;
 use super::{Counter, Gauge, line};
-use crate::catalog::MetricRow;
+use crate::catalog::MetricDefinition;
 
 /// Metrics of share groups.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub struct ShareMetrics {
 
 impl ShareMetrics {
     /// Renders `row` if it is one of these metrics. Returns whether it was.
-    pub(super) fn render_row(&self, out: &mut String, row: &MetricRow) -> bool {
+    pub(super) fn render_row(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {
             "thalweg_share_sessions" => line(out, row.name, "", self.sessions.get()),

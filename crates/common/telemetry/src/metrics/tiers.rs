@@ -4,7 +4,7 @@ use super::{Counter, Gauge};
 
 /// A node's tiered storage upload, deletion and read metrics.
 #[derive(Debug, Default)]
-pub struct TierMetrics {
+pub struct TieredStorageMetrics {
     /// Segments uploaded.
     pub copied_segments: Counter,
     /// Bytes uploaded.
@@ -23,7 +23,7 @@ pub struct TierMetrics {
     pub waiting_bytes: Gauge,
 }
 
-impl TierMetrics {
+impl TieredStorageMetrics {
     /// Returns the value of the metric `name`, if it is one of these.
     pub(crate) fn value(&self, name: &str) -> Option<i64> {
         let counter = |counter: &Counter| i64::try_from(counter.get()).unwrap_or(i64::MAX);

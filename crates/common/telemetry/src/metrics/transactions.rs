@@ -1,8 +1,8 @@
 //! The transaction coordinator's metrics.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, Gauges, line};
-use crate::catalog::MetricRow;
+use super::{Counter, LabeledGauge, line};
+use crate::catalog::MetricDefinition;
 
 /// The transaction coordinator's metrics.
 #[derive(Debug, Default)]
@@ -10,7 +10,7 @@ pub struct TransactionMetrics {
     /// Metrics of the coordinator's partitions.
     pub coordinator: CoordinatorMetrics,
     /// Transactional ids by state.
-    pub ids: Gauges,
+    pub ids: LabeledGauge,
     /// Transactions committed.
     pub commits: Counter,
     /// Transactions aborted.
@@ -21,7 +21,7 @@ pub struct TransactionMetrics {
 
 impl TransactionMetrics {
     /// Renders `row` if it is one of these metrics. Returns whether it was.
-    pub(super) fn render_row(&self, out: &mut String, row: &MetricRow) -> bool {
+    pub(super) fn render_row(&self, out: &mut String, row: &MetricDefinition) -> bool {
         let label = row.label.unwrap_or_default();
         match row.name {
             "thalweg_transactional_ids" => self.ids.render(out, row.name, label),

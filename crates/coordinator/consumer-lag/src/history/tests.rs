@@ -1,7 +1,7 @@
 use super::{Chunk, GroupHistory, Kind, MINUTE_MS, Record, forget, series};
 use crate::count::{Count, Log, count};
 use crate::trend::Measure;
-use crate::walk::Readable;
+use crate::walk::ReadableRecords;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Timestamp;
@@ -14,7 +14,7 @@ const HOUR: i64 = 60 * MINUTE_MS;
 fn behind(records: i64, waiting_ms: i64, now: i64) -> Count {
     let log = Log { start: 0, stable_end: records, end: records };
     let oldest = Some(Timestamp(now - waiting_ms));
-    count(Some(0), &log, Some(&Readable { records: records.unsigned_abs(), at_most: false, oldest }), 0)
+    count(Some(0), &log, Some(&ReadableRecords { records: records.unsigned_abs(), at_most: false, oldest }), 0)
 }
 
 fn topics(counts: &[(&str, Vec<Count>)]) -> BTreeMap<Arc<str>, Vec<Count>> {

@@ -1,4 +1,4 @@
-use super::{Readable, Walk};
+use super::{ReadableRecords, Walk};
 use record::control::{ControlRecord, EndTxnMarker};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -26,7 +26,7 @@ fn at(base: i64, mut batch: Vec<u8>) -> Vec<u8> {
     batch
 }
 
-fn readable(bytes: &[u8], aborted: &[(i64, i64)], from: i64, end: i64) -> Readable {
+fn readable(bytes: &[u8], aborted: &[(i64, i64)], from: i64, end: i64) -> ReadableRecords {
     let mut walk = Walk::new(from, end);
     walk.add_aborted(aborted.iter().copied());
     walk.look(bytes);
@@ -36,7 +36,7 @@ fn readable(bytes: &[u8], aborted: &[(i64, i64)], from: i64, end: i64) -> Readab
 #[test]
 fn markers_and_aborted_records_are_not_counted() {
     // A group that has read everything is positioned at the marker.
-    assert_eq!(readable(&abort(10, 7), &[], 10, 11), Readable::default());
+    assert_eq!(readable(&abort(10, 7), &[], 10, 11), ReadableRecords::default());
     let log = [batch(0, -1, 4), batch(4, 7, 30), batch(34, 8, 2), abort(34 + 2, 7), batch(37, 7, 1)].concat();
     assert_eq!(readable(&log, &[(7, 4)], 0, 38).records, 4 + 2 + 1);
     assert_eq!(readable(&log, &[(7, 4)], 3, 38).records, 1 + 2 + 1);
@@ -47,18 +47,18 @@ fn markers_and_aborted_records_are_not_counted() {
 #[test]
 fn unscanned_range_is_counted_by_offsets() {
     let log = [batch(0, -1, 4), batch(4, -1, 4)].concat();
-    let whole = Readable { records: 8, at_most: false, oldest: Some(Timestamp(0)) };
+    let whole = ReadableRecords { records: 8, at_most: false, oldest: Some(Timestamp(0)) };
     assert_eq!(readable(&log, &[], 0, 8), whole);
     assert_eq!(readable(&log[..log.len() - 1], &[], 0, 8), whole, "a header is enough");
-    assert_eq!(readable(&[], &[], 0, 8), Readable { oldest: None, ..whole });
+    assert_eq!(readable(&[], &[], 0, 8), ReadableRecords { oldest: None, ..whole });
     let with_marker = [batch(0, 7, 4), abort(4, 7)].concat();
-    assert_eq!(readable(&with_marker, &[], 0, 100), Readable { records: 99, at_most: true, ..whole });
+    assert_eq!(readable(&with_marker, &[], 0, 100), ReadableRecords { records: 99, at_most: true, ..whole });
 }
 
 #[test]
 fn position_inside_batch_uses_next_record_timestamp() {
     let log = batch(100, -1, 5);
-    let expected = Readable { records: 2, at_most: false, oldest: Some(Timestamp(130)) };
+    let expected = ReadableRecords { records: 2, at_most: false, oldest: Some(Timestamp(130)) };
     assert_eq!(readable(&log, &[], 103, 105), expected);
     assert_eq!(readable(&log[..61], &[], 103, 105), expected, "by its header it is the same here");
 }

@@ -1,8 +1,8 @@
 //! Tests of batching and response release, using a simple counter machine.
 
-use super::{Hold, Shard};
+use super::{ReleaseCondition, Shard};
 use crate::testing::{Script, play};
-use crate::{BatchKind, Effects, Machine, Now, Origin, Outcome, Ticket, TransactionEnd};
+use crate::{BatchKind, Effects, Machine, Now, Origin, Outcome, PendingRequestId, TransactionEnd};
 use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, SeededRng, Timestamp};
 
 /// Sums its records. A timer adds one.
@@ -40,12 +40,12 @@ impl Machine for Counter {
 fn add(shard: &mut Shard<Counter>, ticket: u64, number: u64) {
     shard.decide(|machine, effects| {
         effects.append(number);
-        effects.reply(Ticket(ticket), Ok(machine.sum + number));
+        effects.reply(PendingRequestId(ticket), Ok(machine.sum + number));
     });
 }
 
 fn ask(shard: &mut Shard<Counter>, ticket: u64) {
-    shard.decide(|machine, effects| effects.reply(Ticket(ticket), Ok(machine.sum)));
+    shard.decide(|machine, effects| effects.reply(PendingRequestId(ticket), Ok(machine.sum)));
 }
 
 fn released(shard: &mut Shard<Counter>) -> Vec<(u64, u64)> {
@@ -209,7 +209,7 @@ fn high_watermark_never_decreases() {
     shard.on_appended(Offset(6));
     ask(&mut shard, 2);
     assert_eq!(released(&mut shard), []);
-    assert_eq!(shard.held.front().map(|(hold, _)| *hold), Some(Hold::Until(Offset(6))));
+    assert_eq!(shard.held.front().map(|(hold, _)| *hold), Some(ReleaseCondition::Until(Offset(6))));
 }
 
 #[test]
@@ -223,11 +223,11 @@ fn timers_fire_and_their_records_are_staged() {
     assert_eq!(shard.next_deadline(), Some(Monotonic(5).plus_millis(1_000)));
 }
 
-struct Counting {
+struct CounterScript {
     cheats: bool,
 }
 
-impl Script for Counting {
+impl Script for CounterScript {
     type Machine = Counter;
 
     fn machine(&mut self) -> Counter {
@@ -239,7 +239,7 @@ impl Script for Counting {
         rng: &mut SeededRng,
         machine: &mut Counter,
         now: Now,
-        ticket: Ticket,
+        ticket: PendingRequestId,
         effects: &mut Effects<Counter>,
     ) {
         let number = rng.below(10);
@@ -255,7 +255,7 @@ impl Script for Counting {
         }
     }
 
-    fn hear(&mut self, _: Ticket, _: Result<u64, Refusal>) {}
+    fn hear(&mut self, _: PendingRequestId, _: Result<u64, Refusal>) {}
 
     fn carry_out(&mut self, _: &'static str) {}
 
@@ -269,7 +269,7 @@ impl Script for Counting {
 #[test]
 fn correct_machine_passes_the_harness() {
     for seed in 0..50 {
-        play(&mut Counting { cheats: false }, seed, 500);
+        play(&mut CounterScript { cheats: false }, seed, 500);
     }
 }
 
@@ -278,6 +278,6 @@ fn correct_machine_passes_the_harness() {
 #[should_panic(expected = "the log tells another state")]
 fn state_change_without_record_is_detected() {
     for seed in 0..50 {
-        play(&mut Counting { cheats: true }, seed, 500);
+        play(&mut CounterScript { cheats: true }, seed, 500);
     }
 }

@@ -7,7 +7,7 @@
 /// The number of partitions of each member, by its index.
 pub(super) type Loads = [usize];
 
-pub(super) struct Levels {
+pub(super) struct MemberLoadBalancer {
     /// Members sorted by load, then by index. Members within the high range may be swapped.
     sorted: Vec<usize>,
     /// Number of members in the low range.
@@ -25,7 +25,7 @@ pub(super) struct Levels {
     high_level: i64,
 }
 
-impl Levels {
+impl MemberLoadBalancer {
     /// Sorts `members` by load. Returns `None` if there are none.
     pub(super) fn new(members: &[usize], loads: &Loads) -> Option<Self> {
         let mut sorted = members.to_vec();
@@ -80,7 +80,7 @@ impl Levels {
         Some(self.sorted[self.high_next])
     }
 
-    /// Excludes the member just returned by [`Levels::next_high`], because it has no partition to give up.
+    /// Excludes the member just returned by [`MemberLoadBalancer::next_high`], because it has no partition to give up.
     pub(super) fn exclude(&mut self) {
         self.high_end -= 1;
         self.sorted.swap(self.high_next, self.high_end);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use types::Uuid;
 
 /// Assignment progress for one topic.
-struct Deal {
+struct TopicRangeState {
     least: usize,
     /// Number of members that still get one partition more than the minimum.
     extra: usize,
@@ -28,11 +28,11 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     for (_, member) in &members {
         member.topics.iter().for_each(|topic| *subscribers.entry(*topic).or_default() += 1);
     }
-    let mut deals: BTreeMap<Uuid, Deal> = subscribers
+    let mut deals: BTreeMap<Uuid, TopicRangeState> = subscribers
         .into_iter()
         .map(|(topic, count)| {
             let partitions = group.partition_count(topic);
-            (topic, Deal { least: partitions / count, extra: partitions % count, next: 0 })
+            (topic, TopicRangeState { least: partitions / count, extra: partitions % count, next: 0 })
         })
         .collect();
     let dealt = members.into_iter().map(|(id, member)| {

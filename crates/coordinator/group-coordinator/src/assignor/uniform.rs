@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
 /// An unassigned partition.
-type Free = (Uuid, i32);
+type UnassignedPartition = (Uuid, i32);
 
 pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
     let holders = holders(group);
     if holders.is_empty() {
         return GroupAssignment::new();
     }
-    let mut free: Vec<Free> = Vec::new();
+    let mut free: Vec<UnassignedPartition> = Vec::new();
     for (topic, holders) in &holders {
         let unheld = (0_i32..).zip(holders).filter(|(_, holder)| holder.is_none());
         free.extend(unheld.map(|(partition, _)| (*topic, partition)));
@@ -72,7 +72,7 @@ fn keep(
     assigned: &TopicPartitions,
     mut quota: usize,
     holders: &BTreeMap<Uuid, Vec<Option<usize>>>,
-    free: &mut Vec<Free>,
+    free: &mut Vec<UnassignedPartition>,
 ) -> (TopicPartitions, usize) {
     let mut kept = TopicPartitions::new();
     for (topic, partitions) in assigned {

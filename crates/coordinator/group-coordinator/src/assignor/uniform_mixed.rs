@@ -5,7 +5,7 @@
 //! subscribers. As in Kafka, chains of moves across several topics are not considered when subscriptions partly
 //! overlap.
 
-use super::levels::Levels;
+use super::levels::MemberLoadBalancer;
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -115,7 +115,7 @@ fn java_order(id: Uuid) -> (i64, i64) {
 
 /// Assigns a topic's unassigned partitions to its least loaded subscribers.
 fn assign_free(topic: &mut Topic, loads: &mut [usize]) {
-    let Some(mut levels) = Levels::new(&topic.subscribers, loads) else { return };
+    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else { return };
     for owner in topic.owners.iter_mut().filter(|owner| owner.is_none()) {
         let to = levels.next_low(loads);
         *owner = Some(to);
@@ -131,7 +131,7 @@ fn balance_topic(topic: &mut Topic, loads: &mut [usize]) -> usize {
     if high - low <= 1 {
         return 0;
     }
-    let Some(mut levels) = Levels::new(&topic.subscribers, loads) else { return 0 };
+    let Some(mut levels) = MemberLoadBalancer::new(&topic.subscribers, loads) else { return 0 };
     let mut owned: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (partition, owner) in topic.owners.iter().enumerate() {
         owner.iter().for_each(|owner| owned.entry(*owner).or_default().push(partition));
@@ -153,7 +153,7 @@ fn balance_topic(topic: &mut Topic, loads: &mut [usize]) -> usize {
 /// Returns the most loaded subscriber that still has one of its original partitions, and the last such partition.
 /// Partitions that were moved in this pass are not moved again.
 fn next_to_move(
-    levels: &mut Levels,
+    levels: &mut MemberLoadBalancer,
     owned: &mut BTreeMap<usize, Vec<usize>>,
     loads: &[usize],
 ) -> Option<(usize, usize)> {

@@ -35,7 +35,7 @@ pub(crate) use convert::assignment_bytes;
 pub(crate) use join::{MEMBER_ID_REQUIRED_FROM, join};
 pub(crate) use leave::leave;
 pub use member::Member;
-use member::Supported;
+use member::ProtocolSupportCounts;
 pub(crate) use member::protocols;
 pub(crate) use refused::{join_error, sync_error};
 pub(crate) use sync::{heartbeat, sync};
@@ -43,7 +43,7 @@ pub(crate) use timers::{on_loaded, on_timer};
 
 use crate::group_id::GroupId;
 use crate::groups::{Groups, Timer};
-use crate::journal::{Journal, Owners};
+use crate::journal::{Owners, RebalanceHistories};
 use crate::record::RECORD_BYTES_MAX;
 use crate::{Activity, Record, Settings, embedded, refuse};
 use coordinator_core::{Effects, Now};
@@ -109,7 +109,7 @@ pub struct ClassicGroup {
     leader: Option<String>,
     members: BTreeMap<String, Member>,
     /// The number of members that support each protocol.
-    supported: Supported,
+    supported: ProtocolSupportCounts,
     /// Member ids by instance id.
     static_members: BTreeMap<String, String>,
     /// Members that were assigned an ID and must rejoin with it, with their deadlines (KIP-394).
@@ -128,7 +128,7 @@ pub(crate) struct Step<'a> {
     pub(crate) now: Now,
     pub(crate) settings: &'a Settings,
     pub(crate) rng: &'a mut SeededRng,
-    pub(crate) journal: &'a mut Journal,
+    pub(crate) journal: &'a mut RebalanceHistories,
     pub(crate) activity: &'a mut Activity,
     pub(crate) effects: &'a mut Effects<Groups>,
 }
@@ -164,7 +164,7 @@ impl ClassicGroup {
             protocol: None,
             leader: None,
             members: BTreeMap::new(),
-            supported: Supported::default(),
+            supported: ProtocolSupportCounts::default(),
             static_members: BTreeMap::new(),
             pending_joins: BTreeMap::new(),
             pending_syncs: BTreeSet::new(),

@@ -43,8 +43,8 @@ pub(crate) use heartbeat::heartbeat;
 pub use member::{Member, MemberState, OwnedPartitions};
 pub use regex::ResolvedRegex;
 #[cfg(test)]
-pub(crate) use step::OwnConfig;
-pub(crate) use step::{Config, OwnConfigs, Step};
+pub(crate) use step::GroupConfigOverride;
+pub(crate) use step::{Config, GroupConfigOverrides, Step};
 
 use crate::assignor::TopicPartitions;
 use crate::journal::Owners;

@@ -37,14 +37,14 @@ pub struct Committed {
 pub type TopicOffsets = BTreeMap<Box<str>, BTreeMap<i32, Committed>>;
 
 /// Group, topic and partition.
-type Place = (Box<str>, Box<str>, i32);
+type GroupTopicPartition = (Box<str>, Box<str>, i32);
 
 /// All offsets of a shard's groups.
 #[derive(Debug, Default)]
 pub struct Offsets {
     by_group: BTreeMap<Box<str>, TopicOffsets>,
     /// Offsets of open transactions, by producer.
-    pending: BTreeMap<ProducerId, BTreeMap<Place, Committed>>,
+    pending: BTreeMap<ProducerId, BTreeMap<GroupTopicPartition, Committed>>,
     applied: u64,
 }
 

@@ -30,8 +30,8 @@ pub(crate) use heartbeat::heartbeat;
 pub use live::Live;
 pub(crate) use live::{on_loaded, on_timer};
 pub use member::Member;
-pub use offsets::{Altered, Deleted};
-pub use states::{Initialize, Places, States};
+pub use offsets::{AlterOffsetsResult, Deleted};
+pub use states::{Initialize, PartitionsByTopicId, StatePartitionMetadata};
 pub(crate) use step::Step;
 
 use crate::assignor::TopicPartitions;
@@ -59,7 +59,7 @@ pub struct ShareGroup {
     members: BTreeMap<String, Member>,
     targets: BTreeMap<String, TopicPartitions>,
     /// The partitions that have state in the share coordinator, or `None` if no such record was written.
-    states: Option<States>,
+    states: Option<StatePartitionMetadata>,
 }
 
 impl Default for ShareGroup {

@@ -4,14 +4,14 @@ use crate::Activity;
 use crate::group_id::GroupId;
 use crate::groups::consumer::TopicHashes;
 use crate::groups::{Group, Groups, Timer};
-use crate::journal::Journal;
+use crate::journal::RebalanceHistories;
 use crate::record::Record;
 use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
 use types::Monotonic;
 
 /// A group whose state is built by replaying its records.
-pub(crate) trait KeptGroup: Default {
+pub(crate) trait ReplayableGroup: Default {
     /// Applies one of this group's records, other than the one that deletes the group.
     fn apply(&mut self, record: &Record);
 
@@ -32,14 +32,14 @@ pub(crate) struct Step<'a, C> {
     pub(crate) config: C,
     pub(crate) image: &'a MetadataImage,
     pub(crate) hashes: &'a mut TopicHashes,
-    pub(crate) journal: &'a mut Journal,
+    pub(crate) journal: &'a mut RebalanceHistories,
     pub(crate) activity: &'a mut Activity,
     pub(crate) effects: &'a mut Effects<Groups>,
 }
 
 impl<C> Step<'_, C> {
     /// Applies a record to the group and appends it to the log.
-    pub(crate) fn record(&mut self, group: &mut impl KeptGroup, record: Record) {
+    pub(crate) fn record(&mut self, group: &mut impl ReplayableGroup, record: Record) {
         group.apply(&record);
         self.effects.append_applied(record);
     }

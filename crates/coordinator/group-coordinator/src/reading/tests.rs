@@ -1,4 +1,4 @@
-use super::ReadTopic;
+use super::ConsumedTopic;
 use crate::Settings;
 use crate::groups::consumer::tests_support::image;
 use crate::groups::streams;
@@ -10,7 +10,7 @@ use types::{ErrorCode, Uuid};
 /// Returns the name, partition count and committed offsets of each of the group's topics.
 fn topics(world: &World) -> Vec<(String, usize, BTreeMap<i32, i64>)> {
     let reading = world.shard.machine().reading("g").expect("the group is there");
-    let told = |topic: ReadTopic| (topic.name.to_string(), topic.partitions.len(), topic.committed);
+    let told = |topic: ConsumedTopic| (topic.name.to_string(), topic.partitions.len(), topic.committed);
     reading.topics.into_iter().map(told).collect()
 }
 
@@ -26,7 +26,10 @@ fn lag_covers_partitions_without_committed_offsets() {
     let joined = world.beat(&first_beat("m")).expect("it joins");
     assert_eq!(topics(&world), [("t".to_owned(), 3, BTreeMap::new())]);
     world
-        .beat(&crate::testing::Beat { owned: Some(vec![(Uuid(1), vec![0, 1, 2])]), ..beats("m", joined.member_epoch) })
+        .beat(&crate::testing::TestHeartbeat {
+            owned: Some(vec![(Uuid(1), vec![0, 1, 2])]),
+            ..beats("m", joined.member_epoch)
+        })
         .expect("it goes on");
     assert_eq!(owners(&world), [0, 1, 2].map(|partition| ("t".to_owned(), partition)));
     assert_eq!(world.commit_offset("m", joined.member_epoch, 1, 7), ErrorCode::None);

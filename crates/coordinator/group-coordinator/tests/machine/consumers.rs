@@ -5,7 +5,7 @@
 //! Checks that no two members consume the same partition and that the log holds the group's full state.
 
 use coordinator_core::testing::{Script, play};
-use coordinator_core::{Effects, Now, Ticket};
+use coordinator_core::{Effects, Now, PendingRequestId};
 use metadata::{Changes, MetadataImage, Provenance};
 use protocol::messages as m;
 use std::borrow::Cow;
@@ -26,18 +26,18 @@ struct Client {
     has: Partitions,
     told: Partitions,
     /// The client's in-flight request. A client has one at a time.
-    waits: Option<Ticket>,
+    waits: Option<PendingRequestId>,
     /// Whether the client uses the classic protocol.
     is_classic: bool,
     /// The next request, if the client is a classic member.
-    next: Next,
+    next: NextClassicRequest,
     /// The group's members, if this client is the leader.
     leads: Vec<String>,
 }
 
 /// The next request of a classic member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Next {
+enum NextClassicRequest {
     #[default]
     Join,
     Sync,
@@ -47,7 +47,7 @@ enum Next {
 #[derive(Default)]
 struct Consumers {
     clients: Vec<Client>,
-    asked: BTreeMap<Ticket, usize>,
+    asked: BTreeMap<PendingRequestId, usize>,
     partitions: i32,
     image: MetadataImage,
     born: u32,
@@ -137,7 +137,7 @@ impl Consumers {
         let client = &mut self.clients[at];
         let member_id = || Cow::Owned(client.id.clone());
         match client.next {
-            Next::Join => {
+            NextClassicRequest::Join => {
                 let protocol = m::join_group_request::JoinGroupRequestProtocol {
                     name: "range".into(),
                     metadata: reads_t().into(),
@@ -157,7 +157,7 @@ impl Consumers {
                 client.has.clear();
                 groups.join(cx, &request, effects);
             }
-            Next::Sync => {
+            NextClassicRequest::Sync => {
                 let count = client.leads.len().max(1);
                 let shares = client.leads.iter().enumerate().map(|(index, id)| {
                     let partitions =
@@ -185,7 +185,7 @@ impl Consumers {
                 };
                 groups.sync(cx, &request, effects);
             }
-            Next::Heartbeat => groups.heartbeat(
+            NextClassicRequest::Heartbeat => groups.heartbeat(
                 cx,
                 &m::heartbeat_request::HeartbeatRequest {
                     group_id: "g".into(),
@@ -208,7 +208,7 @@ impl Consumers {
                     client.id = joined.member_id.to_string();
                     client.epoch = joined.generation_id;
                     client.leads = joined.members.iter().map(|member| member.member_id.to_string()).collect();
-                    client.next = Next::Sync;
+                    client.next = NextClassicRequest::Sync;
                 }
                 MEMBER_ID_REQUIRED => client.id = joined.member_id.to_string(),
                 REBALANCE_IN_PROGRESS => {}
@@ -218,14 +218,14 @@ impl Consumers {
                 0 => {
                     let topics = embedded::assigned_partitions(&synced.assignment).expect("an assignment");
                     client.has = topics.into_iter().flat_map(|(_, of)| of).map(|one| (Uuid(1), one)).collect();
-                    client.next = Next::Heartbeat;
+                    client.next = NextClassicRequest::Heartbeat;
                 }
-                REBALANCE_IN_PROGRESS => client.next = Next::Join,
+                REBALANCE_IN_PROGRESS => client.next = NextClassicRequest::Join,
                 _ => *client = lost,
             },
             Reply::Heartbeat(heard) => match heard.error_code {
                 0 => {}
-                REBALANCE_IN_PROGRESS => client.next = Next::Join,
+                REBALANCE_IN_PROGRESS => client.next = NextClassicRequest::Join,
                 _ => *client = lost,
             },
             _ => {}
@@ -314,7 +314,7 @@ impl Script for Consumers {
         rng: &mut SeededRng,
         groups: &mut Groups,
         now: Now,
-        ticket: Ticket,
+        ticket: PendingRequestId,
         effects: &mut Effects<Groups>,
     ) {
         self.watch(groups);
@@ -340,7 +340,7 @@ impl Script for Consumers {
             self.clients[at].is_classic = self.is_mixed && rng.below(4) > 0;
         }
         if self.clients[at].is_classic {
-            if self.clients[at].next == Next::Heartbeat && rng.below(15) == 0 {
+            if self.clients[at].next == NextClassicRequest::Heartbeat && rng.below(15) == 0 {
                 // The client stops consuming.
                 let leaving = m::leave_group_request::MemberIdentity {
                     member_id: std::mem::take(&mut self.clients[at]).id.into(),
@@ -377,7 +377,7 @@ impl Script for Consumers {
         groups.consumer_heartbeat(cx, &says, effects);
     }
 
-    fn hear(&mut self, ticket: Ticket, reply: Result<Reply, Refusal>) {
+    fn hear(&mut self, ticket: PendingRequestId, reply: Result<Reply, Refusal>) {
         let Some(at) = self.asked.remove(&ticket) else { return };
         let client = &mut self.clients[at];
         if client.waits == Some(ticket) {

@@ -4,7 +4,7 @@ mod consumers;
 mod streams;
 
 use coordinator_core::testing::{Script, play};
-use coordinator_core::{Effects, Now, Ticket};
+use coordinator_core::{Effects, Now, PendingRequestId};
 use metadata::MetadataImage;
 use protocol::messages as m;
 use std::borrow::Cow;
@@ -27,7 +27,7 @@ struct Client {
 struct Clients {
     clients: Vec<Client>,
     /// The client that sent each request, and its member ID at the time.
-    asked: BTreeMap<Ticket, (usize, String)>,
+    asked: BTreeMap<PendingRequestId, (usize, String)>,
 }
 
 const CLIENTS: usize = 6;
@@ -106,7 +106,7 @@ impl Script for Clients {
         rng: &mut SeededRng,
         groups: &mut Groups,
         now: Now,
-        ticket: Ticket,
+        ticket: PendingRequestId,
         effects: &mut Effects<Groups>,
     ) {
         let client = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
@@ -147,7 +147,7 @@ impl Script for Clients {
         }
     }
 
-    fn hear(&mut self, ticket: Ticket, reply: Result<Reply, Refusal>) {
+    fn hear(&mut self, ticket: PendingRequestId, reply: Result<Reply, Refusal>) {
         let Some((client, id)) = self.asked.remove(&ticket) else { panic!("{ticket:?} was never asked") };
         let one = &mut self.clients[client];
         match reply {

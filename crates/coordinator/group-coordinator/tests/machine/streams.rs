@@ -5,7 +5,7 @@
 //! group's full state.
 
 use coordinator_core::testing::{Script, play};
-use coordinator_core::{Effects, Now, Ticket};
+use coordinator_core::{Effects, Now, PendingRequestId};
 use metadata::{Changes, MetadataImage, Provenance};
 use protocol::messages as m;
 use protocol::messages::streams_group_heartbeat_request as request;
@@ -28,13 +28,13 @@ struct Client {
     has: [Tasks; 2],
     told: [Tasks; 2],
     /// The client's in-flight request. A client has one at a time.
-    waits: Option<Ticket>,
+    waits: Option<PendingRequestId>,
 }
 
 #[derive(Default)]
 struct Threads {
     clients: Vec<Client>,
-    asked: BTreeMap<Ticket, usize>,
+    asked: BTreeMap<PendingRequestId, usize>,
     partitions: i32,
     image: MetadataImage,
     born: u32,
@@ -184,7 +184,7 @@ impl Script for Threads {
         rng: &mut SeededRng,
         groups: &mut Groups,
         now: Now,
-        ticket: Ticket,
+        ticket: PendingRequestId,
         effects: &mut Effects<Groups>,
     ) {
         let at = usize::try_from(rng.below(CLIENTS as u64)).expect("few");
@@ -223,7 +223,7 @@ impl Script for Threads {
         self.settled += u32::from(group.state() == State::Stable && active == tasks);
     }
 
-    fn hear(&mut self, ticket: Ticket, reply: Result<Reply, Refusal>) {
+    fn hear(&mut self, ticket: PendingRequestId, reply: Result<Reply, Refusal>) {
         let Some(at) = self.asked.remove(&ticket) else { return };
         let client = &mut self.clients[at];
         client.waits = None;

@@ -4,12 +4,12 @@ use crate::StateBatch;
 use std::collections::BTreeMap;
 
 /// Precedence of a record's state: the highest delivery count wins, then the most advanced state.
-type Rank = (i16, i8);
+type StatePrecedence = (i16, i8);
 
 /// Returns the state of each record from `start` on, sorted and without overlaps. Writes can arrive out of order, so
 /// the result does not depend on the order of `known` and `changed`.
 pub(super) fn merged(known: &[StateBatch], changed: &[StateBatch], start: i64) -> Vec<StateBatch> {
-    let mut edges: Vec<(i64, bool, Rank)> = Vec::with_capacity(2 * (known.len() + changed.len()));
+    let mut edges: Vec<(i64, bool, StatePrecedence)> = Vec::with_capacity(2 * (known.len() + changed.len()));
     for batch in known.iter().chain(changed).filter(|batch| batch.last >= start && batch.last >= batch.first) {
         let rank = (batch.count, batch.state);
         edges.push((batch.first.max(start), true, rank));
@@ -17,7 +17,7 @@ pub(super) fn merged(known: &[StateBatch], changed: &[StateBatch], start: i64) -
     }
     // At the same offset, range ends sort before range starts.
     edges.sort_unstable();
-    let (mut open, mut merged): (BTreeMap<Rank, usize>, Vec<StateBatch>) = Default::default();
+    let (mut open, mut merged): (BTreeMap<StatePrecedence, usize>, Vec<StateBatch>) = Default::default();
     let mut from = i64::MIN;
     for (at, begins, rank) in edges {
         if at > from

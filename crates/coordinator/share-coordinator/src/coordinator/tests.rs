@@ -44,7 +44,7 @@ fn decide(
 }
 
 fn write(states: &mut ShareStates, written: Written) -> (Result<Reply, ErrorCode>, Vec<Record>) {
-    decide(states, |states, effects| states.write(NOW, Ticket(0), &key(0), &written, effects))
+    decide(states, |states, effects| states.write(NOW, PendingRequestId(0), &key(0), &written, effects))
 }
 
 fn written(start: i64, complete_count: i32, batches: &[StateBatch]) -> Written {
@@ -55,7 +55,7 @@ fn begun() -> ShareStates {
     let mut states = ShareStates::new(Settings { updates_per_snapshot: 2 }, image());
     let initial = Initial { state_epoch: 2, start: NO_START };
     let (reply, _) =
-        decide(&mut states, |states, effects| states.initialize(NOW, Ticket(0), &key(0), initial, effects));
+        decide(&mut states, |states, effects| states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects));
     assert_eq!(reply, Ok(Reply::Done));
     states
 }
@@ -74,7 +74,7 @@ fn updates_and_snapshots_match_kafka() {
     let (_, records) = write(&mut states, written(1, 3, &[batch(4, 4, ACKNOWLEDGED, 1)]));
     let [Record::Snapshot(_, Some(snapshot))] = &records[..] else { panic!("{records:?}") };
     assert_eq!((snapshot.snapshot_epoch, snapshot.state_epoch, snapshot.start_offset), (1, 2, 1));
-    let (reply, _) = decide(&mut states, |states, effects| states.read(NOW, Ticket(0), &key(0), 0, effects));
+    let (reply, _) = decide(&mut states, |states, effects| states.read(NOW, PendingRequestId(0), &key(0), 0, effects));
     let batches = vec![batch(1, 1, AVAILABLE, 2), batch(2, 2, ARCHIVED, 1), batch(3, 4, ACKNOWLEDGED, 1)];
     assert_eq!(reply, Ok(Reply::Read { state_epoch: 2, start: 1, batches }));
 }
@@ -83,7 +83,7 @@ fn updates_and_snapshots_match_kafka() {
 fn stale_leader_and_state_epochs_are_fenced() {
     let mut states = begun();
     let read = |states: &mut ShareStates, epoch| {
-        decide(states, |states, effects| states.read(NOW, Ticket(0), &key(0), epoch, effects))
+        decide(states, |states, effects| states.read(NOW, PendingRequestId(0), &key(0), epoch, effects))
     };
     let (_, records) = read(&mut states, 3);
     assert_eq!(records.len(), 1, "the new leader is written down");
@@ -92,11 +92,11 @@ fn stale_leader_and_state_epochs_are_fenced() {
     assert_eq!(write(&mut states, written(0, 0, &[])).0, Err(ErrorCode::FencedLeaderEpoch));
     let initial = Initial { state_epoch: 5, start: 9 };
     let (reply, _) =
-        decide(&mut states, |states, effects| states.initialize(NOW, Ticket(0), &key(0), initial, effects));
+        decide(&mut states, |states, effects| states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects));
     assert_eq!(reply, Ok(Reply::Done));
     let late = Written { leader_epoch: 3, ..written(0, 0, &[]) };
     assert_eq!(write(&mut states, late).0, Err(ErrorCode::FencedStateEpoch));
-    let (reply, _) = decide(&mut states, |states, effects| states.summary(Ticket(0), &key(0), effects));
+    let (reply, _) = decide(&mut states, |states, effects| states.summary(PendingRequestId(0), &key(0), effects));
     let summary = Summary { state_epoch: 5, leader_epoch: 0, start: 9, complete_count: 0 };
     assert_eq!(reply, Ok(Reply::Summary(summary)));
 }
@@ -115,7 +115,7 @@ fn rewrite_alone_restores_the_full_state() {
     let mut states = ShareStates::new(Settings::default(), image());
     let initial = Initial { state_epoch: 0, start: 0 };
     let (reply, _) =
-        decide(&mut states, |states, effects| states.initialize(NOW, Ticket(0), &key(0), initial, effects));
+        decide(&mut states, |states, effects| states.initialize(NOW, PendingRequestId(0), &key(0), initial, effects));
     assert_eq!(reply, Ok(Reply::Done));
     for offset in 0..1_100 {
         let one = [batch(offset, offset, ACKNOWLEDGED, 1)];
@@ -153,7 +153,7 @@ impl Script for Leaders {
         rng: &mut SeededRng,
         machine: &mut ShareStates,
         now: Now,
-        ticket: Ticket,
+        ticket: PendingRequestId,
         effects: &mut Effects<ShareStates>,
     ) {
         self.waiting += 1;
@@ -174,7 +174,7 @@ impl Script for Leaders {
         }
     }
 
-    fn hear(&mut self, _: Ticket, _: Result<Reply, Refusal>) {
+    fn hear(&mut self, _: PendingRequestId, _: Result<Reply, Refusal>) {
         self.waiting -= 1;
     }
 

@@ -1,6 +1,8 @@
 //! Acknowledges and releases records: on a member's request, when it leaves, or when its lock expires.
 
-use super::{DeadLetters, Limits, Lock, Outcome, Run, SharePartition, State, Write, given_back};
+use super::{
+    AcquisitionLock, DeadLetterRange, InFlightRange, Limits, Outcome, SharePartition, State, Write, given_back,
+};
 use crate::StateBatch;
 use std::sync::Arc;
 use types::{ErrorCode, Monotonic, Refusal};
@@ -53,7 +55,7 @@ fn refuse(why: &'static str) -> Refusal {
 struct Deciding {
     number: u64,
     batches: Vec<StateBatch>,
-    dead: Vec<DeadLetters>,
+    dead: Vec<DeadLetterRange>,
 }
 
 impl SharePartition {
@@ -140,7 +142,7 @@ impl SharePartition {
             run.state = State::Deciding(outcome, lock.clone(), number);
             deciding.batches.push(StateBatch { first, last, state: outcome.code(), count });
             if outcome == Outcome::Archiving {
-                deciding.dead.push(DeadLetters { first, last, count, is_rejected: said == said::REJECT });
+                deciding.dead.push(DeadLetterRange { first, last, count, is_rejected: said == said::REJECT });
             }
         }
         Ok(())
@@ -215,10 +217,10 @@ impl SharePartition {
         write
     }
 
-    fn give_back(&mut self, limits: &Limits, is_over: impl Fn(&Lock) -> bool) -> Option<Write> {
+    fn give_back(&mut self, limits: &Limits, is_over: impl Fn(&AcquisitionLock) -> bool) -> Option<Write> {
         let (mut batches, mut dead) = (Vec::new(), Vec::new());
         for (first, run) in &mut self.runs {
-            let Run { last, count, state, .. } = run;
+            let InFlightRange { last, count, state, .. } = run;
             let (first, last, count) = (*first, *last, *count);
             let State::Held(lock) = state else { continue };
             if !is_over(lock) {
@@ -228,7 +230,7 @@ impl SharePartition {
             *state = State::Is(outcome);
             batches.push(StateBatch { first, last, state: outcome.code(), count });
             if outcome == Outcome::Archiving {
-                dead.push(DeadLetters { first, last, count, is_rejected: false });
+                dead.push(DeadLetterRange { first, last, count, is_rejected: false });
             }
         }
         if batches.is_empty() {
@@ -240,7 +242,7 @@ impl SharePartition {
     }
 
     /// Archives records after their dead-letter write has completed or been abandoned.
-    pub fn buried(&mut self, letters: &DeadLetters) -> Option<Write> {
+    pub fn buried(&mut self, letters: &DeadLetterRange) -> Option<Write> {
         let mut batches = Vec::new();
         for (first, run) in self.within(letters.first, letters.last) {
             if run.state == State::Is(Outcome::Archiving) {

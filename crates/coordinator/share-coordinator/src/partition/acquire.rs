@@ -1,6 +1,6 @@
 //! Acquires records: first those that were released, then new ones.
 
-use super::{Limits, Lock, Outcome, Run, SharePartition, State};
+use super::{AcquisitionLock, InFlightRange, Limits, Outcome, SharePartition, State};
 use std::sync::Arc;
 use types::Monotonic;
 
@@ -52,8 +52,8 @@ pub struct Acquired {
 }
 
 /// The state of an acquisition in progress.
-struct Taking<'a> {
-    lock: Lock,
+struct Acquisition<'a> {
+    lock: AcquisitionLock,
     limits: &'a Limits,
     wish: &'a Wish,
     log: &'a [LogBatch],
@@ -62,7 +62,7 @@ struct Taking<'a> {
     taken: Vec<Acquired>,
 }
 
-impl Taking<'_> {
+impl Acquisition<'_> {
     fn take(&mut self, first: i64, last: i64, count: i16) {
         self.left -= last - first + 1;
         self.taken.push(Acquired { first, last, count });
@@ -122,8 +122,8 @@ impl SharePartition {
         };
         self.skip(from, first.first);
         let until = now.plus_millis(i64::from(limits.lock_ms));
-        let lock = Lock { member: Arc::clone(&wish.member), until };
-        let mut taking = Taking { lock, limits, wish, log, left, taken: Vec::new() };
+        let lock = AcquisitionLock { member: Arc::clone(&wish.member), until };
+        let mut taking = Acquisition { lock, limits, wish, log, left, taken: Vec::new() };
         let mut at = first.first.max(self.start);
         while at <= last && taking.left > 0 {
             let around = self.runs.range(..=at).next_back().filter(|(_, run)| run.last >= at);
@@ -164,7 +164,7 @@ impl SharePartition {
             if first > at {
                 let last = first.min(to) - 1;
                 let state = State::Is(Outcome::Archived);
-                self.runs.insert(at, Run { last, count: 0, state, taken_with: (at, last) });
+                self.runs.insert(at, InFlightRange { last, count: 0, state, taken_with: (at, last) });
                 at = last + 1;
             } else {
                 at = last + 1;
@@ -178,7 +178,7 @@ impl SharePartition {
     }
 
     /// Acquires never-delivered records in this range. Returns the last offset covered.
-    fn take_new(&mut self, taking: &mut Taking<'_>, first: i64, last: i64) -> i64 {
+    fn take_new(&mut self, taking: &mut Acquisition<'_>, first: i64, last: i64) -> i64 {
         let end = if taking.left < last - first + 1 {
             // Extend to the end of the batch that contains the last requested record.
             let wanted = first + taking.left - 1;
@@ -214,12 +214,12 @@ impl SharePartition {
     }
 
     /// Acquires records up to `held_to`. The rest of the range stays available.
-    fn hold_new(&mut self, taking: &mut Taking<'_>, first: i64, last: i64, held_to: i64) {
+    fn hold_new(&mut self, taking: &mut Acquisition<'_>, first: i64, last: i64, held_to: i64) {
         let taken_with = (first, last);
-        let held = Run { last: held_to, count: 1, state: State::Held(taking.lock.clone()), taken_with };
+        let held = InFlightRange { last: held_to, count: 1, state: State::Held(taking.lock.clone()), taken_with };
         self.runs.insert(first, held);
         if held_to < last {
-            let free = Run { last, count: 0, state: State::Is(Outcome::Available), taken_with };
+            let free = InFlightRange { last, count: 0, state: State::Is(Outcome::Available), taken_with };
             self.runs.insert(held_to + 1, free);
         }
         taking.take(first, held_to, 1);
@@ -228,7 +228,7 @@ impl SharePartition {
     /// Reacquires the available records of a previously acquired range. Records with a high delivery count are handed
     /// out in ever smaller groups, and alone on the last attempt, so that a poison record does not exhaust the
     /// deliveries of others. Returns whether acquisition may continue after this range.
-    fn take_again(&mut self, taking: &mut Taking<'_>, first: i64, last: i64) -> bool {
+    fn take_again(&mut self, taking: &mut Acquisition<'_>, first: i64, last: i64) -> bool {
         let limit = taking.limits.deliveries_max;
         let throttled_from = THROTTLED_FROM.max(limit.saturating_add(1) / 2);
         let free: Vec<(i64, i16)> =
@@ -266,7 +266,7 @@ impl SharePartition {
         !(is_throttled && taken > 0)
     }
 
-    fn hold_again(&mut self, taking: &mut Taking<'_>, first: i64) {
+    fn hold_again(&mut self, taking: &mut Acquisition<'_>, first: i64) {
         let Some(run) = self.runs.get_mut(&first) else { return };
         run.count = run.count.saturating_add(1);
         run.state = State::Held(taking.lock.clone());

@@ -1,7 +1,7 @@
 //! Acquires records in per-key order. While a member holds a record with some key, no other member gets a record with
 //! that key, and no record is delivered before an earlier one with the same key.
 
-use super::{Acquired, Limits, Lock, Outcome, Run, SharePartition, State, Wish};
+use super::{Acquired, AcquisitionLock, InFlightRange, Limits, Outcome, SharePartition, State, Wish};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::Monotonic;
@@ -16,7 +16,7 @@ pub struct Keyed {
 }
 
 /// The status of a record from the requesting member's point of view.
-enum Standing {
+enum RecordAvailability {
     Done,
     Free(i16),
     Own,
@@ -45,7 +45,7 @@ impl SharePartition {
         end: i64,
     ) -> Vec<Acquired> {
         let until = now.plus_millis(i64::from(limits.lock_ms));
-        let lock = Lock { member: Arc::clone(&wish.member), until };
+        let lock = AcquisitionLock { member: Arc::clone(&wish.member), until };
         let last = end.min(self.start + limits.locks_max - 1).max(self.next - 1).min(end);
         let (mut taken, mut left): (Vec<Acquired>, i64) = (Vec::new(), wish.records_max);
         let mut closed: BTreeSet<u64> = BTreeSet::new();
@@ -55,8 +55,8 @@ impl SharePartition {
             at = record.offset + 1;
             let is_closed = record.key.is_some_and(|key| closed.contains(&key));
             match self.standing(record.offset, &wish.member) {
-                Standing::Done | Standing::Own => {}
-                Standing::Free(count) if !is_closed && left > 0 => {
+                RecordAvailability::Done | RecordAvailability::Own => {}
+                RecordAvailability::Free(count) if !is_closed && left > 0 => {
                     left -= 1;
                     self.set(record.offset, count.saturating_add(1), State::Held(lock.clone()));
                     match taken.last_mut() {
@@ -76,7 +76,7 @@ impl SharePartition {
                         is_full = true;
                         break;
                     }
-                    if let Standing::Free(count) = standing {
+                    if let RecordAvailability::Free(count) = standing {
                         self.set(record.offset, count, State::Is(Outcome::Available));
                     }
                     closed.extend(record.key);
@@ -96,23 +96,23 @@ impl SharePartition {
     /// Archives offsets that have no record.
     fn pass(&mut self, first: i64, last: i64) {
         for offset in first..=last {
-            if let Standing::Free(count) = self.standing(offset, "") {
+            if let RecordAvailability::Free(count) = self.standing(offset, "") {
                 self.set(offset, count, State::Is(Outcome::Archived));
             }
         }
     }
 
-    fn standing(&self, offset: i64, member: &str) -> Standing {
+    fn standing(&self, offset: i64, member: &str) -> RecordAvailability {
         let run = self.runs.range(..=offset).next_back().filter(|(_, run)| run.last >= offset).map(|(_, run)| run);
         match run {
-            None if offset < self.start => Standing::Done,
-            None => Standing::Free(0),
+            None if offset < self.start => RecordAvailability::Done,
+            None => RecordAvailability::Free(0),
             Some(run) => match &run.state {
-                State::Is(Outcome::Available) => Standing::Free(run.count),
-                State::Is(_) => Standing::Done,
-                State::Held(lock) if *lock.member == *member => Standing::Own,
+                State::Is(Outcome::Available) => RecordAvailability::Free(run.count),
+                State::Is(_) => RecordAvailability::Done,
+                State::Held(lock) if *lock.member == *member => RecordAvailability::Own,
                 // The acknowledgement's write can still fail.
-                State::Held(_) | State::Deciding(..) => Standing::Elsewhere,
+                State::Held(_) | State::Deciding(..) => RecordAvailability::Elsewhere,
             },
         }
     }
@@ -120,7 +120,7 @@ impl SharePartition {
     fn set(&mut self, offset: i64, count: i16, state: State) {
         self.cut(offset);
         self.cut(offset + 1);
-        self.runs.insert(offset, Run { last: offset, count, state, taken_with: (offset, offset) });
+        self.runs.insert(offset, InFlightRange { last: offset, count, state, taken_with: (offset, offset) });
         self.next = self.next.max(offset + 1);
     }
 }

@@ -9,7 +9,7 @@ const SAID: [&str; 5] = ["gap", "accept", "release", "reject", "renew"];
 /// Names of the record states, indexed by Kafka's code.
 const STATES: [&str; 5] = ["available", "acquired", "acknowledged", "archiving", "archived"];
 
-struct Play {
+struct SharePartitionFixture {
     now: Monotonic,
     limits: Limits,
     log: Vec<LogBatch>,
@@ -36,7 +36,7 @@ fn written(write: Option<&Write>) -> String {
     format!("from {} {} done: {batches}{}", write.start, write.complete_count, dead.collect::<String>())
 }
 
-impl Play {
+impl SharePartitionFixture {
     fn new() -> Self {
         let limits =
             Limits { lock_ms: 5_000, locks_max: 2_000, deliveries_max: 5, may_renew: true, has_dead_letters: false };
@@ -98,7 +98,7 @@ impl Play {
             }
             ["buried", place] => {
                 let (first, last) = range(place);
-                let dead = DeadLetters { first, last, count: 0, is_rejected: false };
+                let dead = DeadLetterRange { first, last, count: 0, is_rejected: false };
                 written(self.partition.buried(&dead).as_ref())
             }
             [member, "goes"] => written(self.partition.release(&self.limits, member).as_ref()),
@@ -141,10 +141,10 @@ impl Play {
 }
 
 fn check(script: &str) {
-    let mut play = Play::new();
+    let mut play = SharePartitionFixture::new();
     for (at, line) in script.lines().enumerate() {
         if line.is_empty() {
-            play = Play::new();
+            play = SharePartitionFixture::new();
             continue;
         }
         if line.starts_with('#') {
@@ -167,7 +167,7 @@ fn acquire_and_release_match_kafka() {
 fn random_members_complete_every_record() {
     for seed in 0..300 {
         let mut rng = types::SeededRng::new(seed);
-        let mut play = Play::new();
+        let mut play = SharePartitionFixture::new();
         play.limits.locks_max = 40;
         let mut at = 0;
         while at < 120 {
@@ -207,7 +207,7 @@ fn random_members_complete_every_record() {
     }
 }
 
-fn check_invariants(play: &Play, seed: u64) {
+fn check_invariants(play: &SharePartitionFixture, seed: u64) {
     let partition = &play.partition;
     let mut at = partition.start;
     for (first, run) in &partition.runs {

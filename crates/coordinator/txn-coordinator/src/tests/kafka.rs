@@ -1,6 +1,6 @@
 //! Byte-for-byte comparison with the records that Apache Kafka 4.4.0 wrote for the same operations.
 
-use super::{World, producer};
+use super::{TxnFixture, producer};
 use crate::{Entry, Record};
 use coordinator_core::Outcome;
 use protocol::messages::transaction_log_value::TransactionLogValue;
@@ -59,11 +59,11 @@ fn kafka_records_round_trip() {
 
 #[test]
 fn same_operations_write_same_records_as_kafka() {
-    let mut world = World::new(2);
+    let mut world = TxnFixture::new(2);
     world.init("other", None).expect("a producer before");
     world.log.clear();
     let expected: Vec<_> = VALUES.iter().map(|value| sorted(&read(value))).collect();
-    let at = |world: &mut World, record: usize| {
+    let at = |world: &mut TxnFixture, record: usize| {
         world.now.wall = Timestamp(expected[record].transaction_last_update_timestamp_ms);
     };
     at(&mut world, 0);

@@ -6,14 +6,14 @@
 use super::producer;
 use crate::{Add, End, Init, Markers, Partitions, Reply, Settings, Transactions};
 use coordinator_core::testing::{Script, play};
-use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
+use coordinator_core::{Effects, Now, Outcome, PendingRequestId, Transaction};
 use std::collections::BTreeMap;
 use types::{ProducerId, Refusal, SeededRng};
 
 #[derive(Default)]
 struct Producers {
     known: Vec<Transaction>,
-    asked: BTreeMap<Ticket, usize>,
+    asked: BTreeMap<PendingRequestId, usize>,
     spare: i64,
     markers: Vec<Markers>,
     /// The outcome of each transaction, keyed by transactional ID and the producer ID and epoch in its markers.
@@ -39,7 +39,7 @@ impl Script for Producers {
         rng: &mut SeededRng,
         machine: &mut Transactions,
         now: Now,
-        ticket: Ticket,
+        ticket: PendingRequestId,
         effects: &mut Effects<Transactions>,
     ) {
         let client = usize::try_from(rng.below(PRODUCERS as u64)).expect("few");
@@ -88,7 +88,7 @@ impl Script for Producers {
         }
     }
 
-    fn hear(&mut self, ticket: Ticket, reply: Result<Reply, Refusal>) {
+    fn hear(&mut self, ticket: PendingRequestId, reply: Result<Reply, Refusal>) {
         if let (Some(client), Ok(Reply::Producer(producer))) = (self.asked.remove(&ticket), reply) {
             self.known[client] = producer;
         }

@@ -18,15 +18,15 @@ use std::collections::BTreeMap;
 use types::Timestamp;
 
 /// Creates three brokers and a partition led by broker 1.
-fn rig() -> Rig {
-    let mut rig = Rig::new(3);
+fn rig() -> ControllerFixture {
+    let mut rig = ControllerFixture::new(3);
     let assignments =
         vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2, 3], ..Default::default() }];
     assert_eq!(rig.create(CreatableTopic { assignments, ..topic("t", -1, -1) }).0, ErrorCode::None);
     rig
 }
 
-fn partition(rig: &Rig) -> PartitionRegistration {
+fn partition(rig: &ControllerFixture) -> PartitionRegistration {
     rig.controller.image().topics().by_name("t").unwrap().partition(0).unwrap().clone()
 }
 
@@ -34,7 +34,7 @@ fn ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|node| node.0).collect()
 }
 
-impl Rig {
+impl ControllerFixture {
     fn ask<R: ControllerRequest>(&mut self, request: &R) -> R::Response<'static> {
         let asked = Asked {
             version: 3,
@@ -62,7 +62,7 @@ impl Rig {
 }
 
 /// Sends AlterPartition from broker 1 with the given ISR, as (broker ID, broker epoch) pairs.
-fn alter(rig: &mut Rig, isr: &[(i32, i64)], change: impl FnOnce(&mut PartitionData)) -> (i16, Vec<i32>) {
+fn alter(rig: &mut ControllerFixture, isr: &[(i32, i64)], change: impl FnOnce(&mut PartitionData)) -> (i16, Vec<i32>) {
     let now = partition(rig);
     let state = |(id, epoch): &(i32, i64)| BrokerState { broker_id: *id, broker_epoch: *epoch, ..Default::default() };
     let mut data = PartitionData {
@@ -95,7 +95,7 @@ fn alter_partition_applies_requested_isr() {
 fn invalid_isr_changes_are_rejected() {
     let mut rig = rig();
     let all = [(1, 1), (2, 2), (3, 3)];
-    let code = |rig: &mut Rig, isr: &[(i32, i64)], change: fn(&mut PartitionData)| {
+    let code = |rig: &mut ControllerFixture, isr: &[(i32, i64)], change: fn(&mut PartitionData)| {
         ErrorCode::from_code(alter(rig, isr, change).0).unwrap()
     };
     assert_eq!(code(&mut rig, &all, |data| data.leader_epoch -= 1), ErrorCode::FencedLeaderEpoch);
@@ -130,7 +130,7 @@ fn controlled_shutdown_moves_leadership_first() {
 }
 
 /// Creates the fixture with `eligible.leader.replicas.version` 1 (KIP-966) and `min.insync.replicas=2`.
-fn eligible_rig() -> Rig {
+fn eligible_rig() -> ControllerFixture {
     let mut rig = rig();
     let key = FeatureUpdateKey {
         feature: ELIGIBLE_REPLICAS.into(),
@@ -145,7 +145,7 @@ fn eligible_rig() -> Rig {
     rig
 }
 
-fn alter_min_isr(rig: &mut Rig, resource_type: i8, name: &'static str, value: &'static str) -> i16 {
+fn alter_min_isr(rig: &mut ControllerFixture, resource_type: i8, name: &'static str, value: &'static str) -> i16 {
     let config =
         AlterableConfig { name: "min.insync.replicas".into(), value: Some(value.into()), ..Default::default() };
     let resource =
@@ -222,7 +222,7 @@ fn replication_factor_during_reassignment_is_the_targets() {
 }
 
 /// Restarts and unfences a broker, reporting the broker epoch of its last clean shutdown.
-fn restart(rig: &mut Rig, node: i32, previous_broker_epoch: i64) {
+fn restart(rig: &mut ControllerFixture, node: i32, previous_broker_epoch: i64) {
     let again = BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, ..registration(node) };
     let decision = rig.controller.register_broker(Monotonic(0), &again, Offset(200)).unwrap();
     let epoch = rig.commit(decision).broker_epoch;
@@ -233,7 +233,7 @@ fn restart(rig: &mut Rig, node: i32, previous_broker_epoch: i64) {
 #[test]
 fn after_three_kills_the_last_known_leader_leads_as_in_kafka() {
     let mut rig = eligible_rig();
-    let state = |rig: &Rig| {
+    let state = |rig: &ControllerFixture| {
         let now = partition(rig);
         (now.leader.0, ids(&now.isr), ids(&now.elr), ids(&now.last_known_elr))
     };
@@ -286,7 +286,7 @@ fn leadership_returns_to_the_preferred_replica() {
     assert!(rig.ask(&preferred).replica_election_results.is_empty(), "nothing had to change");
 }
 
-fn reassign(rig: &mut Rig, replicas: Option<Vec<i32>>) -> ErrorCode {
+fn reassign(rig: &mut ControllerFixture, replicas: Option<Vec<i32>>) -> ErrorCode {
     let partitions = vec![ReassignablePartition { partition_index: 0, replicas, ..Default::default() }];
     let topics = vec![ReassignableTopic { name: Cow::Borrowed("t"), partitions, ..Default::default() }];
     let reply = rig.ask(&AlterPartitionReassignmentsRequest { topics, ..Default::default() });
@@ -407,7 +407,7 @@ fn slow_heartbeat_interval_extends_the_session() {
 #[test]
 fn unclean_election_happens_only_if_enabled() {
     for (value, leader, isr) in [("false", NodeId::NONE, vec![1]), ("true", NodeId(2), vec![2])] {
-        let mut rig = Rig::with_file(3, &[("unclean.leader.election.enable", value)]);
+        let mut rig = ControllerFixture::with_file(3, &[("unclean.leader.election.enable", value)]);
         let assignments =
             vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2, 3], ..Default::default() }];
         assert_eq!(rig.create(CreatableTopic { assignments, ..topic("t", -1, -1) }).0, ErrorCode::None);

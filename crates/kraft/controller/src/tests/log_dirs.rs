@@ -6,8 +6,8 @@ use protocol::messages::alter_partition_request::{AlterPartitionRequest, Partiti
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 
 /// Creates two brokers with two log directories each: 1000 and 1001, and 2000 and 2001.
-fn rig() -> Rig {
-    let mut rig = Rig::new(0);
+fn rig() -> ControllerFixture {
+    let mut rig = ControllerFixture::new(0);
     for id in 1..=2 {
         register(&mut rig, id, &[Uuid(id as u128 * 1_000), Uuid(id as u128 * 1_000 + 1)], i64::from(id));
     }
@@ -15,7 +15,7 @@ fn rig() -> Rig {
 }
 
 /// Registers and unfences a new incarnation of a broker, after its previous session has expired.
-fn register(rig: &mut Rig, id: i32, log_dirs: &[Uuid], log_end: i64) {
+fn register(rig: &mut ControllerFixture, id: i32, log_dirs: &[Uuid], log_end: i64) {
     let incarnation_id = Uuid(log_end as u128);
     let request = BrokerRegistrationRequest { log_dirs: log_dirs.to_vec(), incarnation_id, ..registration(id) };
     let later = Monotonic(0).plus_millis(9_000);
@@ -25,7 +25,7 @@ fn register(rig: &mut Rig, id: i32, log_dirs: &[Uuid], log_end: i64) {
 }
 
 /// Sends a heartbeat and returns the number of records that it produced.
-fn beat(rig: &mut Rig, id: i32, epoch: i64, offline: &[Uuid]) -> usize {
+fn beat(rig: &mut ControllerFixture, id: i32, epoch: i64, offline: &[Uuid]) -> usize {
     let before = rig.log.len();
     let decision = rig.controller.heartbeat(Monotonic(0), &heartbeat(id, epoch, offline), Offset(0)).unwrap();
     rig.commit(decision);
@@ -33,7 +33,7 @@ fn beat(rig: &mut Rig, id: i32, epoch: i64, offline: &[Uuid]) -> usize {
 }
 
 /// Creates a topic with the given replicas and each partition's log directories.
-fn create(rig: &mut Rig, name: &'static str, replicas: &[i32], directories: &[&[Uuid]]) {
+fn create(rig: &mut ControllerFixture, name: &'static str, replicas: &[i32], directories: &[&[Uuid]]) {
     let assignments = (0..).zip(directories).map(|(partition_index, _)| CreatableReplicaAssignment {
         partition_index,
         broker_ids: replicas.to_vec(),
@@ -49,12 +49,12 @@ fn create(rig: &mut Rig, name: &'static str, replicas: &[i32], directories: &[&[
     }
 }
 
-fn partition<'r>(rig: &'r Rig, name: &str, index: i32) -> &'r PartitionRegistration {
+fn partition<'r>(rig: &'r ControllerFixture, name: &str, index: i32) -> &'r PartitionRegistration {
     rig.controller.image().topics().by_name(name).unwrap().partition(index).unwrap()
 }
 
 /// Returns the leader, ISR and offline replicas.
-fn state(rig: &Rig, name: &str, index: i32) -> (i32, Vec<i32>, Vec<i32>) {
+fn state(rig: &ControllerFixture, name: &str, index: i32) -> (i32, Vec<i32>, Vec<i32>) {
     let partition = partition(rig, name, index);
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     let offline = rig.controller.image().offline_replicas(partition);
@@ -133,7 +133,7 @@ fn other_replica_leads_unless_its_log_dir_is_offline() {
 /// Observed with Apache Kafka 4.4.0 in December 2026.
 #[test]
 fn a_broker_whose_only_log_dir_is_cordoned_gets_no_partitions_and_goes_on_leading() {
-    let mut rig = Rig::new(1);
+    let mut rig = ControllerFixture::new(1);
     assert_eq!(rig.create(topic("t", 1, 1)).0, ErrorCode::None);
     let cordon = BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![Uuid(5_001)]), ..heartbeat(1, 1, &[]) };
     let decision = rig.controller.heartbeat(Monotonic(0), &cordon, Offset(0)).unwrap();
@@ -152,7 +152,7 @@ fn replica_on_new_disk_joins_isr_after_dir_assignment() {
     create(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)]]);
     register(&mut rig, 2, &[Uuid(2_002)], 50);
     let topic_id = rig.controller.image().topics().by_name("t").unwrap().id();
-    let join = |rig: &Rig| {
+    let join = |rig: &ControllerFixture| {
         let PartitionRegistration { leader_epoch, partition_epoch, .. } = *partition(rig, "t", 0);
         let asked =
             PartitionData { leader_epoch: leader_epoch.0, partition_epoch, new_isr: vec![1, 2], ..Default::default() };

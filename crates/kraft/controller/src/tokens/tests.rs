@@ -9,7 +9,7 @@ const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;
 const NOW: i64 = 1_000 * DAY;
 
-fn controller(tokens: Option<TokenRules>) -> Controller {
+fn controller(tokens: Option<DelegationTokenConfig>) -> Controller {
     let settings = Settings {
         node_id: types::NodeId(1),
         cluster_id: "c".to_owned(),
@@ -25,7 +25,7 @@ fn controller(tokens: Option<TokenRules>) -> Controller {
 
 fn with_tokens() -> Controller {
     let key = TokenKey::new(&Secret::new("key"));
-    controller(Some(TokenRules { key, lifetime_ms_max: 7 * DAY, renewal_ms: DAY }))
+    controller(Some(DelegationTokenConfig { key, lifetime_ms_max: 7 * DAY, renewal_ms: DAY }))
 }
 
 fn asked(by: &str, wall: i64) -> Asked<'_> {
@@ -38,9 +38,9 @@ fn applied<R>(controller: &mut Controller, decision: Decision<R>) -> R {
     decision.reply
 }
 
-type Created = Result<CreateDelegationTokenResponse<'static>, ErrorCode>;
+type CreateTokenResult = Result<CreateDelegationTokenResponse<'static>, ErrorCode>;
 
-fn create(controller: &mut Controller, by: &str, request: &CreateDelegationTokenRequest<'_>) -> Created {
+fn create(controller: &mut Controller, by: &str, request: &CreateDelegationTokenRequest<'_>) -> CreateTokenResult {
     let decision = controller.create_token(request, &asked(by, NOW));
     let reply = applied(controller, decision);
     match ErrorCode::from_code(reply.error_code) {

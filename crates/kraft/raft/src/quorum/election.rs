@@ -19,7 +19,7 @@
 //! - A node does not vote once the epoch has a leader, or for a candidate whose log is behind its own.
 //! - A restarted leader never leads the same epoch again, because it may have lost its last records.
 
-use super::fetching::Parked;
+use super::fetching::DelayedQuorumFetch;
 use super::{Output, Quorum, ReplicaState, RequestId, TestFault};
 use crate::election_state::ElectionState;
 use crate::message::{FetchRequest, Request, Response, VoteRequest, VoteResponse, VoterOutcome};
@@ -40,7 +40,7 @@ pub(super) enum Role {
     /// Knows no leader, and may have voted. Starts an election at the deadline.
     Unattached { deadline: Monotonic },
     /// Fetches from the leader. Observers have this role too.
-    Follower(Following),
+    Follower(FollowerState),
     /// Collects votes as a candidate, or pre-votes in what Kafka calls the prospective state.
     Campaigning { pre_vote: bool, votes: Votes, deadline: Monotonic, retry_at: Monotonic },
     /// Leads the epoch.
@@ -50,7 +50,7 @@ pub(super) enum Role {
         /// The time at which BeginQuorumEpoch is sent again.
         begin_at: Monotonic,
         /// Delayed fetches that wait for new data, at most one per replica.
-        parked: BTreeMap<NodeId, Parked>,
+        parked: BTreeMap<NodeId, DelayedQuorumFetch>,
         /// Every replica that has fetched.
         replicas: BTreeMap<NodeId, ReplicaState>,
         /// The pending voter change request and the offset of its uncommitted record.
@@ -65,7 +65,7 @@ pub(super) enum Role {
 
 /// The state of a follower.
 #[derive(Clone, Debug)]
-pub(super) struct Following {
+pub(super) struct FollowerState {
     pub(super) leader: NodeId,
     /// When to start an election, unless the leader responds first.
     pub(super) deadline: Monotonic,

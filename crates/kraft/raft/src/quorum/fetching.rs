@@ -10,7 +10,7 @@
 //! A leader with nothing new delays the fetch. Either a new record or a new high watermark completes it; otherwise
 //! followers would learn of a commit only with the next record.
 
-use super::election::{Following, Role};
+use super::election::{FollowerState, Role};
 use super::{Output, PARKED_MAX, Quorum, RequestId, TestFault};
 use crate::log_epochs::{EpochEnd, LogEpochs};
 use crate::message::{FetchRequest, FetchResponse, Request, Response};
@@ -25,7 +25,7 @@ const CONTROL_BYTES_MAX: usize = 1 << 20;
 
 /// A delayed fetch that waits for new records or a new high watermark.
 #[derive(Clone, Debug)]
-pub(super) struct Parked {
+pub(super) struct DelayedQuorumFetch {
     pub(super) request: RequestId,
     pub(super) fetch: FetchRequest,
     /// When to respond even if there is nothing new.
@@ -37,7 +37,7 @@ impl Quorum {
     pub(super) fn follow(&mut self, leader: NodeId, out: &mut Vec<Output>) {
         let deadline = self.now.plus(self.settings.timing.fetch_timeout);
         let fetch_at = self.now;
-        let following = Following {
+        let following = FollowerState {
             leader,
             deadline,
             fetch_at,
@@ -140,7 +140,7 @@ impl Quorum {
         let now = self.now;
         let Role::Leader { parked, .. } = &mut self.role else { return };
         let until = if parked.len() < PARKED_MAX { until } else { now };
-        if let Some(earlier) = parked.insert(from, Parked { request, fetch, until }) {
+        if let Some(earlier) = parked.insert(from, DelayedQuorumFetch { request, fetch, until }) {
             let response = Response::Fetch(self.fetch_response(&earlier.fetch));
             out.push(Output::Respond { request: earlier.request, response });
         }
@@ -160,10 +160,11 @@ impl Quorum {
         self.respond_where(out, |parked| parked.until <= now);
     }
 
-    fn respond_where(&mut self, out: &mut Vec<Output>, is_due: impl Fn(&Parked) -> bool) {
+    fn respond_where(&mut self, out: &mut Vec<Output>, is_due: impl Fn(&DelayedQuorumFetch) -> bool) {
         let Role::Leader { parked, .. } = &mut self.role else { return };
-        let due: Vec<Parked> = parked.extract_if(.., |_, parked| is_due(parked)).map(|(_, parked)| parked).collect();
-        for Parked { request, fetch, .. } in due {
+        let due: Vec<DelayedQuorumFetch> =
+            parked.extract_if(.., |_, parked| is_due(parked)).map(|(_, parked)| parked).collect();
+        for DelayedQuorumFetch { request, fetch, .. } in due {
             let response = self.fetch_response(&fetch);
             out.push(if fetch.last.end < self.log_end() {
                 Output::RespondWithRecords { request, from: fetch.last.end, response }

@@ -10,9 +10,9 @@ const SEAL_BYTES: usize = 20;
 const NO_PASSWORD: &str = "its password is missing";
 
 /// A reader over a JKS file: the magic number, the version, and then the entries.
-struct Input<'a>(&'a [u8]);
+struct JksReader<'a>(&'a [u8]);
 
-impl<'a> Input<'a> {
+impl<'a> JksReader<'a> {
     fn bytes(&mut self, count: usize) -> Result<&'a [u8], ConfigError> {
         let (taken, rest) = self.0.split_at_checked(count).ok_or("it ends too early")?;
         self.0 = rest;
@@ -50,7 +50,7 @@ pub(super) fn read(
     {
         return Err("the password is wrong, or the file is corrupt".into());
     }
-    let mut input = Input(&bytes[..sealed]);
+    let mut input = JksReader(&bytes[..sealed]);
     let (_magic, version, count) = (input.number()?, input.number()?, input.number()?);
     let mut store = KeyStore::default();
     for _ in 0..count {

@@ -1,4 +1,4 @@
-use super::{Accounts, Authenticated, ClientLogin, Credentials, Refused, ServerLogin, Step};
+use super::{Authenticated, ClientLogin, CredentialStore, Credentials, Refused, ServerLogin, Step};
 use crate::{BearerToken, Mechanism, ScramCredential, ScramHash, Secret};
 use std::num::NonZeroU32;
 
@@ -9,7 +9,7 @@ fn credential(hash: ScramHash) -> ScramCredential {
     ScramCredential::of_password(hash, "right", b"salt".to_vec(), NonZeroU32::new(4096).expect("it is not 0"))
 }
 
-impl Accounts for Users {
+impl CredentialStore for Users {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
         user == "alice" && *password == Secret::new("right")
     }

@@ -1,4 +1,4 @@
-use super::{Filter, Headers, Seen};
+use super::{DecodedRecord, Filter, Headers};
 use std::borrow::Cow;
 
 fn chooses(expression: &str) -> bool {
@@ -12,7 +12,7 @@ fn chooses(expression: &str) -> bool {
     };
     let value =
         br#"{"price":1.10,"id":9007199254740993,"who":{"name":"Zo\u00eb"},"items":[{"n":1},{"n":5}],"gone":null}"#;
-    let record = Seen {
+    let record = DecodedRecord {
         partition: 3,
         offset: 42,
         timestamp: 1_795_514_400_000,
@@ -75,7 +75,8 @@ fn tombstone_differs_from_the_text_null() {
     let of = |value: Option<&'static [u8]>, expression: &str| {
         let none = Headers::new;
         let (partition, offset, timestamp, size, key) = (0, 0, 0, 0, None);
-        let record = Seen { partition, offset, timestamp, size, key, value: value.map(Cow::Borrowed), headers: &none };
+        let record =
+            DecodedRecord { partition, offset, timestamp, size, key, value: value.map(Cow::Borrowed), headers: &none };
         Filter::parse(expression).expect(expression).chooses(&record)
     };
     assert!(of(None, "value = null") && !of(Some(b"null"), "value = null"));
@@ -108,7 +109,7 @@ fn syntax_error_reports_its_position() {
 #[test]
 fn text_and_key_filters_match() {
     let none = Headers::new;
-    let record = Seen {
+    let record = DecodedRecord {
         partition: 0,
         offset: 0,
         timestamp: 0,

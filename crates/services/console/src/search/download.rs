@@ -1,11 +1,11 @@
 //! Exports records as a file, oldest first and partition by partition, either as JSON lines that `thalweg produce`
 //! accepts or as CSV.
 
-use super::{Ended, STILL_MAX, Wanted};
+use super::{STILL_MAX, SearchAbort, SearchCriteria};
 use crate::query::Query;
-use crate::reply::{Failure, LINES, Replied};
-use crate::shown::Lens;
-use crate::{Desk, Service};
+use crate::reply::{Failure, HandlerResult, LINES};
+use crate::shown::RecordRenderer;
+use crate::{Service, UserContext};
 use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
 use http_server::{Answer, Body, Response, Sender};
 use record::RecordView;
@@ -24,8 +24,13 @@ enum Format {
 }
 
 /// Starts a download. Without `limit`, it includes all matching records.
-pub(crate) async fn download(service: &Rc<Service>, desk: Rc<Desk>, topic: &str, query: &Query) -> Replied {
-    let wanted = Wanted::read(query)?;
+pub(crate) async fn download(
+    service: &Rc<Service>,
+    desk: Rc<UserContext>,
+    topic: &str,
+    query: &Query,
+) -> HandlerResult {
+    let wanted = SearchCriteria::read(query)?;
     let left = query.read::<u64>("limit")?.unwrap_or(u64::MAX);
     let (format, ending, content_type) = match query.get("as") {
         None | Some("jsonl") => (Format::Lines, "jsonl", LINES),
@@ -39,9 +44,9 @@ pub(crate) async fn download(service: &Rc<Service>, desk: Rc<Desk>, topic: &str,
     tokio::task::spawn_local(async move {
         let mut file = File { format, topic: &name, left, pieces: &pieces };
         match file.write(&service, &desk, &wanted, ranges).await {
-            Ok(()) | Err(Ended::Gone) => {}
+            Ok(()) | Err(SearchAbort::Gone) => {}
             // The file is incomplete, so write the reason as its last line.
-            Err(Ended::Failed(failure)) => {
+            Err(SearchAbort::Failed(failure)) => {
                 tracing::warn!(topic = name, why = failure.message(), "a download ended early");
                 drop(pieces.send(format!("{}\n", json!({"error": failure.message()})).into()).await);
             }
@@ -65,13 +70,13 @@ impl File<'_> {
     async fn write(
         &mut self,
         service: &Service,
-        desk: &Desk,
-        wanted: &Wanted,
+        desk: &UserContext,
+        wanted: &SearchCriteria,
         ranges: Vec<(i32, Range<i64>)>,
-    ) -> Result<(), Ended> {
-        let lens = Lens { masks: service.settings.masks.of(self.topic), reader: &service.reader };
+    ) -> Result<(), SearchAbort> {
+        let lens = RecordRenderer { masks: service.settings.masks.of(self.topic), reader: &service.reader };
         if self.format == Format::Csv {
-            self.pieces.send(COLUMNS.into()).await.map_err(|_| Ended::Gone)?;
+            self.pieces.send(COLUMNS.into()).await.map_err(|_| SearchAbort::Gone)?;
         }
         for (partition, range) in ranges.into_iter().filter(|(_, range)| !range.is_empty()) {
             let options = ConsumerOptions {
@@ -89,7 +94,7 @@ impl File<'_> {
                     next = next.max(records.next_offset());
                     let text = self.text(&lens, wanted, &records, range.end)?;
                     if !text.is_empty() {
-                        self.pieces.send(text.into()).await.map_err(|_| Ended::Gone)?;
+                        self.pieces.send(text.into()).await.map_err(|_| SearchAbort::Gone)?;
                     }
                 }
                 tokio::task::yield_now().await;
@@ -100,8 +105,8 @@ impl File<'_> {
 
     fn text(
         &mut self,
-        lens: &Lens<'_>,
-        wanted: &Wanted,
+        lens: &RecordRenderer<'_>,
+        wanted: &SearchCriteria,
         records: &PartitionRecords,
         end: i64,
     ) -> Result<String, Failure> {
@@ -119,7 +124,7 @@ impl File<'_> {
         Ok(text)
     }
 
-    fn line(&self, lens: &Lens<'_>, partition: i32, record: &RecordView<'_>) -> String {
+    fn line(&self, lens: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> String {
         let key = lens.key(record).map_or(Value::Null, |part| part.portable());
         let value = lens.value(record).map_or(Value::Null, |part| part.portable());
         let headers: Vec<Value> = lens

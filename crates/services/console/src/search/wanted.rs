@@ -1,9 +1,9 @@
 //! Search criteria, parsed from the query string.
 
-use crate::filter::{Filter, Needle};
+use crate::filter::{Filter, SubstringPrefilter};
 use crate::query::Query;
 use crate::reply::Failure;
-use crate::shown::Lens;
+use crate::shown::RecordRenderer;
 use crate::{EARLIEST, LATEST};
 use client::{Client, Isolation};
 use record::RecordView;
@@ -14,7 +14,7 @@ const LIMIT: usize = 50;
 const LIMIT_MAX: usize = 5_000;
 
 /// The criteria of a search.
-pub(super) struct Wanted {
+pub(super) struct SearchCriteria {
     filter: Option<Filter>,
     /// The exact key to search for.
     key: Option<String>,
@@ -28,8 +28,8 @@ pub(super) struct Wanted {
     pub(super) follows: bool,
 }
 
-impl Wanted {
-    pub(super) fn read(query: &Query) -> Result<Wanted, Failure> {
+impl SearchCriteria {
+    pub(super) fn read(query: &Query) -> Result<SearchCriteria, Failure> {
         let mut filters = Vec::new();
         filters.extend(query.get("key").map(Filter::with_key));
         filters.extend(query.get("text").map(Filter::containing));
@@ -37,7 +37,7 @@ impl Wanted {
             filters.push(Filter::parse(expression).map_err(|refused| Failure::wrong(refused.to_string()))?);
         }
         let isolation = if query.is_set("uncommitted") { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
-        Ok(Wanted {
+        Ok(SearchCriteria {
             filter: (!filters.is_empty()).then(|| Filter::all(filters)),
             key: query.get("key").map(str::to_owned),
             partition: query.read("partition")?,
@@ -62,11 +62,11 @@ impl Wanted {
 
     /// Returns a substring that every matching record's raw bytes contain. Returns `None` if schemas or masks make the
     /// displayed text differ from the raw bytes.
-    pub(super) fn needle(&self, lens: &Lens<'_>, has_schemas: bool) -> Option<Needle> {
+    pub(super) fn needle(&self, lens: &RecordRenderer<'_>, has_schemas: bool) -> Option<SubstringPrefilter> {
         self.filter.as_ref().filter(|_| !has_schemas && lens.masks.is_empty())?.needle()
     }
 
-    pub(super) fn chooses(&self, lens: &Lens<'_>, partition: i32, record: &RecordView<'_>) -> bool {
+    pub(super) fn chooses(&self, lens: &RecordRenderer<'_>, partition: i32, record: &RecordView<'_>) -> bool {
         let Some(filter) = &self.filter else { return true };
         lens.look(partition, record, |seen| filter.chooses(seen))
     }

@@ -15,9 +15,9 @@ const STEPS_MAX: usize = 1_000_000;
 const NOT_CHECKED: [&str; 4] = ["unevaluatedProperties", "unevaluatedItems", "$dynamicRef", "$recursiveRef"];
 
 type Object = Map<String, Json>;
-type Valid = Result<(), String>;
+type JsonValidationResult = Result<(), String>;
 
-pub(super) fn validate(schema: &Schema, value: &Json) -> Valid {
+pub(super) fn validate(schema: &Schema, value: &Json) -> JsonValidationResult {
     Validator { schema, depth: 0, steps_left: STEPS_MAX }.value(schema.root(), value, "")
 }
 
@@ -28,7 +28,7 @@ struct Validator<'a> {
 }
 
 impl<'a> Validator<'a> {
-    fn value(&mut self, place: Place<'a>, value: &Json, at: &str) -> Valid {
+    fn value(&mut self, place: Place<'a>, value: &Json, at: &str) -> JsonValidationResult {
         if self.depth > DEPTH_MAX || self.steps_left == 0 {
             return Err("the schema is too recursive to validate against".to_owned());
         }
@@ -39,7 +39,7 @@ impl<'a> Validator<'a> {
         checked
     }
 
-    fn check(&mut self, place: Place<'a>, value: &Json, at: &str) -> Valid {
+    fn check(&mut self, place: Place<'a>, value: &Json, at: &str) -> JsonValidationResult {
         let place = self.schema.follow(place).map_err(|invalid| invalid.0)?;
         let schema = match place.json {
             Json::Bool(true) => return Ok(()),
@@ -67,7 +67,7 @@ impl<'a> Validator<'a> {
         self.combinations(place, schema, value, at)
     }
 
-    fn combinations(&mut self, place: Place<'a>, schema: &'a Object, value: &Json, at: &str) -> Valid {
+    fn combinations(&mut self, place: Place<'a>, schema: &'a Object, value: &Json, at: &str) -> JsonValidationResult {
         let parts = |keyword: &str| schema.get(keyword).and_then(Json::as_array);
         for part in parts("allOf").into_iter().flatten() {
             self.value(place.inside(part), value, at)?;
@@ -100,7 +100,7 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    fn array(&mut self, place: Place<'a>, schema: &'a Object, items: &[Json], at: &str) -> Valid {
+    fn array(&mut self, place: Place<'a>, schema: &'a Object, items: &[Json], at: &str) -> JsonValidationResult {
         check_count(schema, ["minItems", "maxItems"], items.len(), "items", at)?;
         let is_repeated = |(index, item): (usize, &Json)| items[..index].iter().any(|other| equal(other, item));
         if schema.get("uniqueItems") == Some(&Json::Bool(true)) && items.iter().enumerate().any(is_repeated) {
@@ -127,7 +127,7 @@ impl<'a> Validator<'a> {
         Ok(())
     }
 
-    fn object(&mut self, place: Place<'a>, schema: &'a Object, object: &Object, at: &str) -> Valid {
+    fn object(&mut self, place: Place<'a>, schema: &'a Object, object: &Object, at: &str) -> JsonValidationResult {
         check_count(schema, ["minProperties", "maxProperties"], object.len(), "properties", at)?;
         let part = |keyword: &str| schema.get(keyword).and_then(Json::as_object);
         check_required(schema.get("required"), object, at)?;
@@ -163,7 +163,7 @@ impl<'a> Validator<'a> {
     }
 }
 
-fn is_of_type(schema: &Object, value: &Json, at: &str) -> Valid {
+fn is_of_type(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
     let is = |name: &Json| match (name.as_str().unwrap_or_default(), value) {
         ("null", Json::Null) | ("boolean", Json::Bool(_)) | ("number", Json::Number(_)) => true,
         ("integer", Json::Number(number)) => !number.is_f64() || number.as_f64().is_some_and(|n| n.fract() == 0.0),
@@ -178,7 +178,7 @@ fn is_of_type(schema: &Object, value: &Json, at: &str) -> Valid {
     }
 }
 
-fn check_number(schema: &Object, number: f64, at: &str) -> Valid {
+fn check_number(schema: &Object, number: f64, at: &str) -> JsonValidationResult {
     let limit = |keyword: &str| schema.get(keyword).and_then(Json::as_f64);
     let is_exclusive = |keyword: &str| schema.get(keyword) == Some(&Json::Bool(true));
     let wrong = [
@@ -200,7 +200,7 @@ fn check_number(schema: &Object, number: f64, at: &str) -> Valid {
     }
 }
 
-fn check_text(schema: &Object, text: &str, at: &str) -> Valid {
+fn check_text(schema: &Object, text: &str, at: &str) -> JsonValidationResult {
     check_count(schema, ["minLength", "maxLength"], text.chars().count(), "characters", at)?;
     match schema.get("pattern").and_then(Json::as_str) {
         Some(pattern) if !is_match(pattern, text)? => Err(format!("{} does not match {pattern}", shown(at))),
@@ -208,7 +208,7 @@ fn check_text(schema: &Object, text: &str, at: &str) -> Valid {
     }
 }
 
-fn check_count(schema: &Object, [min, max]: [&str; 2], count: usize, what: &str, at: &str) -> Valid {
+fn check_count(schema: &Object, [min, max]: [&str; 2], count: usize, what: &str, at: &str) -> JsonValidationResult {
     let limit = |keyword: &str| schema.get(keyword).and_then(Json::as_f64);
     match limit(min).is_some_and(|min| (count as f64) < min) || limit(max).is_some_and(|max| count as f64 > max) {
         true => Err(format!("{} has {count} {what}", shown(at))),
@@ -216,7 +216,7 @@ fn check_count(schema: &Object, [min, max]: [&str; 2], count: usize, what: &str,
     }
 }
 
-fn check_required(names: Option<&Json>, object: &Object, at: &str) -> Valid {
+fn check_required(names: Option<&Json>, object: &Object, at: &str) -> JsonValidationResult {
     let mut names = names.and_then(Json::as_array).into_iter().flatten().filter_map(Json::as_str);
     match names.find(|name| !object.contains_key(*name)) {
         None => Ok(()),

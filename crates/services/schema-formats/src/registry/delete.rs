@@ -3,16 +3,21 @@
 
 use super::record::{Key, version_record};
 use super::settings::Mode;
-use super::state::{State, Version, WhichVersion};
+use super::state::{State, Version, VersionSelector};
 use super::{Decision, Refusal, subject};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
 
 impl State {
-    pub(super) fn delete_version(&self, name: &str, which: WhichVersion, permanent: bool) -> Result<Decision, Refusal> {
+    pub(super) fn delete_version(
+        &self,
+        name: &str,
+        which: VersionSelector,
+        permanent: bool,
+    ) -> Result<Decision, Refusal> {
         let name = self.resolve(name);
         self.check_deletion(&name)?;
-        let version = self.version(&name, which, which != WhichVersion::Latest || permanent)?;
+        let version = self.version(&name, which, which != VersionSelector::Latest || permanent)?;
         let number = version.version;
         let record = match (permanent, version.is_deleted) {
             (true, false) => {

@@ -5,7 +5,7 @@ use super::guid::Guid;
 use super::metadata::Metadata;
 use super::record::{Key, TENANT, version_record};
 use super::settings::Mode;
-use super::state::{Reference, State, Version, WhichVersion};
+use super::state::{Reference, State, Version, VersionSelector};
 use super::{Decision, Refusal, subject};
 use crate::schema::{Schema, SchemaType};
 use serde_json::{Value as Json, json};
@@ -234,7 +234,7 @@ impl State {
     pub fn conflict(
         &self,
         name: &str,
-        which: Option<WhichVersion>,
+        which: Option<VersionSelector>,
         new: &NewSchema,
         normalize: bool,
     ) -> Result<Option<Conflict>, Refusal> {
@@ -242,8 +242,8 @@ impl State {
         let schema = self.read(&name, new, normalize)?;
         let version = match which {
             None => return self.first_conflict(&name, &schema.schema, schema.metadata.as_ref()),
-            Some(WhichVersion::Latest) => self.live(&name).next_back(),
-            Some(WhichVersion::Number(number)) => {
+            Some(VersionSelector::Latest) => self.live(&name).next_back(),
+            Some(VersionSelector::Number(number)) => {
                 let found = self.live(&name).find(|version| version.version == number);
                 Some(found.ok_or_else(|| Refusal::no_version(number))?)
             }

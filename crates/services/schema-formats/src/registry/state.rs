@@ -74,23 +74,23 @@ impl Reference {
 
 /// A version selector in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WhichVersion {
+pub enum VersionSelector {
     /// The highest version that is not deleted.
     Latest,
     /// A specific version number.
     Number(i32),
 }
 
-impl WhichVersion {
+impl VersionSelector {
     /// Parses `latest`, -1 or a positive number.
     ///
     /// # Errors
     /// Returns an error for anything else.
-    pub fn parse(text: &str) -> Result<WhichVersion, Refusal> {
+    pub fn parse(text: &str) -> Result<VersionSelector, Refusal> {
         match text.parse() {
-            _ if text == "latest" => Ok(WhichVersion::Latest),
-            Ok(-1) => Ok(WhichVersion::Latest),
-            Ok(number @ 1..) => Ok(WhichVersion::Number(number)),
+            _ if text == "latest" => Ok(VersionSelector::Latest),
+            Ok(-1) => Ok(VersionSelector::Latest),
+            Ok(number @ 1..) => Ok(VersionSelector::Number(number)),
             _ => Err(Refusal::new(
                 42202,
                 format!(

@@ -1,7 +1,7 @@
 //! Tags on Avro records and fields. Changing them registers a new version of the schema.
 
 use super::register::{NewSchema, VERSION_PROPERTY};
-use super::state::{State, WhichVersion};
+use super::state::{State, VersionSelector};
 use super::{Decision, Refusal};
 use crate::schema::SchemaType;
 use serde_json::{Map, Value as Json};
@@ -13,7 +13,7 @@ impl State {
     pub(super) fn tag(
         &self,
         name: &str,
-        which: WhichVersion,
+        which: VersionSelector,
         request: &Map<String, Json>,
     ) -> Result<Decision, Refusal> {
         let version = self.version(name, which, false)?;
@@ -62,7 +62,7 @@ fn set(entity: &mut Map<String, Json>, tags: &[Json], is_added: bool) {
     }
 }
 
-/// Finds the record or field at a path such as `ns.Order.total`.
+/// Finds the record or field at a path such as `ns.BufferTimeFn.total`.
 fn find<'a>(json: &'a mut Json, space: &str, path: &str) -> Option<&'a mut Map<String, Json>> {
     match json {
         Json::Array(branches) => branches.iter_mut().find_map(|branch| find(branch, space, path)),

@@ -1,6 +1,6 @@
 //! Responses to the REST API's read requests.
 
-use super::state::{State, Version, WhichVersion};
+use super::state::{State, Version, VersionSelector};
 use super::{ALL_CONTEXTS, DEFAULT_CONTEXT, Guid, Refusal, subject};
 use crate::schema::Schema;
 use serde::ser::{Serialize, SerializeMap, Serializer};
@@ -23,7 +23,7 @@ pub enum Format {
 
 /// A filter and page for listing versions or subjects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selection {
+pub struct ListFilter {
     /// The subject prefix. `:.team:` selects one context, and `:*:` selects all.
     pub prefix: Option<String>,
     /// Whether to include soft-deleted entries.
@@ -38,7 +38,7 @@ pub struct Selection {
     pub limit: Option<usize>,
 }
 
-impl Selection {
+impl ListFilter {
     fn takes(&self, version: &Version) -> bool {
         if self.deleted_only { version.is_deleted } else { self.deleted || !version.is_deleted }
     }
@@ -62,7 +62,7 @@ impl Selection {
 }
 
 /// Serializes a version for a response. The most common request, lookup by ID, is serialized directly to text.
-struct Shown<'a> {
+struct VersionResponse<'a> {
     version: &'a Version,
     text: &'a str,
     /// The fields to omit.
@@ -70,9 +70,9 @@ struct Shown<'a> {
     with_time: bool,
 }
 
-impl Serialize for Shown<'_> {
+impl Serialize for VersionResponse<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Shown { version, text, without, with_time } = self;
+        let VersionResponse { version, text, without, with_time } = self;
         let mut map = serializer.serialize_map(None)?;
         if !without.contains(&"subject") {
             map.serialize_entry("subject", &version.subject)?;
@@ -103,10 +103,10 @@ impl Serialize for Shown<'_> {
 
 /// Converts a version to JSON.
 pub(super) fn json(version: &Version, with_time: bool) -> Json {
-    tree(&Shown { version, text: &version.text, without: &[], with_time })
+    tree(&VersionResponse { version, text: &version.text, without: &[], with_time })
 }
 
-fn tree(shown: &Shown<'_>) -> Json {
+fn tree(shown: &VersionResponse<'_>) -> Json {
     serde_json::to_value(shown).expect("the names of its parts are text, and so are they")
 }
 
@@ -116,7 +116,7 @@ pub type Named<'a> = (&'a Arc<Version>, Vec<(String, i32)>);
 impl State {
     /// Returns the subjects that have a version matching `selection`.
     #[must_use]
-    pub fn subjects_json(&self, selection: &Selection) -> Json {
+    pub fn subjects_json(&self, selection: &ListFilter) -> Json {
         let is_meant = |subject: &&Arc<str>| {
             selection.is_meant(subject) && self.versions(subject).any(|version| selection.takes(version))
         };
@@ -132,7 +132,7 @@ impl State {
 
     /// Returns the versions of all subjects that match `selection`.
     #[must_use]
-    pub fn schemas_json(&self, selection: &Selection) -> Json {
+    pub fn schemas_json(&self, selection: &ListFilter) -> Json {
         let versions = |subject: &Arc<str>| {
             let taken = self.versions(subject).filter(|version| selection.takes(version));
             let count = if selection.latest_only { 1 } else { usize::MAX };
@@ -148,7 +148,7 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if no version matches.
-    pub fn versions_json(&self, name: &str, selection: &Selection) -> Result<Json, Refusal> {
+    pub fn versions_json(&self, name: &str, selection: &ListFilter) -> Result<Json, Refusal> {
         let name = self.resolve(name);
         let taken: Vec<i32> =
             self.versions(&name).filter(|version| selection.takes(version)).map(|version| version.version).collect();
@@ -162,15 +162,15 @@ impl State {
     ///
     /// # Errors
     /// Returns an error if the subject or version does not exist.
-    pub fn version(&self, name: &str, which: WhichVersion, deleted_too: bool) -> Result<&Arc<Version>, Refusal> {
+    pub fn version(&self, name: &str, which: VersionSelector, deleted_too: bool) -> Result<&Arc<Version>, Refusal> {
         let name = self.resolve(name);
         let mut versions = self.versions(&name).filter(|version| deleted_too || !version.is_deleted).peekable();
         if versions.peek().is_none() {
             return Err(Refusal::no_subject(&name));
         }
         match which {
-            WhichVersion::Latest => versions.next_back().ok_or_else(|| Refusal::no_subject(&name)),
-            WhichVersion::Number(number) => {
+            VersionSelector::Latest => versions.next_back().ok_or_else(|| Refusal::no_subject(&name)),
+            VersionSelector::Number(number) => {
                 versions.find(|version| version.version == number).ok_or_else(|| Refusal::no_version(number))
             }
         }
@@ -181,7 +181,7 @@ impl State {
     /// # Errors
     /// Returns an error if its text cannot be converted to `format`.
     pub fn version_json(&self, version: &Version, format: Format) -> Result<Json, Refusal> {
-        Ok(tree(&Shown { version, text: &self.text_as(version, format)?, without: &[], with_time: true }))
+        Ok(tree(&VersionResponse { version, text: &self.text_as(version, format)?, without: &[], with_time: true }))
     }
 
     /// Serializes a version to JSON text, omitting the fields in `without`.
@@ -189,7 +189,7 @@ impl State {
     /// # Errors
     /// See [`State::version_json`].
     pub fn version_text(&self, version: &Version, format: Format, without: &[&str]) -> Result<String, Refusal> {
-        let shown = Shown { version, text: &self.text_as(version, format)?, without, with_time: true };
+        let shown = VersionResponse { version, text: &self.text_as(version, format)?, without, with_time: true };
         Ok(serde_json::to_string(&shown).expect("the names of its parts are text, and so are they"))
     }
 
@@ -300,7 +300,7 @@ impl State {
         wanted: &[(String, Option<String>)],
         deleted_too: bool,
     ) -> Result<&Arc<Version>, Refusal> {
-        self.version(name, WhichVersion::Latest, deleted_too)?;
+        self.version(name, VersionSelector::Latest, deleted_too)?;
         let has = |version: &Version, (name, value): &(String, Option<String>)| {
             let found = version.metadata.as_ref().and_then(|metadata| metadata.properties.get(name));
             found.is_some_and(|found| value.as_ref().is_none_or(|value| value == found))

@@ -19,7 +19,7 @@ pub struct Request<'a> {
     pub path: &'a str,
     /// The query string.
     pub query: &'a str,
-    /// `Content-Type`.
+    /// `ContentModel-Type`.
     pub content_type: Option<&'a str>,
     /// `Accept`.
     pub accept: Option<&'a str>,
@@ -32,7 +32,7 @@ pub struct Request<'a> {
 pub struct Response {
     /// The HTTP status.
     pub status: u16,
-    /// `Content-Type`.
+    /// `ContentModel-Type`.
     pub content_type: Option<&'static str>,
     /// The body.
     pub body: String,
@@ -58,7 +58,7 @@ impl Response {
 }
 
 /// A parsed request.
-pub(super) struct Asked<'a> {
+pub(super) struct ParsedRequest<'a> {
     pub(super) method: &'a str,
     pub(super) path: Vec<String>,
     query: Vec<(String, String)>,
@@ -67,8 +67,8 @@ pub(super) struct Asked<'a> {
     body: &'a [u8],
 }
 
-impl<'a> Asked<'a> {
-    pub(super) fn read(request: &Request<'a>) -> Result<Asked<'a>, Response> {
+impl<'a> ParsedRequest<'a> {
+    pub(super) fn read(request: &Request<'a>) -> Result<ParsedRequest<'a>, Response> {
         let accept = request.accept.unwrap_or("*/*");
         let content_type = accepted(accept).ok_or_else(|| Response::plain(406, "HTTP 406 Not Acceptable"))?;
         let sent = request.content_type.map(bare).filter(|sent| !sent.is_empty());
@@ -79,7 +79,7 @@ impl<'a> Asked<'a> {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             (decoded(&name.replace('+', " ")), decoded(&value.replace('+', " ")))
         };
-        Ok(Asked {
+        Ok(ParsedRequest {
             method: request.method,
             path: segments(request.path),
             query: request.query.split('&').filter(|part| !part.is_empty()).map(pair).collect(),

@@ -4,9 +4,9 @@
 //! Aliases are resolved first. Changes that reach beyond one subject require ALTER on the cluster.
 
 use super::api::CALLS;
-use super::request::{Asked, Request};
+use super::request::{ParsedRequest, Request};
 use crate::openapi::{Served, served};
-use crate::registry::{Mode, NewSchema, State, Version, WhichVersion, in_context, is_context, topic_of};
+use crate::registry::{Mode, NewSchema, State, Version, VersionSelector, in_context, is_context, topic_of};
 use authorizer::Operation;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
@@ -84,24 +84,28 @@ impl Needed {
 }
 
 /// A request that the registry serves.
-struct Target<'a> {
+struct AuthorizationTarget<'a> {
     state: &'a State,
-    asked: &'a Asked<'a>,
+    asked: &'a ParsedRequest<'a>,
     context: Option<&'a str>,
 }
 
 /// Calls `needed` with the path below the context. A request that is not served needs no permission: it gets an error.
-fn route(state: &State, request: &Request<'_>, needed: impl Fn(&Target<'_>, &[&str]) -> Vec<Needed>) -> Vec<Needed> {
-    let Ok(asked) = Asked::read(request) else { return Vec::new() };
+fn route(
+    state: &State,
+    request: &Request<'_>,
+    needed: impl Fn(&AuthorizationTarget<'_>, &[&str]) -> Vec<Needed>,
+) -> Vec<Needed> {
+    let Ok(asked) = ParsedRequest::read(request) else { return Vec::new() };
     let segments: Vec<&str> = asked.path.iter().map(String::as_str).collect();
     let (context, path) = super::split_context(&segments);
     match served(CALLS, asked.method, path) {
-        Served::Yes => needed(&Target { state, asked: &asked, context }, path),
+        Served::Yes => needed(&AuthorizationTarget { state, asked: &asked, context }, path),
         Served::WrongMethod | Served::NotFound => Vec::new(),
     }
 }
 
-impl Target<'_> {
+impl AuthorizationTarget<'_> {
     fn named(&self, subject: &str) -> String {
         in_context(self.context.unwrap_or_default(), subject)
     }
@@ -153,7 +157,7 @@ impl Target<'_> {
             ["subjects", subject, "metadata"] => {
                 return state.versions(&state.resolve(&self.named(subject))).map(AsRef::as_ref).collect();
             }
-            ["subjects", subject, "versions", version, ..] => WhichVersion::parse(version)
+            ["subjects", subject, "versions", version, ..] => VersionSelector::parse(version)
                 .and_then(|which| state.version(&self.named(subject), which, self.asked.flag("deleted")))
                 .ok(),
             ["schemas", "ids", id, ..] => {

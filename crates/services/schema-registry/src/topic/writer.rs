@@ -2,7 +2,7 @@
 //! registries. A fenced registry takes the ID back, reads what it missed, and reevaluates its changes.
 
 use crate::topic::{TOPIC, Topic};
-use client::{Error, Producer, ProducerOptions, ToSend, Transactional};
+use client::{Error, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 use schema_formats::registry::{Change, Record, Refusal, State};
 use serde_json::Value as Json;
 use std::rc::Rc;
@@ -26,13 +26,13 @@ const PAUSE_MAX_MS: u64 = 1_600;
 type Reply = Result<Json, Refusal>;
 
 /// A queued change and the channel for its result.
-pub(crate) struct Ask {
+pub(crate) struct QueuedChange {
     pub(crate) change: Change,
     pub(crate) reply: oneshot::Sender<Reply>,
 }
 
 /// Writes queued changes until all senders are dropped.
-pub(crate) async fn run(topic: Rc<Topic>, mut asks: mpsc::Receiver<Ask>) {
+pub(crate) async fn run(topic: Rc<Topic>, mut asks: mpsc::Receiver<QueuedChange>) {
     let mut writer = Writer { topic, producer: None, unsure: None, rng: SeededRng::new(now().0.unsigned_abs()) };
     while let Some(first) = asks.recv().await {
         let together = with_those_that_wait(first, &mut asks);
@@ -88,7 +88,7 @@ impl Writer {
 
     async fn attempt(&mut self, changes: &[Change]) -> Result<Vec<Reply>, String> {
         if self.producer.is_none() {
-            let transactional = Transactional { id: TRANSACTIONAL_ID.to_owned(), timeout: PATIENCE };
+            let transactional = TransactionOptions { id: TRANSACTIONAL_ID.to_owned(), timeout: PATIENCE };
             let options = ProducerOptions {
                 linger: Duration::ZERO,
                 delivery_timeout: PATIENCE,
@@ -120,12 +120,12 @@ impl Writer {
         producer.begin()?;
         let mut last = None;
         for record in records {
-            let record = ToSend {
+            let record = ProducerRecord {
                 partition: Some(0),
                 key: Some(record.key.as_bytes()),
                 value: record.value.as_deref().map(str::as_bytes),
                 timestamp_ms: now().0,
-                ..ToSend::default()
+                ..ProducerRecord::default()
             };
             last = Some(producer.send(TOPIC, &record).await?);
         }

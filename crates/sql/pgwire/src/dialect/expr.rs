@@ -4,7 +4,7 @@ use super::functions::call_with;
 use super::names::kind_of;
 use super::scalar::{calculate, calculated, is_like, is_test, test};
 use super::select::{Compiler, Scope, name_of};
-use super::{Code, Env, Result, refuse, unsupported};
+use super::{CompiledExpr, Env, Result, refuse, unsupported};
 use crate::datum::Datum;
 use crate::types::Kind;
 use sqlparser::ast::{
@@ -22,9 +22,9 @@ fn operator_of(operator: &BinaryOperator) -> String {
     }
 }
 
-impl Code {
+impl CompiledExpr {
     /// Casts the expression to another type.
-    pub(super) fn cast(self, to: Kind) -> Code {
+    pub(super) fn cast(self, to: Kind) -> CompiledExpr {
         if let Some(parameter) = &self.parameter
             && parameter.get() == Kind::UNKNOWN
         {
@@ -37,7 +37,7 @@ impl Code {
         if let (Some(value), false) = (&known, to.is_reg())
             && let Some(value) = value.cast(to)
         {
-            return Code::constant(to, value);
+            return CompiledExpr::constant(to, value);
         }
         let inner = self.run;
         let run = move |env: &Env<'_>| {
@@ -61,12 +61,12 @@ impl Code {
                 }
             }
         };
-        Code { is_set, ..Code::new(to, run) }
+        CompiledExpr { is_set, ..CompiledExpr::new(to, run) }
     }
 }
 
 /// Coerces two operands to comparable types. A string literal takes the type of the other operand.
-fn alike(a: Code, b: Code) -> (Code, Code) {
+fn alike(a: CompiledExpr, b: CompiledExpr) -> (CompiledExpr, CompiledExpr) {
     let wanted = |of: Kind| if of.is_reg() { Kind::OID } else { of };
     match (a.of, b.of) {
         (Kind::UNKNOWN, of) if of != Kind::UNKNOWN => {
@@ -87,11 +87,11 @@ fn alike(a: Code, b: Code) -> (Code, Code) {
 }
 
 impl Compiler<'_> {
-    pub(crate) fn expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<Code> {
+    pub(crate) fn expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         self.nested(1, |this| this.common_expr(expr, scope))
     }
 
-    fn common_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<Code> {
+    fn common_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
             Expr::Identifier(ident) => self.column(None, &name_of(ident), scope),
             Expr::CompoundIdentifier(path) => match &path[..] {
@@ -129,7 +129,7 @@ impl Compiler<'_> {
                 let low = self.compare(expr, ">=", low, scope)?;
                 let high = self.compare(expr, "<=", high, scope)?;
                 let negated = *negated;
-                Ok(Code::new(Kind::BOOL, move |env| {
+                Ok(CompiledExpr::new(Kind::BOOL, move |env| {
                     Ok(match (low.value(env)?, high.value(env)?) {
                         (Datum::Bool(false), _) | (_, Datum::Bool(false)) => Datum::Bool(negated),
                         (Datum::Bool(true), Datum::Bool(true)) => Datum::Bool(!negated),
@@ -153,34 +153,37 @@ impl Compiler<'_> {
         }
     }
 
-    fn other(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<Code> {
+    fn other(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
             Expr::Function(function) => self.call(function, scope),
             Expr::Exists { subquery, negated } => {
                 let (node, negated) = (self.query(subquery, Some(scope))?, *negated);
-                Ok(Code::new(Kind::BOOL, move |env| Ok(Datum::Bool((node.run)(&env.within())?.is_empty() == negated))))
+                Ok(CompiledExpr::new(Kind::BOOL, move |env| {
+                    Ok(Datum::Bool((node.run)(&env.within())?.is_empty() == negated))
+                }))
             }
             Expr::Subquery(query) => {
                 let node = self.query(query, Some(scope))?;
                 let of = node.columns.first().map_or(Kind::TEXT, |column| column.of);
-                Ok(Code::new(of, move |env| match &(node.run)(&env.within())?[..] {
+                Ok(CompiledExpr::new(of, move |env| match &(node.run)(&env.within())?[..] {
                     [] => Ok(Datum::Null),
                     [row] => Ok(row[0].clone()),
                     _ => refuse("21000", "more than one row returned by a subquery used as an expression"),
                 }))
             }
             Expr::Tuple(items) => {
-                let items = items.iter().map(|item| self.expr(item, scope)).collect::<Result<Vec<Code>>>()?;
-                Ok(Code::new(Kind::RECORD, move |env| {
+                let items = items.iter().map(|item| self.expr(item, scope)).collect::<Result<Vec<CompiledExpr>>>()?;
+                Ok(CompiledExpr::new(Kind::RECORD, move |env| {
                     let fields = items.iter().map(|item| Ok(("", item.value(env)?))).collect::<Result<Vec<_>>>()?;
                     Ok(Datum::Record(fields.into()))
                 }))
             }
             Expr::Array(array) => {
-                let items = array.elem.iter().map(|item| self.expr(item, scope)).collect::<Result<Vec<Code>>>()?;
+                let items =
+                    array.elem.iter().map(|item| self.expr(item, scope)).collect::<Result<Vec<CompiledExpr>>>()?;
                 let of = items.iter().map(|item| item.of).find(|of| *of != Kind::UNKNOWN).unwrap_or(Kind::TEXT);
-                let items: Vec<Code> = items.into_iter().map(|item| item.cast(of)).collect();
-                Ok(Code::new(of.array(), move |env| {
+                let items: Vec<CompiledExpr> = items.into_iter().map(|item| item.cast(of)).collect();
+                Ok(CompiledExpr::new(of.array(), move |env| {
                     Ok(Datum::Array(items.iter().map(|item| item.value(env)).collect::<Result<Vec<_>>>()?.into()))
                 }))
             }
@@ -199,7 +202,7 @@ impl Compiler<'_> {
     }
 
     /// Compiles functions that have keyword syntax, such as `EXTRACT` and `SUBSTRING`.
-    fn spelled(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<Code> {
+    fn spelled(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match expr {
             Expr::Extract { field, expr, .. } => {
                 let call = format!("extract_{}", field.to_string().to_lowercase());
@@ -215,7 +218,7 @@ impl Compiler<'_> {
             Expr::Interval(interval) => {
                 let value = self.expr(&interval.value, scope)?;
                 let unit = interval.leading_field.as_ref().map(|field| Datum::text(field.to_string()));
-                let unit = Code::constant(Kind::TEXT, unit.unwrap_or(Datum::text("")));
+                let unit = CompiledExpr::constant(Kind::TEXT, unit.unwrap_or(Datum::text("")));
                 call_with("interval", vec![value, unit])
             }
             Expr::Substring { expr, substring_from, substring_for, .. } => {
@@ -241,22 +244,22 @@ impl Compiler<'_> {
     }
 
     /// Compiles a parameter for type inference only. It has no value.
-    fn parameter(&self, name: &str) -> Result<Code> {
+    fn parameter(&self, name: &str) -> Result<CompiledExpr> {
         let number = name.trim_start_matches('$').parse::<usize>().ok().and_then(|number| number.checked_sub(1));
         let Some(of) = number.and_then(|at| self.parameters.get(at)) else {
             return refuse("42P02", format!("there is no parameter {name}"));
         };
-        Ok(Code { parameter: Some(Rc::clone(of)), ..Code::constant(of.get(), Datum::Null) })
+        Ok(CompiledExpr { parameter: Some(Rc::clone(of)), ..CompiledExpr::constant(of.get(), Datum::Null) })
     }
 
     /// Resolves a column in this query or an enclosing one.
-    fn column(&mut self, table: Option<&str>, name: &str, scope: &Scope<'_>) -> Result<Code> {
+    fn column(&mut self, table: Option<&str>, name: &str, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let (mut depth, mut at) = (0, Some(scope));
         while let Some(scope) = at {
             let is_it = |column: &super::Named| column.name == name && table.is_none_or(|table| column.table == table);
             if let Some(place) = scope.columns.iter().position(is_it) {
                 scope.is_used.set(true);
-                return Ok(Code::new(scope.columns[place].of, move |env| {
+                return Ok(CompiledExpr::new(scope.columns[place].of, move |env| {
                     let mut env = env;
                     for _ in 0..depth {
                         env = env.outer.expect("a subquery has an outer row");
@@ -267,7 +270,7 @@ impl Compiler<'_> {
             (depth, at) = (depth + 1, scope.outer);
         }
         if name == "tableoid" {
-            return Ok(Code::constant(Kind::OID, Datum::Int(crate::catalog::PG_CLASS)));
+            return Ok(CompiledExpr::constant(Kind::OID, Datum::Int(crate::catalog::PG_CLASS)));
         }
         if table.is_none() && super::functions::is_bare(name) {
             return call_with(name, Vec::new());
@@ -276,10 +279,10 @@ impl Compiler<'_> {
         refuse("42703", format!("column \"{name}\" does not exist"))
     }
 
-    fn unary(&mut self, op: &UnaryOperator, expr: &Expr, scope: &Scope<'_>) -> Result<Code> {
+    fn unary(&mut self, op: &UnaryOperator, expr: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let value = self.expr(expr, scope)?;
         match op {
-            UnaryOperator::Not => Ok(Code::new(Kind::BOOL, move |env| {
+            UnaryOperator::Not => Ok(CompiledExpr::new(Kind::BOOL, move |env| {
                 Ok(match value.value(env)? {
                     Datum::Bool(value) => Datum::Bool(!value),
                     _ => Datum::Null,
@@ -290,19 +293,19 @@ impl Compiler<'_> {
                 let of = value.of;
                 let zero = Datum::Int(0);
                 match &value.constant {
-                    Some(known) => Ok(Code::constant(of, calculate("-", &zero, known, of)?)),
-                    None => Ok(Code::new(of, move |env| calculate("-", &zero, &value.value(env)?, of))),
+                    Some(known) => Ok(CompiledExpr::constant(of, calculate("-", &zero, known, of)?)),
+                    None => Ok(CompiledExpr::new(of, move |env| calculate("-", &zero, &value.value(env)?, of))),
                 }
             }
             other => unsupported(format!("there is no operator {other}")),
         }
     }
 
-    fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr, scope: &Scope<'_>) -> Result<Code> {
+    fn binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         if let BinaryOperator::And | BinaryOperator::Or = op {
             let (a, b) = (self.expr(left, scope)?, self.expr(right, scope)?);
             let decisive = Datum::Bool(matches!(op, BinaryOperator::Or));
-            return Ok(Code::new(Kind::BOOL, move |env| {
+            return Ok(CompiledExpr::new(Kind::BOOL, move |env| {
                 let first = a.value(env)?;
                 if first == decisive {
                     return Ok(first);
@@ -324,7 +327,7 @@ impl Compiler<'_> {
             } else {
                 Kind::TEXT
             };
-            return Ok(Code::new(of, move |env| {
+            return Ok(CompiledExpr::new(of, move |env| {
                 Ok(match (a.value(env)?, b.value(env)?) {
                     (Datum::Null, _) | (_, Datum::Null) => Datum::Null,
                     (Datum::Array(a), Datum::Array(b)) => Datum::Array([&a[..], &b].concat().into()),
@@ -335,23 +338,23 @@ impl Compiler<'_> {
         }
         let of = calculated(&operator, a.of, b.of);
         let (a, b) = alike(a, b);
-        Ok(Code::new(of, move |env| calculate(&operator, &a.value(env)?, &b.value(env)?, of)))
+        Ok(CompiledExpr::new(of, move |env| calculate(&operator, &a.value(env)?, &b.value(env)?, of)))
     }
 
-    fn compare(&mut self, left: &Expr, operator: &str, right: &Expr, scope: &Scope<'_>) -> Result<Code> {
+    fn compare(&mut self, left: &Expr, operator: &str, right: &Expr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let (a, b) = alike(self.expr(left, scope)?, self.expr(right, scope)?);
         let operator = operator.to_owned();
-        Ok(Code::new(Kind::BOOL, move |env| test(&operator, &a.value(env)?, &b.value(env)?)))
+        Ok(CompiledExpr::new(Kind::BOOL, move |env| test(&operator, &a.value(env)?, &b.value(env)?)))
     }
 
-    fn is(&mut self, expr: &Expr, scope: &Scope<'_>, look: fn(&Datum) -> bool) -> Result<Code> {
+    fn is(&mut self, expr: &Expr, scope: &Scope<'_>, look: fn(&Datum) -> bool) -> Result<CompiledExpr> {
         let value = self.expr(expr, scope)?;
-        Ok(Code::new(Kind::BOOL, move |env| Ok(Datum::Bool(look(&value.value(env)?)))))
+        Ok(CompiledExpr::new(Kind::BOOL, move |env| Ok(Datum::Bool(look(&value.value(env)?)))))
     }
 
-    fn distinct(&mut self, a: &Expr, b: &Expr, scope: &Scope<'_>, wanted: bool) -> Result<Code> {
+    fn distinct(&mut self, a: &Expr, b: &Expr, scope: &Scope<'_>, wanted: bool) -> Result<CompiledExpr> {
         let (a, b) = alike(self.expr(a, scope)?, self.expr(b, scope)?);
-        Ok(Code::new(Kind::BOOL, move |env| {
+        Ok(CompiledExpr::new(Kind::BOOL, move |env| {
             let (a, b) = (a.value(env)?, b.value(env)?);
             let differs = if a.is_null() || b.is_null() {
                 a.is_null() != b.is_null()
@@ -370,14 +373,14 @@ impl Compiler<'_> {
         negated: bool,
         ignores_case: bool,
         scope: &Scope<'_>,
-    ) -> Result<Code> {
+    ) -> Result<CompiledExpr> {
         let (value, pattern) = (self.expr(expr, scope)?, self.expr(pattern, scope)?);
         let escape = escape.map(|escape| self.expr(escape, scope)).transpose()?;
         let escape = match escape.and_then(|escape| escape.constant) {
             Some(escape) => escape.to_text().chars().next(),
             None => Some('\\'),
         };
-        Ok(Code::new(Kind::BOOL, move |env| {
+        Ok(CompiledExpr::new(Kind::BOOL, move |env| {
             let (value, pattern) = (value.value(env)?, pattern.value(env)?);
             if value.is_null() || pattern.is_null() {
                 return Ok(Datum::Null);
@@ -387,12 +390,14 @@ impl Compiler<'_> {
         }))
     }
 
-    fn is_in(&mut self, expr: &Expr, target: &InTarget, negated: bool, scope: &Scope<'_>) -> Result<Code> {
+    fn is_in(&mut self, expr: &Expr, target: &InTarget, negated: bool, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let found = match target {
             InTarget::List(list) => {
-                let tests =
-                    list.iter().map(|item| self.compare(expr, "=", item, scope)).collect::<Result<Vec<Code>>>()?;
-                Code::new(Kind::BOOL, move |env| {
+                let tests = list
+                    .iter()
+                    .map(|item| self.compare(expr, "=", item, scope))
+                    .collect::<Result<Vec<CompiledExpr>>>()?;
+                CompiledExpr::new(Kind::BOOL, move |env| {
                     let mut result = Datum::Bool(false);
                     for test in &tests {
                         match test.value(env)? {
@@ -410,7 +415,7 @@ impl Compiler<'_> {
             InTarget::Unnest(array) => self.any(expr, &BinaryOperator::Eq, array, false, scope)?,
             InTarget::Table { name, .. } => return unsupported(format!("write IN (SELECT .. FROM {name})")),
         };
-        Ok(Code::new(Kind::BOOL, move |env| {
+        Ok(CompiledExpr::new(Kind::BOOL, move |env| {
             Ok(match found.value(env)? {
                 Datum::Bool(found) => Datum::Bool(found != negated),
                 other => other,
@@ -426,7 +431,7 @@ impl Compiler<'_> {
         right: &Expr,
         is_all: bool,
         scope: &Scope<'_>,
-    ) -> Result<Code> {
+    ) -> Result<CompiledExpr> {
         let (value, operator) = (self.expr(left, scope)?, operator_of(operator));
         let mut right = right;
         while let Expr::Nested(inner) = right {
@@ -435,7 +440,7 @@ impl Compiler<'_> {
         let items = if let Expr::Subquery(query) = right {
             let node = self.query(query, Some(scope))?;
             let of = node.columns.first().map_or(Kind::TEXT, |column| column.of);
-            Code::new(of.array(), move |env| {
+            CompiledExpr::new(of.array(), move |env| {
                 let rows = (node.run)(&env.within())?;
                 Ok(Datum::Array(rows.iter().map(|row| row[0].clone()).collect()))
             })
@@ -448,7 +453,7 @@ impl Compiler<'_> {
             Some(item) if value.of == Kind::UNKNOWN => value.cast(item),
             _ => value,
         };
-        Ok(Code::new(Kind::BOOL, move |env| {
+        Ok(CompiledExpr::new(Kind::BOOL, move |env| {
             let (value, items) = (value.value(env)?, items.value(env)?);
             let Datum::Array(items) = items else { return Ok(Datum::Null) };
             let mut result = Datum::Bool(is_all);
@@ -469,7 +474,7 @@ impl Compiler<'_> {
         conditions: &[CaseWhen],
         otherwise: Option<&Expr>,
         scope: &Scope<'_>,
-    ) -> Result<Code> {
+    ) -> Result<CompiledExpr> {
         let mut whens = Vec::new();
         for CaseWhen { condition, result } in conditions {
             let condition = match operand {
@@ -481,9 +486,10 @@ impl Compiler<'_> {
         let otherwise = otherwise.map(|otherwise| self.expr(otherwise, scope)).transpose()?;
         let results = whens.iter().map(|(_, result)| result.of).chain(otherwise.iter().map(|otherwise| otherwise.of));
         let of = results.into_iter().find(|of| *of != Kind::UNKNOWN).unwrap_or(Kind::TEXT);
-        let whens: Vec<(Code, Code)> = whens.into_iter().map(|(when, then)| (when, then.cast(of))).collect();
+        let whens: Vec<(CompiledExpr, CompiledExpr)> =
+            whens.into_iter().map(|(when, then)| (when, then.cast(of))).collect();
         let otherwise = otherwise.map(|otherwise| otherwise.cast(of));
-        Ok(Code::new(of, move |env| {
+        Ok(CompiledExpr::new(of, move |env| {
             for (when, then) in &whens {
                 if when.is_true(env)? {
                     return then.value(env);
@@ -494,14 +500,14 @@ impl Compiler<'_> {
     }
 
     /// Compiles `x[1]` and `(x).name`.
-    fn access(&mut self, value: Code, access: &AccessExpr, scope: &Scope<'_>) -> Result<Code> {
+    fn access(&mut self, value: CompiledExpr, access: &AccessExpr, scope: &Scope<'_>) -> Result<CompiledExpr> {
         match access {
             AccessExpr::Subscript(Subscript::Index { index }) => {
                 let index = self.expr(index, scope)?;
                 let of = value.of.item().unwrap_or(Kind::TEXT);
                 // Vectors are indexed from 0.
                 let first = if matches!(value.of, Kind::INT2VECTOR | Kind::OIDVECTOR) { 0 } else { 1 };
-                Ok(Code::new(of, move |env| {
+                Ok(CompiledExpr::new(of, move |env| {
                     let at =
                         index.value(env)?.as_int().and_then(|index| usize::try_from(index.checked_sub(first)?).ok());
                     Ok(match (value.value(env)?, at) {
@@ -528,14 +534,18 @@ impl Compiler<'_> {
                         other => pick(&other),
                     })
                 };
-                Ok(Code { is_set, ..Code::new(of, run) })
+                Ok(CompiledExpr { is_set, ..CompiledExpr::new(of, run) })
             }
             other => unsupported(format!("this is not there: {other}")),
         }
     }
 
     /// Compiles a call's arguments. Returns `None` for `*`.
-    pub(super) fn arguments(&mut self, arguments: &FunctionArguments, scope: &Scope<'_>) -> Result<Option<Vec<Code>>> {
+    pub(super) fn arguments(
+        &mut self,
+        arguments: &FunctionArguments,
+        scope: &Scope<'_>,
+    ) -> Result<Option<Vec<CompiledExpr>>> {
         let FunctionArguments::List(list) = arguments else {
             let FunctionArguments::Subquery(query) = arguments else { return Ok(Some(Vec::new())) };
             // ARRAY(SELECT ..)
@@ -549,23 +559,23 @@ fn no_type<T>(of: &DataType) -> Result<T> {
     refuse("42704", format!("type \"{}\" does not exist", of.to_string().to_lowercase()))
 }
 
-fn literal(value: &Value) -> Result<Code> {
+fn literal(value: &Value) -> Result<CompiledExpr> {
     Ok(match value {
         Value::Number(text, _) => match text.parse::<i64>() {
-            Ok(number) if i32::try_from(number).is_ok() => Code::constant(Kind::INT4, Datum::Int(number)),
-            Ok(number) => Code::constant(Kind::INT8, Datum::Int(number)),
+            Ok(number) if i32::try_from(number).is_ok() => CompiledExpr::constant(Kind::INT4, Datum::Int(number)),
+            Ok(number) => CompiledExpr::constant(Kind::INT8, Datum::Int(number)),
             Err(_) => match Datum::numeric(text).or_else(|| text.parse().ok().map(Datum::Float)) {
-                Some(number @ Datum::Float(_)) => Code::constant(Kind::FLOAT8, number),
-                Some(number) => Code::constant(Kind::NUMERIC, number),
+                Some(number @ Datum::Float(_)) => CompiledExpr::constant(Kind::FLOAT8, number),
+                Some(number) => CompiledExpr::constant(Kind::NUMERIC, number),
                 None => return refuse("22003", format!("{text} is too large")),
             },
         },
         Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) | Value::NationalStringLiteral(text) => {
-            Code::constant(Kind::UNKNOWN, Datum::text(text.as_str()))
+            CompiledExpr::constant(Kind::UNKNOWN, Datum::text(text.as_str()))
         }
-        Value::DollarQuotedString(text) => Code::constant(Kind::UNKNOWN, Datum::text(text.value.as_str())),
-        Value::Boolean(value) => Code::constant(Kind::BOOL, Datum::Bool(*value)),
-        Value::Null => Code::constant(Kind::UNKNOWN, Datum::Null),
+        Value::DollarQuotedString(text) => CompiledExpr::constant(Kind::UNKNOWN, Datum::text(text.value.as_str())),
+        Value::Boolean(value) => CompiledExpr::constant(Kind::BOOL, Datum::Bool(*value)),
+        Value::Null => CompiledExpr::constant(Kind::UNKNOWN, Datum::Null),
         Value::Placeholder(name) => return refuse("42P02", format!("there is no parameter {name}")),
         other => return unsupported(format!("{other} is not there")),
     })

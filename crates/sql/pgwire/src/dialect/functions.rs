@@ -4,7 +4,7 @@
 use super::limits::{check_size, check_total};
 use super::names::last_name;
 use super::select::{Compiler, Scope};
-use super::{Code, Data, Env, Result, refuse, unsupported};
+use super::{CompiledExpr, Env, ExecutionData, Result, refuse, unsupported};
 use crate::catalog::{SETTINGS, USER};
 use crate::datum::{Datum, SCALE_MAX, order};
 use crate::types::Kind;
@@ -62,37 +62,37 @@ pub(super) fn field_of(name: &str) -> Kind {
 
 /// A function's name, result type and implementation. The implementation receives all required arguments, none of them
 /// `NULL`.
-type Scalar = (&'static str, Kind, fn(&[Datum], &Data<'_>) -> Option<Datum>);
+type Scalar = (&'static str, Kind, fn(&[Datum], &ExecutionData<'_>) -> Option<Datum>);
 
 fn text(text: impl Into<std::sync::Arc<str>>) -> Option<Datum> {
     Some(Datum::text(text))
 }
 
-fn yes(_: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn yes(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     Some(Datum::Bool(true))
 }
 
-fn nothing(_: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn nothing(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     None
 }
 
-fn zero(_: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn zero(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     Some(Datum::Int(0))
 }
 
-fn user(_: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn user(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     text(USER)
 }
 
-fn database(_: &[Datum], data: &Data<'_>) -> Option<Datum> {
+fn database(_: &[Datum], data: &ExecutionData<'_>) -> Option<Datum> {
     text(data.catalog.database.as_str())
 }
 
-fn schema(_: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn schema(_: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     text("public")
 }
 
-fn length(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn length(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     Some(Datum::Int(a[0].to_text().chars().count() as i64))
 }
 
@@ -107,7 +107,7 @@ fn trimmed(a: &[Datum], start: bool, end: bool) -> Option<Datum> {
     text(if end { value.trim_end_matches(is_one) } else { value })
 }
 
-fn series(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn series(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     let (from, to, step) = (a[0].as_int()?, a[1].as_int()?, a.get(2).map_or(Some(1), Datum::as_int)?);
     if step == 0 {
         return None;
@@ -118,7 +118,7 @@ fn series(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
 }
 
 /// Implements `date_trunc`: truncates a timestamp to the hour, day, month and so on.
-fn truncated(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn truncated(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     let Some(Datum::Timestamp(at)) = a[1].cast(Kind::TIMESTAMPTZ) else { return None };
     let unit = a[0].to_text().to_lowercase();
     let size = match unit.as_str() {
@@ -142,7 +142,7 @@ fn truncated(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
 }
 
 /// Returns the function that extracts a field such as `epoch` or `hour` from a time.
-fn extracted(field: &'static str) -> fn(&[Datum], &Data<'_>) -> Option<Datum> {
+fn extracted(field: &'static str) -> fn(&[Datum], &ExecutionData<'_>) -> Option<Datum> {
     fn seconds(value: &Datum) -> Option<f64> {
         match value {
             Datum::Time(micros) => Some(*micros as f64 / 1e6),
@@ -161,7 +161,7 @@ fn extracted(field: &'static str) -> fn(&[Datum], &Data<'_>) -> Option<Datum> {
 }
 
 /// Parses an interval such as `'5 minutes'` into microseconds.
-fn interval(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn interval(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     let text = format!("{} {}", a[0].to_text(), a[1].to_text()).to_lowercase();
     let (mut words, mut micros) = (text.split_whitespace(), 0.0);
     while let Some(count) = words.next() {
@@ -183,7 +183,7 @@ fn interval(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
     Some(Datum::Time(micros as i64))
 }
 
-fn setting(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
+fn setting(a: &[Datum], _: &ExecutionData<'_>) -> Option<Datum> {
     let name = a[0].to_text().to_lowercase();
     SETTINGS.iter().find(|(known, _)| *known == name).and_then(|(_, value)| text(*value))
 }
@@ -339,7 +339,11 @@ const SETS: &[Scalar] = &[
 ];
 
 impl Compiler<'_> {
-    pub(super) fn argument_list(&mut self, arguments: &[FunctionArg], scope: &Scope<'_>) -> Result<Option<Vec<Code>>> {
+    pub(super) fn argument_list(
+        &mut self,
+        arguments: &[FunctionArg],
+        scope: &Scope<'_>,
+    ) -> Result<Option<Vec<CompiledExpr>>> {
         let mut codes = Vec::new();
         for argument in arguments {
             match argument {
@@ -356,12 +360,12 @@ impl Compiler<'_> {
         name: &ObjectName,
         arguments: &[FunctionArg],
         scope: &Scope<'_>,
-    ) -> Result<Code> {
+    ) -> Result<CompiledExpr> {
         let arguments = self.argument_list(arguments, scope)?.unwrap_or_default();
         call_with(&last_name(name), arguments)
     }
 
-    pub(super) fn call(&mut self, function: &Function, scope: &Scope<'_>) -> Result<Code> {
+    pub(super) fn call(&mut self, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
         let name = last_name(&function.name);
         if let Some(WindowType::WindowSpec(window)) = &function.over {
             if name != "row_number" {
@@ -371,7 +375,7 @@ impl Compiler<'_> {
             let by = self.sorted_by(&window.order_by, scope)?;
             let number = self.windows.len();
             self.windows.push((parts, by));
-            return Ok(Code::new(Kind::INT8, move |env| match env.numbers.get(number) {
+            return Ok(CompiledExpr::new(Kind::INT8, move |env| match env.numbers.get(number) {
                 Some(number) => Ok(Datum::Int(*number)),
                 None => refuse("42P20", "window functions are not allowed here"),
             }));
@@ -381,7 +385,7 @@ impl Compiler<'_> {
         {
             let node = self.query(query, Some(scope))?;
             let of = node.columns.first().map_or(Kind::TEXT, |column| column.of);
-            return Ok(Code::new(of.array(), move |env| {
+            return Ok(CompiledExpr::new(of.array(), move |env| {
                 Ok(Datum::Array((node.run)(&env.within())?.iter().map(|row| row[0].clone()).collect()))
             }));
         }
@@ -395,12 +399,12 @@ impl Compiler<'_> {
         call_with(&name, arguments.unwrap_or_default())
     }
 
-    fn sorted_by(&mut self, by: &[OrderByExpr], scope: &Scope<'_>) -> Result<Vec<(Code, bool)>> {
+    fn sorted_by(&mut self, by: &[OrderByExpr], scope: &Scope<'_>) -> Result<Vec<(CompiledExpr, bool)>> {
         let descends = |one: &OrderByExpr| matches!(one.options.sort, Some(OrderBySort::Desc));
         by.iter().map(|one| Ok((self.expr(&one.expr, scope)?, descends(one)))).collect()
     }
 
-    fn aggregate(&mut self, name: &str, function: &Function, scope: &Scope<'_>) -> Result<Code> {
+    fn aggregate(&mut self, name: &str, function: &Function, scope: &Scope<'_>) -> Result<CompiledExpr> {
         // The arguments are evaluated for each row of the group.
         let rows = Scope::new(scope.columns, scope.outer);
         let arguments = self.arguments(&function.args, &rows)?;
@@ -434,7 +438,7 @@ impl Compiler<'_> {
             (_, of) => of,
         };
         let (name, keeps_null) = (name.to_owned(), name == "array_agg" || first.is_none());
-        Ok(Code::new(of, move |env| {
+        Ok(CompiledExpr::new(of, move |env| {
             let mut values = Vec::new();
             for row in env.group.unwrap_or_default() {
                 let inner = env.with_row(row);
@@ -468,7 +472,7 @@ impl Compiler<'_> {
 }
 
 /// Compiles a call to a non-aggregate function.
-pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
+pub(super) fn call_with(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
     if arguments.len() < required_arguments(name) {
         return refuse("42883", format!("function {name} takes at least {} arguments", required_arguments(name)));
     }
@@ -480,7 +484,7 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
             };
             let array = if array.of == Kind::UNKNOWN { array.cast(Kind::TEXT.array()) } else { array };
             let (of, run) = (array.of.item().unwrap_or(Kind::TEXT), array.run);
-            return Ok(Code { is_set: true, ..Code::new(of, move |env| run(env)) });
+            return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(of, move |env| run(env)) });
         }
         "generate_subscripts" => {
             let Some(array) = arguments.into_iter().next() else {
@@ -493,16 +497,16 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
                 let count = items(&value).map_or(0, <[Datum]>::len) as i64;
                 Ok(Datum::Array((first..first + count).map(Datum::Int).collect()))
             };
-            return Ok(Code { is_set: true, ..Code::new(Kind::INT4, run) });
+            return Ok(CompiledExpr { is_set: true, ..CompiledExpr::new(Kind::INT4, run) });
         }
         "concat" => {
-            return Ok(Code::new(Kind::TEXT, move |env| {
+            return Ok(CompiledExpr::new(Kind::TEXT, move |env| {
                 let parts: Vec<String> = values_of(&arguments, env)?.iter().map(Datum::to_text).collect();
                 Ok(Datum::text(parts.concat()))
             }));
         }
         "json_build_object" | "jsonb_build_object" => {
-            return Ok(Code::new(Kind::JSON, move |env| {
+            return Ok(CompiledExpr::new(Kind::JSON, move |env| {
                 let parts = values_of(&arguments, env)?;
                 let pair =
                     |pair: &[Datum]| format!("{} : {}", json(&pair[0]), pair.get(1).map_or("null".to_owned(), json));
@@ -510,7 +514,7 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
             }));
         }
         "format" => {
-            return Ok(Code::new(Kind::TEXT, move |env| {
+            return Ok(CompiledExpr::new(Kind::TEXT, move |env| {
                 let parts: Vec<String> = values_of(&arguments, env)?.iter().map(Datum::to_text).collect();
                 let mut parts = parts.into_iter();
                 let pattern = parts.next().unwrap_or_default().replace("%I", "%s").replace("%L", "%s");
@@ -542,11 +546,11 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
         check_size(result_bytes(&name, &values))?;
         Ok(run(&values, env.data).unwrap_or_default())
     };
-    Ok(Code { is_set, ..Code::new(of, run) })
+    Ok(CompiledExpr { is_set, ..CompiledExpr::new(of, run) })
 }
 
 /// Evaluates the arguments of a function that concatenates them.
-fn values_of(arguments: &[Code], env: &Env<'_>) -> Result<Vec<Datum>> {
+fn values_of(arguments: &[CompiledExpr], env: &Env<'_>) -> Result<Vec<Datum>> {
     let values = arguments.iter().map(|argument| argument.value(env)).collect::<Result<Vec<Datum>>>()?;
     check_total(&values).map(|()| values)
 }
@@ -598,11 +602,11 @@ fn json(value: &Datum) -> String {
 }
 
 /// Compiles functions that return one of their arguments, such as COALESCE.
-fn chosen(name: &str, arguments: Vec<Code>) -> Result<Code> {
+fn chosen(name: &str, arguments: Vec<CompiledExpr>) -> Result<CompiledExpr> {
     let of = arguments.iter().map(|one| one.of).find(|of| *of != Kind::UNKNOWN).unwrap_or(Kind::TEXT);
-    let arguments: Vec<Code> = arguments.into_iter().map(|one| one.cast(of)).collect();
+    let arguments: Vec<CompiledExpr> = arguments.into_iter().map(|one| one.cast(of)).collect();
     let name = name.to_owned();
-    Ok(Code::new(of, move |env| {
+    Ok(CompiledExpr::new(of, move |env| {
         let values = arguments.iter().map(|one| one.value(env)).collect::<Result<Vec<Datum>>>()?;
         let mut known = values.iter().filter(|value| !value.is_null());
         Ok(match name.as_str() {

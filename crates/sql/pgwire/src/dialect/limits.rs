@@ -39,7 +39,7 @@ pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
 
 /// The tokens between one pair of brackets.
 #[derive(Default)]
-struct Level {
+struct NestingLevel {
     /// Set operators, whose chains continue across commas.
     set_operators: usize,
     /// Operators in the current comma-separated item.
@@ -50,7 +50,7 @@ struct Level {
     earlier: usize,
 }
 
-impl Level {
+impl NestingLevel {
     fn item_depth(&self) -> usize {
         self.earlier.max(self.operators + self.inner)
     }
@@ -63,7 +63,7 @@ impl Level {
 /// Returns an upper bound on the depth of the syntax tree. Every token that could be an operator counts as one.
 fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
     use Keyword as K;
-    let (mut level, mut outer) = (Level::default(), Vec::<Level>::new());
+    let (mut level, mut outer) = (NestingLevel::default(), Vec::<NestingLevel>::new());
     for token in tokens {
         match token {
             Token::LParen | Token::LBracket | Token::LBrace => outer.push(std::mem::take(&mut level)),
@@ -91,7 +91,7 @@ fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
             _ => level.operators += 1,
         }
     }
-    outer.iter().chain([&level]).map(Level::depth).sum()
+    outer.iter().chain([&level]).map(NestingLevel::depth).sum()
 }
 
 impl Compiler<'_> {

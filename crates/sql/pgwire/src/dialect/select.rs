@@ -2,7 +2,7 @@
 
 use super::functions::NOT_GROUPED;
 use super::sets::union;
-use super::{Code, Env, Named, Node, Result, Row, RunRows, refuse, unsupported};
+use super::{CompiledExpr, Env, Named, Node, Result, Row, RunRows, refuse, unsupported};
 use crate::catalog::{Catalog, Scan};
 use crate::datum::{Datum, order};
 use crate::types::Kind;
@@ -41,7 +41,7 @@ impl<'a> Scope<'a> {
 
 /// A common table expression (CTE).
 #[derive(Clone)]
-pub(super) enum Common {
+pub(super) enum CommonTableExpr {
     Query(Rc<Query>),
     /// A recursive CTE: its columns, and the code that produces its rows.
     Rows(Vec<Named>, RunRows),
@@ -50,7 +50,7 @@ pub(super) enum Common {
 pub(crate) struct Compiler<'c> {
     pub(crate) catalog: &'c Catalog,
     pub(crate) scans: Vec<Scan>,
-    pub(super) common: Vec<(String, Vec<String>, Common)>,
+    pub(super) common: Vec<(String, Vec<String>, CommonTableExpr)>,
     pub(super) recursive: usize,
     /// The parameter types, when they are being inferred.
     pub(super) parameters: Vec<Rc<Cell<Kind>>>,
@@ -67,17 +67,17 @@ pub(crate) fn name_of(ident: &Ident) -> String {
 }
 
 /// A result row with its sort keys.
-type Keyed = (Row, Vec<Datum>);
+type RowWithSortKeys = (Row, Vec<Datum>);
 
-type RunKeyed = Rc<dyn Fn(&Env<'_>) -> Result<Vec<Keyed>>>;
+type RunWithSortKeys = Rc<dyn Fn(&Env<'_>) -> Result<Vec<RowWithSortKeys>>>;
 
 /// A window function's partition keys and sort keys. The flag is true for descending order.
-pub(crate) type Window = (Vec<Code>, Vec<(Code, bool)>);
+pub(crate) type Window = (Vec<CompiledExpr>, Vec<(CompiledExpr, bool)>);
 
 /// A compiled `SELECT`, before sorting.
-struct Selected {
+struct CompiledSelect {
     columns: Vec<Named>,
-    run: RunKeyed,
+    run: RunWithSortKeys,
 }
 
 impl<'c> Compiler<'c> {
@@ -133,7 +133,7 @@ impl<'c> Compiler<'c> {
                     env.data.budget.charge_rows(rows.len(), rows.first().map_or(0, Vec::len) + keys.len())?;
                     rows.iter().map(keyed).collect()
                 };
-                Selected { columns, run: Rc::new(run) }
+                CompiledSelect { columns, run: Rc::new(run) }
             }
         };
         // Push the limit down to the scan if nothing changes the number or order of rows.
@@ -149,7 +149,7 @@ impl<'c> Compiler<'c> {
             if !directions.is_empty() {
                 rows.sort_by(|(_, a), (_, b)| compare(a, b, &directions));
             }
-            let count = |code: &Option<Code>| -> Result<Option<usize>> {
+            let count = |code: &Option<CompiledExpr>| -> Result<Option<usize>> {
                 let value = code.as_ref().map(|code| code.value(env)).transpose()?;
                 Ok(value.and_then(|value| value.as_int()).map(|count| usize::try_from(count).unwrap_or(0)))
             };
@@ -160,7 +160,11 @@ impl<'c> Compiler<'c> {
     }
 
     /// Compiles `LIMIT` and `OFFSET`.
-    fn limits(&mut self, query: &Query, outer: Option<&Scope<'_>>) -> Result<(Option<Code>, Option<Code>)> {
+    fn limits(
+        &mut self,
+        query: &Query,
+        outer: Option<&Scope<'_>>,
+    ) -> Result<(Option<CompiledExpr>, Option<CompiledExpr>)> {
         let scope = Scope::new(&[], outer);
         let mut code = |expr: Option<&Expr>| expr.map(|expr| Ok(self.expr(expr, &scope)?.cast(Kind::INT8))).transpose();
         match &query.limit_clause {
@@ -173,11 +177,11 @@ impl<'c> Compiler<'c> {
     }
 
     /// Compiles the sort keys. Each is a result column, by position or name, or an arbitrary expression.
-    fn keys_of(&mut self, by: &[OrderByExpr], result: &[Named], input: &[Named]) -> Result<Vec<Code>> {
+    fn keys_of(&mut self, by: &[OrderByExpr], result: &[Named], input: &[Named]) -> Result<Vec<CompiledExpr>> {
         let scope = Scope::new(input, None);
         by.iter()
             .map(|one| match self.result_column(&one.expr, result)? {
-                Some(at) => Ok(Code::new(result[at].of, move |env| Ok(env.row[at].clone()))),
+                Some(at) => Ok(CompiledExpr::new(result[at].of, move |env| Ok(env.row[at].clone()))),
                 None => self.expr(&one.expr, &scope),
             })
             .collect()
@@ -196,12 +200,12 @@ impl<'c> Compiler<'c> {
         }
     }
 
-    fn select(&mut self, select: &Select, by: &[OrderByExpr], outer: Option<&Scope<'_>>) -> Result<Selected> {
+    fn select(&mut self, select: &Select, by: &[OrderByExpr], outer: Option<&Scope<'_>>) -> Result<CompiledSelect> {
         let mut tests = Vec::new();
         select.selection.iter().for_each(|test| conjuncts(test, &mut tests));
         let from = self.from(&select.from, &mut tests, outer)?;
         let plain = Scope::new(&from.columns, outer);
-        let tests = tests.into_iter().map(|test| self.expr(test, &plain)).collect::<Result<Vec<Code>>>()?;
+        let tests = tests.into_iter().map(|test| self.expr(test, &plain)).collect::<Result<Vec<CompiledExpr>>>()?;
         let GroupByExpr::Expressions(group_by, _) = &select.group_by else {
             return unsupported("GROUP BY names columns");
         };
@@ -210,7 +214,7 @@ impl<'c> Compiler<'c> {
         let scans = self.scans.len();
         let mut scope = Scope::new(&from.columns, outer);
         scope.is_grouped = !group_by.is_empty() || select.having.is_some();
-        let mut codes = items.iter().map(|(_, expr)| self.expr(expr, &scope)).collect::<Result<Vec<Code>>>();
+        let mut codes = items.iter().map(|(_, expr)| self.expr(expr, &scope)).collect::<Result<Vec<CompiledExpr>>>();
         if codes.as_ref().is_err_and(|refusal| refusal.code == NOT_GROUPED) {
             // An aggregate without `GROUP BY` makes all rows one group.
             scope.is_grouped = true;
@@ -234,7 +238,7 @@ impl<'c> Compiler<'c> {
                 }
                 _ => self.expr(one, &plain),
             })
-            .collect::<Result<Vec<Code>>>()?;
+            .collect::<Result<Vec<CompiledExpr>>>()?;
         let having = select.having.as_ref().map(|having| self.expr(having, &scope)).transpose()?;
         let keys = by
             .iter()
@@ -242,14 +246,14 @@ impl<'c> Compiler<'c> {
                 Some(at) => Ok(Err(at)),
                 None => self.expr(&one.expr, &scope).map(Ok),
             })
-            .collect::<Result<Vec<std::result::Result<Code, usize>>>>()?;
+            .collect::<Result<Vec<std::result::Result<CompiledExpr, usize>>>>()?;
         let is_distinct = match &select.distinct {
             None | Some(Distinct::All) => false,
             Some(Distinct::Distinct) => true,
             Some(Distinct::On(_)) => return unsupported("DISTINCT ON is not supported; use DISTINCT"),
         };
-        let steps = Steps { from, tests, groups, is_grouped, having, codes, keys, is_distinct, windows };
-        Ok(Selected { columns, run: Rc::new(move |env| steps.run(env)) })
+        let steps = SelectSteps { from, tests, groups, is_grouped, having, codes, keys, is_distinct, windows };
+        Ok(CompiledSelect { columns, run: Rc::new(move |env| steps.run(env)) })
     }
 }
 
@@ -332,21 +336,21 @@ fn compare(a: &[Datum], b: &[Datum], directions: &[(bool, Option<bool>)]) -> Ord
 }
 
 /// The execution steps of a `SELECT`.
-struct Steps {
+struct SelectSteps {
     from: Node,
-    tests: Vec<Code>,
-    groups: Vec<Code>,
+    tests: Vec<CompiledExpr>,
+    groups: Vec<CompiledExpr>,
     is_grouped: bool,
-    having: Option<Code>,
-    codes: Vec<Code>,
+    having: Option<CompiledExpr>,
+    codes: Vec<CompiledExpr>,
     /// The sort keys. An index refers to a result column.
-    keys: Vec<std::result::Result<Code, usize>>,
+    keys: Vec<std::result::Result<CompiledExpr, usize>>,
     is_distinct: bool,
     windows: Vec<Window>,
 }
 
-impl Steps {
-    fn run(&self, env: &Env<'_>) -> Result<Vec<Keyed>> {
+impl SelectSteps {
+    fn run(&self, env: &Env<'_>) -> Result<Vec<RowWithSortKeys>> {
         let rows = (self.from.run)(env)?;
         let passes = |row: &&Row| -> Result<bool> {
             let inner = env.with_row(row);
@@ -409,11 +413,11 @@ impl Steps {
     }
 
     /// Evaluates the select list for one input row. Set-returning functions yield several rows.
-    fn items(&self, env: &Env<'_>, made: &mut Vec<Keyed>) -> Result<()> {
+    fn items(&self, env: &Env<'_>, made: &mut Vec<RowWithSortKeys>) -> Result<()> {
         let row = self.codes.iter().map(|code| code.value(env)).collect::<Result<Row>>()?;
         let keys = |row: &Row| {
             env.data.budget.charge_rows(1, row.len() + self.keys.len())?;
-            let key = |key: &std::result::Result<Code, usize>| match key {
+            let key = |key: &std::result::Result<CompiledExpr, usize>| match key {
                 Ok(code) => code.value(env),
                 Err(at) => Ok(row[*at].clone()),
             };
@@ -430,7 +434,7 @@ impl Steps {
         let items = |value: &Datum| if let Datum::Array(items) = value { items.len() } else { 0 };
         let count = row.iter().zip(&self.codes).filter(|(_, code)| code.is_set).map(|(set, _)| items(set)).max();
         for at in 0..count.unwrap_or(0) {
-            let one = |(value, code): (&Datum, &Code)| match value {
+            let one = |(value, code): (&Datum, &CompiledExpr)| match value {
                 Datum::Array(items) if code.is_set => items.get(at).cloned().unwrap_or_default(),
                 _ if code.is_set => Datum::Null,
                 other => other.clone(),

@@ -2,8 +2,8 @@
 
 use super::functions::items;
 use super::names::{last_name, schema_of};
-use super::select::{COLUMNS_MAX, Common, Compiler, ROWS_MAX, Scope, condition, name_of};
-use super::{Code, Data, Env, Named, Node, Result, Row, Rows, RunRows, refuse, unsupported};
+use super::select::{COLUMNS_MAX, CommonTableExpr, Compiler, ROWS_MAX, Scope, condition, name_of};
+use super::{CompiledExpr, Env, ExecutionData, Named, Node, Result, Row, Rows, RunRows, refuse, unsupported};
 use crate::catalog::Scan;
 use crate::datum::{Datum, order};
 use crate::types::Kind;
@@ -19,17 +19,17 @@ const ROUNDS_MAX: usize = 10_000;
 
 /// A row used as a set key.
 #[derive(PartialEq)]
-struct Whole<'r>(&'r Row);
+struct RowSetKey<'r>(&'r Row);
 
-impl Eq for Whole<'_> {}
+impl Eq for RowSetKey<'_> {}
 
-impl PartialOrd for Whole<'_> {
+impl PartialOrd for RowSetKey<'_> {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Whole<'_> {
+impl Ord for RowSetKey<'_> {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         let by = self.0.iter().zip(other.0).map(|(a, b)| order(a, b));
         by.fold(std::cmp::Ordering::Equal, std::cmp::Ordering::then)
@@ -39,7 +39,7 @@ impl Ord for Whole<'_> {
 /// Returns, for each row, whether it is the first occurrence of its value.
 pub(super) fn union<'r>(rows: impl Iterator<Item = &'r Row>) -> Vec<bool> {
     let mut seen = BTreeSet::new();
-    rows.map(|row| seen.insert(Whole(row))).collect()
+    rows.map(|row| seen.insert(RowSetKey(row))).collect()
 }
 
 /// Applies a table alias and its column names.
@@ -181,14 +181,14 @@ impl Compiler<'_> {
         right: &[Named],
         both: &[Named],
         outer: Option<&Scope<'_>>,
-    ) -> Result<Vec<Code>> {
-        let same = |name: &str| -> Result<Code> {
+    ) -> Result<Vec<CompiledExpr>> {
+        let same = |name: &str| -> Result<CompiledExpr> {
             let place = |columns: &[Named]| columns.iter().position(|column| column.name == name);
             let (Some(a), Some(b)) = (place(left), place(right)) else {
                 return refuse("42703", format!("column \"{name}\" must exist on both sides of the join"));
             };
             let b = left.len() + b;
-            Ok(Code::new(Kind::BOOL, move |env| {
+            Ok(CompiledExpr::new(Kind::BOOL, move |env| {
                 Ok(Datum::Bool(env.row[a].compare(&env.row[b]).is_some_and(|o| o.is_eq())))
             }))
         };
@@ -210,8 +210,9 @@ impl Compiler<'_> {
                 self.rows_of(name, args, alias.as_ref(), *with_ordinality, around)
             }
             TableFactor::UNNEST { alias, array_exprs, with_ordinality, .. } => {
-                let sets = array_exprs.iter().map(|array| self.expr(array, around)).collect::<Result<Vec<Code>>>()?;
-                let item = |code: &Code| (code.of.item().unwrap_or(Kind::TEXT), code.clone());
+                let sets =
+                    array_exprs.iter().map(|array| self.expr(array, around)).collect::<Result<Vec<CompiledExpr>>>()?;
+                let item = |code: &CompiledExpr| (code.of.item().unwrap_or(Kind::TEXT), code.clone());
                 Ok(set_rows("unnest", sets.iter().map(item).collect(), alias.as_ref(), *with_ordinality))
             }
             TableFactor::Derived { subquery, alias, .. } => {
@@ -262,8 +263,8 @@ impl Compiler<'_> {
     fn named_query(&mut self, at: usize, alias: Option<&TableAlias>, name: &str) -> Result<Node> {
         let (_, names, common) = self.common[at].clone();
         let mut node = match common {
-            Common::Rows(columns, run) => Node { columns, run },
-            Common::Query(query) => {
+            CommonTableExpr::Rows(columns, run) => Node { columns, run },
+            CommonTableExpr::Query(query) => {
                 // A CTE sees only the CTEs defined before it.
                 let later = self.common.split_off(at);
                 let node = self.query(&query, None);
@@ -281,11 +282,11 @@ impl Compiler<'_> {
         let names: Vec<String> = table.alias.columns.iter().map(|column| name_of(&column.name)).collect();
         let recurs = may_recur && table.query.to_string().to_lowercase().matches(&name).count() > 0;
         let SetExpr::SetOperation { left, right, set_quantifier, .. } = &*table.query.body else {
-            self.common.push((name, names, Common::Query(Rc::new((*table.query).clone()))));
+            self.common.push((name, names, CommonTableExpr::Query(Rc::new((*table.query).clone()))));
             return Ok(());
         };
         if !recurs {
-            self.common.push((name, names, Common::Query(Rc::new((*table.query).clone()))));
+            self.common.push((name, names, CommonTableExpr::Query(Rc::new((*table.query).clone()))));
             return Ok(());
         }
         let mut first = self.set(left, None)?;
@@ -294,7 +295,7 @@ impl Compiler<'_> {
         self.recursive += 1;
         let columns = first.columns.clone();
         let last: RunRows = Rc::new(move |env| Ok(env.data.working.borrow()[number].clone()));
-        self.common.push((name.clone(), Vec::new(), Common::Rows(columns.clone(), last)));
+        self.common.push((name.clone(), Vec::new(), CommonTableExpr::Rows(columns.clone(), last)));
         let next = self.set(right, None)?;
         self.common.pop();
         if next.columns.len() != columns.len() {
@@ -302,7 +303,7 @@ impl Compiler<'_> {
         }
         let is_all = matches!(set_quantifier, SetQuantifier::All);
         let all: RunRows = Rc::new(move |env| recur(env, &first, &next, number, is_all));
-        self.common.push((name, Vec::new(), Common::Rows(columns, all)));
+        self.common.push((name, Vec::new(), CommonTableExpr::Rows(columns, all)));
         Ok(())
     }
 
@@ -331,8 +332,8 @@ impl Compiler<'_> {
                         SetOperator::Union => a.iter().chain(b.iter()).cloned().collect(),
                         SetOperator::Intersect | SetOperator::Except | SetOperator::Minus => {
                             let (others, wanted): (BTreeSet<_>, _) =
-                                (b.iter().map(Whole).collect(), op == SetOperator::Intersect);
-                            a.iter().filter(|row| others.contains(&Whole(row)) == wanted).cloned().collect()
+                                (b.iter().map(RowSetKey).collect(), op == SetOperator::Intersect);
+                            a.iter().filter(|row| others.contains(&RowSetKey(row)) == wanted).cloned().collect()
                         }
                     };
                     if !is_all {
@@ -349,7 +350,8 @@ impl Compiler<'_> {
 
     fn values(&mut self, values: &Values, outer: Option<&Scope<'_>>) -> Result<Node> {
         let scope = Scope::new(&[], outer);
-        let row = |row: &Vec<Expr>| row.iter().map(|value| self.expr(value, &scope)).collect::<Result<Vec<Code>>>();
+        let row =
+            |row: &Vec<Expr>| row.iter().map(|value| self.expr(value, &scope)).collect::<Result<Vec<CompiledExpr>>>();
         let rows = values.rows.iter().map(|one| &one.content).map(row).collect::<Result<Vec<_>>>()?;
         let width = rows.first().map_or(0, Vec::len);
         if width == 0 || rows.iter().any(|row| row.len() != width) {
@@ -359,7 +361,7 @@ impl Compiler<'_> {
         let column = |at| Named { table: String::new(), name: format!("column{}", at + 1), of: of(at) };
         let columns = (0..width).map(column).collect();
         let run = move |env: &Env<'_>| {
-            let row = |row: &Vec<Code>| row.iter().map(|value| value.value(env)).collect::<Result<Row>>();
+            let row = |row: &Vec<CompiledExpr>| row.iter().map(|value| value.value(env)).collect::<Result<Row>>();
             Ok(Rc::new(rows.iter().map(row).collect::<Result<Vec<Row>>>()?))
         };
         Ok(Node { columns, run: Rc::new(run) })
@@ -395,7 +397,7 @@ impl Compiler<'_> {
             true => code,
             false => {
                 let (of, run) = (code.of, code.run);
-                Code { is_set: true, ..Code::new(of, move |env| Ok(Datum::Array([run(env)?].into()))) }
+                CompiledExpr { is_set: true, ..CompiledExpr::new(of, move |env| Ok(Datum::Array([run(env)?].into()))) }
             }
         };
         Ok(set_rows(&last_name(name), vec![(one.of, one)], alias, with_ordinality))
@@ -408,10 +410,10 @@ fn beside<'e>(env: &'e Env<'_>) -> &'e Env<'e> {
 }
 
 /// Zips the elements of several sets into rows.
-fn set_rows(name: &str, sets: Vec<(Kind, Code)>, alias: Option<&TableAlias>, with_ordinality: bool) -> Node {
+fn set_rows(name: &str, sets: Vec<(Kind, CompiledExpr)>, alias: Option<&TableAlias>, with_ordinality: bool) -> Node {
     // A single column takes the name of its table.
     let own = alias.map_or_else(|| name.to_owned(), |alias| name_of(&alias.name));
-    let column = |(of, _): &(Kind, Code)| Named { table: String::new(), name: own.clone(), of: *of };
+    let column = |(of, _): &(Kind, CompiledExpr)| Named { table: String::new(), name: own.clone(), of: *of };
     let mut columns: Vec<Named> = sets.iter().map(column).collect();
     if with_ordinality {
         columns.push(Named { table: String::new(), name: "ordinality".to_owned(), of: Kind::INT8 });
@@ -451,7 +453,7 @@ fn alone(body: SetExpr) -> Query {
 
 /// Evaluates a recursive CTE: runs `next` on the previous iteration's rows until it yields none.
 fn recur(env: &Env<'_>, first: &Node, next: &Node, number: usize, is_all: bool) -> Result<Rows> {
-    let set = |data: &Data<'_>, rows: Rows| {
+    let set = |data: &ExecutionData<'_>, rows: Rows| {
         let mut working = data.working.borrow_mut();
         if working.len() <= number {
             working.resize(number + 1, Rows::default());

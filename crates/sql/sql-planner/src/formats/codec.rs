@@ -9,7 +9,7 @@ mod scalar;
 use super::shape::{Field, Shape};
 use crate::cast::text_of;
 use crate::error::FormatError;
-use crate::json::{self, Times};
+use crate::json::{self, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
 use schema_formats::avro::Form;
@@ -154,7 +154,7 @@ impl Codec {
             // Protobuf has no null among the items of a list or the values of a map.
             (Value::Null, ..) if self.schema.kind() == SchemaType::Protobuf => to.push_str(scalar::zero(shape)),
             (_, _, Shape::Scalar(field)) => scalar::write(self.schema.kind(), value, of, field, to)?,
-            _ => json::write(value, of, Times::Numbers, to),
+            _ => json::write(value, of, TimeFormat::Numbers, to),
         }
         Ok(())
     }
@@ -162,7 +162,7 @@ impl Codec {
     fn write_struct(&self, cells: &[Cell<'_>], shape: &Shape, to: &mut String) -> Result<(), FormatError> {
         let Shape::Record(fields) = shape else {
             let cells = cells.iter().map(|((name, of), value)| ((name.as_str(), of), *value));
-            json::write_object(cells, Times::Numbers, to);
+            json::write_object(cells, TimeFormat::Numbers, to);
             return Ok(());
         };
         to.push('{');

@@ -11,14 +11,14 @@ mod test_registry;
 mod tests;
 
 use crate::error::{FormatError, Result, refuse};
-use crate::json::{self, Reader, Times};
+use crate::json::{self, Reader, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
 pub(crate) use codec::{Codec, field_of};
 pub use registry::Schemas;
 use registry::TopicSchemas;
 pub(crate) use registry::{Registry, SchemaOptions};
-pub use schema::WrittenSchema;
+pub use schema::SchemaToRegister;
 pub(crate) use schema::is_name;
 pub(crate) use shape::{Case, Field, Shape};
 use std::sync::{Arc, Mutex};
@@ -175,7 +175,7 @@ impl Layout {
     }
 
     /// Returns the schema that must be registered before records are written.
-    pub(crate) fn schema(&self) -> Option<&WrittenSchema> {
+    pub(crate) fn schema(&self) -> Option<&SchemaToRegister> {
         let schemas = self.schemas.as_ref().filter(|schemas| schemas.registry.is_some())?;
         schemas.own.as_ref().filter(|_| schemas.options.id.is_none())
     }
@@ -312,10 +312,10 @@ impl Layout {
             Format::Json => {
                 let mut text = String::with_capacity(16 * values.len());
                 match &self.columns[..] {
-                    [(_, of)] if !self.is_wrapped => json::write(&values[0], of, Times::Numbers, &mut text),
+                    [(_, of)] if !self.is_wrapped => json::write(&values[0], of, TimeFormat::Numbers, &mut text),
                     columns => {
                         let fields = columns.iter().map(|(name, of)| (name.as_str(), of)).zip(values);
-                        json::write_object(fields, Times::Numbers, &mut text);
+                        json::write_object(fields, TimeFormat::Numbers, &mut text);
                     }
                 }
                 Some(text.into_bytes())
@@ -350,7 +350,7 @@ impl Layout {
             Format::Delimited(_) => json::write_text(std::str::from_utf8(bytes).ok()?, &mut text),
             Format::Kafka => {
                 let of = &self.columns.first()?.1;
-                json::write(&kafka::read(bytes, of)?, of, Times::Numbers, &mut text);
+                json::write(&kafka::read(bytes, of)?, of, TimeFormat::Numbers, &mut text);
             }
         }
         Some(text)

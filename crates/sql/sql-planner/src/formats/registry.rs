@@ -5,7 +5,7 @@
 //! under the topic's subject, and otherwise with the subject's latest schema, registered by another writer.
 
 use super::codec::Codec;
-use super::schema::WrittenSchema;
+use super::schema::SchemaToRegister;
 use crate::error::FormatError;
 use schema_formats::{Schema, SchemaType, wire};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub trait Schemas: Send + Sync {
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError>;
 
     /// Returns the ID of `schema` if it is registered under its subject.
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError>;
+    fn id_of(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError>;
 }
 
 /// A schema ID and, for Protobuf, the index path of a message in that schema.
@@ -114,7 +114,7 @@ pub(crate) struct SchemaOptions {
 }
 
 /// The codec used for writing, and the wire format prefix that precedes the data in each record.
-pub(super) struct Target {
+pub(super) struct WriteCodec {
     pub(super) codec: Arc<Codec>,
     pub(super) prefix: Vec<u8>,
 }
@@ -126,9 +126,9 @@ pub(crate) struct TopicSchemas {
     pub(super) subject: String,
     pub(crate) options: SchemaOptions,
     /// The schema derived from the columns. `None` if the format cannot represent them.
-    pub(super) own: Option<WrittenSchema>,
+    pub(super) own: Option<SchemaToRegister>,
     /// The writer schema. Resolved on the first record, because a query is planned before its schema is registered.
-    pub(super) target: Mutex<Option<Arc<Target>>>,
+    pub(super) target: Mutex<Option<Arc<WriteCodec>>>,
 }
 
 impl PartialEq for TopicSchemas {
@@ -153,7 +153,7 @@ impl TopicSchemas {
     }
 
     /// Returns the writer schema, resolving it on first use.
-    pub(super) fn target(&self) -> Result<Arc<Target>, FormatError> {
+    pub(super) fn target(&self) -> Result<Arc<WriteCodec>, FormatError> {
         let mut target = self.target.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = &*target {
             return Ok(Arc::clone(known));
@@ -161,11 +161,11 @@ impl TopicSchemas {
         Ok(Arc::clone(target.insert(Arc::new(self.find_target()?))))
     }
 
-    fn find_target(&self) -> Result<Target, FormatError> {
+    fn find_target(&self) -> Result<WriteCodec, FormatError> {
         let Some(registry) = &self.registry else {
             let own = self.own.as_ref().ok_or("Protobuf cannot express these columns")?;
             let schema = Schema::parse(own.kind, &own.text, &[]).map_err(|invalid| invalid.to_string())?;
-            return Ok(Target { codec: Arc::new(Codec::new(Arc::new(schema), vec![0])?), prefix: Vec::new() });
+            return Ok(WriteCodec { codec: Arc::new(Codec::new(Arc::new(schema), vec![0])?), prefix: Vec::new() });
         };
         let mut id = self.options.id;
         if let (None, Some(own)) = (id, &self.own) {
@@ -177,6 +177,6 @@ impl TopicSchemas {
         let fix = "register one, or declare the topic with PARTITIONS to generate it from the columns";
         let id = id.ok_or_else(|| format!("the subject has no schema; {fix}"))?;
         let codec = registry.named(id, &self.options)?;
-        Ok(Target { prefix: codec.prefix(id), codec })
+        Ok(WriteCodec { prefix: codec.prefix(id), codec })
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// A schema that must be registered before records are written to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WrittenSchema {
+pub struct SchemaToRegister {
     /// The subject in the registry.
     pub subject: String,
     /// The schema type.
@@ -21,7 +21,7 @@ const RECORD: &str = "io.confluent.ksql.avro_schemas.KsqlDataSourceSchema";
 const MESSAGE: &str = "ConnectDefault1";
 
 /// Derives a schema from a layout's columns. Returns `None` if the format cannot represent one of them.
-pub(super) fn of(format: &str, layout: &Layout, subject: &str, options: &SchemaOptions) -> Option<WrittenSchema> {
+pub(super) fn of(format: &str, layout: &Layout, subject: &str, options: &SchemaOptions) -> Option<SchemaToRegister> {
     let of = match &layout.columns[..] {
         [] => return None,
         [(_, of)] if !layout.is_wrapped => of.clone(),
@@ -35,7 +35,7 @@ pub(super) fn of(format: &str, layout: &Layout, subject: &str, options: &SchemaO
         ("AVRO", _) => (SchemaType::Avro, avro(&of, split(RECORD).1)?),
         _ => (SchemaType::Protobuf, protobuf(full_name.unwrap_or(MESSAGE), &layout.columns, options.has_wrappers)?),
     };
-    Some(WrittenSchema { subject: subject.to_owned(), kind, text })
+    Some(SchemaToRegister { subject: subject.to_owned(), kind, text })
 }
 
 /// Splits a fully qualified name into its namespace or package and its simple name.

@@ -1,6 +1,6 @@
 //! In-memory schema registry for testing SQL statements. Does not check compatibility.
 
-use super::{Schemas, WrittenSchema};
+use super::{SchemaToRegister, Schemas};
 use schema_formats::{Invalid, Schema};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ impl TestRegistry {
     /// # Errors
     ///
     /// Fails if the schema cannot be parsed.
-    pub fn register(&self, schema: &WrittenSchema, id: Option<i32>) -> Result<i32, Invalid> {
+    pub fn register(&self, schema: &SchemaToRegister, id: Option<i32>) -> Result<i32, Invalid> {
         // A real registry stores a normalized form of the schema, which must be equivalent.
         let kept = Schema::parse(schema.kind, &schema.text, &[])?.text();
         let parsed = Schema::parse(schema.kind, &kept, &[])?;
@@ -58,7 +58,7 @@ impl Schemas for TestRegistry {
         Ok(self.known().subjects.get(subject).and_then(|ids| ids.last().copied()))
     }
 
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, crate::FormatError> {
+    fn id_of(&self, schema: &SchemaToRegister) -> Result<Option<i32>, crate::FormatError> {
         let text = Schema::parse(schema.kind, &schema.text, &[]).map_err(|invalid| invalid.to_string())?.text();
         let known = self.known();
         let mut ids = known.subjects.get(&schema.subject).into_iter().flatten().copied();

@@ -1,7 +1,7 @@
 //! Tests schema-based formats against the bytes that other applications write and read. Statement-level tests are in
 //! `testdata/schemas.sql`.
 
-use crate::{Catalog, Inserted, Outcome, TestRegistry, WrittenSchema};
+use crate::{Catalog, InsertedRecord, Outcome, SchemaToRegister, TestRegistry};
 use schema_formats::SchemaType;
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
@@ -10,7 +10,8 @@ use streams_dsl::{TestDriver, TestRecord};
 fn catalog(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>) {
     let registry = Arc::new(TestRegistry::default());
     for (subject, text) in schemas {
-        let schema = WrittenSchema { subject: (*subject).to_owned(), kind: SchemaType::Avro, text: (*text).to_owned() };
+        let schema =
+            SchemaToRegister { subject: (*subject).to_owned(), kind: SchemaType::Avro, text: (*text).to_owned() };
         registry.register(&schema, None).expect("a schema");
     }
     (Catalog::new(|| 0).with_schemas(registry.clone()), registry)
@@ -45,7 +46,7 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
     run(&mut catalog, &format!("CREATE STREAM p ({columns}) WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')"));
     registry.register_absent(catalog.source("P").expect("declared")).expect("a schema");
     let insert = "INSERT INTO p VALUES (12.5, '1970-02-03', '04:05:06', '1970-01-01T00:00:07')";
-    let Outcome::Insert(Inserted { value, .. }) = run(&mut catalog, insert) else { panic!("a record") };
+    let Outcome::Insert(InsertedRecord { value, .. }) = run(&mut catalog, insert) else { panic!("a record") };
     let wanted: [&[u8]; 5] = [
         &[0, 0, 0, 0, 1, 0],
         &[0x0a, 8, 0x0a, 2, 0x04, 0xe2, 0x10, 4, 0x18, 2],
@@ -131,7 +132,7 @@ impl crate::Schemas for Unreachable {
         Err("no answer".into())
     }
 
-    fn id_of(&self, _: &WrittenSchema) -> Result<Option<i32>, crate::FormatError> {
+    fn id_of(&self, _: &SchemaToRegister) -> Result<Option<i32>, crate::FormatError> {
         Err("no answer".into())
     }
 }

@@ -17,7 +17,7 @@ enum Pattern {
 }
 
 /// Bindings of the type variables `A` to `Z`.
-type Letters = [Option<Type>; 26];
+type TypeVarBindings = [Option<Type>; 26];
 
 pub(crate) fn best(forms: &str, arguments: &[Type]) -> Option<Signature> {
     let fits = forms.split(';').filter_map(|form| fit(form, arguments));
@@ -33,7 +33,7 @@ fn fit(form: &str, arguments: &[Type]) -> Option<(u32, Signature)> {
         return None;
     }
     let pattern = |at: usize| read(takes[at.min(takes.len() - 1)].trim_end_matches(['?', '.']));
-    let (mut letters, mut cost) = (Letters::default(), 0);
+    let (mut letters, mut cost) = (TypeVarBindings::default(), 0);
     for (at, argument) in arguments.iter().enumerate() {
         cost += unify(&pattern(at), argument, &mut letters)?;
     }
@@ -88,7 +88,7 @@ fn read(text: &str) -> Pattern {
 }
 
 /// Returns the cost of converting an argument to a pattern, or `None` if it does not match.
-fn unify(pattern: &Pattern, argument: &Type, letters: &mut Letters) -> Option<u32> {
+fn unify(pattern: &Pattern, argument: &Type, letters: &mut TypeVarBindings) -> Option<u32> {
     match (pattern, argument) {
         (_, Type::Null) => Some(0),
         (Pattern::Type(wanted), found) if wanted == found => Some(0),
@@ -120,7 +120,7 @@ fn unify(pattern: &Pattern, argument: &Type, letters: &mut Letters) -> Option<u3
     }
 }
 
-fn filled(pattern: &Pattern, letters: &Letters) -> Type {
+fn filled(pattern: &Pattern, letters: &TypeVarBindings) -> Type {
     match pattern {
         Pattern::Type(of) => of.clone(),
         Pattern::Any(letter) => letters[usize::from(*letter)].clone().unwrap_or(Type::Null),

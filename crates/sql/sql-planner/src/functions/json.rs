@@ -1,7 +1,7 @@
 //! Functions on JSON strings.
 
 use super::{Function, str_at, total_len};
-use crate::json::{Reader, Times, compact, write, write_text};
+use crate::json::{Reader, TimeFormat, compact, write, write_text};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -25,7 +25,7 @@ pub(super) const ALL: &[Function] = &[
             _ => Type::Double,
         };
         let mut wanted = String::new();
-        write(&a[1], &of, Times::Numbers, &mut wanted);
+        write(&a[1], &of, TimeFormat::Numbers, &mut wanted);
         Some(items(str_at(a, 0))?.iter().any(|item| compact(item) == wanted).into())
     })
     .with_null(),

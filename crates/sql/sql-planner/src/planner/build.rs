@@ -6,9 +6,9 @@
 use crate::ast::{JoinKind, Shape};
 use crate::expr::Expr;
 use crate::formats::{Format, Layout};
-use crate::planner::plan::{Group, Plan};
-use crate::planner::reader::{Keys, Reader, without_window};
-use crate::planner::relation::{How, Joined, Node, Relation};
+use crate::planner::plan::{GroupByStep, Plan};
+use crate::planner::reader::{KeyRowDecoder, Reader, without_window};
+use crate::planner::relation::{JoinStrategy, JoinedRelation, Node, Relation};
 use crate::source::{PSEUDO, Source, Windowing};
 use crate::value::{Row, Value};
 use std::sync::Arc;
@@ -49,18 +49,18 @@ impl Flow {
 }
 
 /// The rows from which a plan's output columns are computed.
-enum Results {
+enum ResultRows {
     Flow(Flow),
     Windows(KTable<Windowed<Key>, Row>),
 }
 
 /// A key that may be windowed.
-pub(crate) trait Bounded: Clone + Send + Sync + 'static {
+pub(crate) trait MaybeWindowedKey: Clone + Send + Sync + 'static {
     fn key(&self) -> &Key;
     fn window(&self) -> Option<(Timestamp, Timestamp)>;
 }
 
-impl Bounded for Key {
+impl MaybeWindowedKey for Key {
     fn key(&self) -> &Key {
         self
     }
@@ -70,7 +70,7 @@ impl Bounded for Key {
     }
 }
 
-impl Bounded for Windowed<Key> {
+impl MaybeWindowedKey for Windowed<Key> {
     fn key(&self) -> &Key {
         &self.key
     }
@@ -82,7 +82,7 @@ impl Bounded for Windowed<Key> {
 
 /// The sink for a plan's results.
 pub(crate) trait End {
-    fn take<K: Bounded>(self, results: &KStream<K, Option<Row>>);
+    fn take<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>);
 }
 
 /// Topology builder. Names state stores explicitly, so that they are found again after an engine upgrade.
@@ -97,9 +97,9 @@ struct Builder<'a> {
 /// Adds a plan to the topology and passes its results to `end`.
 pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl End) {
     match (Builder { topology, stores: 0, left_out: plan.left_out.clone(), is_joining: false }).plan(plan) {
-        Results::Flow(Flow::Events(events)) => end.take(&events),
-        Results::Flow(Flow::Rows(rows)) => end.take(&rows.to_stream()),
-        Results::Windows(rows) => end.take(&rows.to_stream()),
+        ResultRows::Flow(Flow::Events(events)) => end.take(&events),
+        ResultRows::Flow(Flow::Rows(rows)) => end.take(&rows.to_stream()),
+        ResultRows::Windows(rows) => end.take(&rows.to_stream()),
     }
 }
 
@@ -152,7 +152,7 @@ impl Builder<'_> {
         built
     }
 
-    fn plan(&mut self, plan: &Plan) -> Results {
+    fn plan(&mut self, plan: &Plan) -> ResultRows {
         let flow = self.relation(&plan.relation).filtered(plan.filter.clone());
         let flow = match flow {
             Flow::Events(events) if !plan.rows.is_empty() => {
@@ -162,7 +162,7 @@ impl Builder<'_> {
         };
         match &plan.group {
             Some(group) => self.group(flow, plan, group),
-            None => Results::Flow(flow),
+            None => ResultRows::Flow(flow),
         }
     }
 
@@ -171,11 +171,11 @@ impl Builder<'_> {
         let columns = plan.evaluated.clone();
         let selected = move |row: &Row| Row(columns.iter().map(|column| column.value(&row.0)).collect());
         match (self.plan(plan), plan.windowing()) {
-            (Results::Flow(Flow::Events(events)), _) => {
+            (ResultRows::Flow(Flow::Events(events)), _) => {
                 Flow::Events(events.map_values(move |_, row| row.as_ref().map(&selected)))
             }
-            (Results::Flow(Flow::Rows(rows)), _) => Flow::Rows(rows.map_values(move |_, row| selected(row))),
-            (Results::Windows(rows), windowing) => {
+            (ResultRows::Flow(Flow::Rows(rows)), _) => Flow::Rows(rows.map_values(move |_, row| selected(row))),
+            (ResultRows::Windows(rows), windowing) => {
                 let windowing = windowing.expect("windowed results have a window type");
                 let bare = rows.to_stream().map(move |bounded, row: &Option<Row>| {
                     let key = bounded.map(|one| with_window(one.key.clone(), windowing, (one.start, one.end)));
@@ -225,7 +225,7 @@ impl Builder<'_> {
         let Flow::Rows(rows) = self.relation(windows) else { unreachable!("LATEST applies only to tables") };
         let place = |name: &str| windows.columns.iter().position(|column| column.name == name);
         let (time, start) = place(PSEUDO[0]).zip(place(PSEUDO[3])).expect("windowed rows have both pseudocolumns");
-        let (keys, windowing) = (Keys::new(windows), windows.window);
+        let (keys, windowing) = (KeyRowDecoder::new(windows), windows.window);
         let bare = move |key: Option<&Key>, row: &Option<Row>| {
             let key = key?;
             let (bare, _) = without_window(key, windowing)?;
@@ -244,7 +244,7 @@ impl Builder<'_> {
     }
 
     /// Builds one side of a join, rekeyed by the join key if necessary.
-    fn side(&mut self, join: &Joined, side: usize) -> Flow {
+    fn side(&mut self, join: &JoinedRelation, side: usize) -> Flow {
         let relation = if side == 0 { &join.left } else { &join.right };
         let flow = self.relation(relation);
         if !join.rekeys[side] {
@@ -255,7 +255,7 @@ impl Builder<'_> {
             Flow::Events(events) => Flow::Events(events.select_key(move |_, row| key_of(&key, &by, &row.as_ref()?.0))),
             Flow::Rows(rows) => {
                 // A tombstone has only its key, which is enough to compute the new key.
-                let keys = Keys::new(relation);
+                let keys = KeyRowDecoder::new(relation);
                 let moved = rows.to_stream().map(move |old, row: &Option<Row>| {
                     let of_key = || old.and_then(|old| keys.row(old));
                     let new = match row {
@@ -269,7 +269,7 @@ impl Builder<'_> {
         }
     }
 
-    fn join(&mut self, join: &Joined) -> Flow {
+    fn join(&mut self, join: &JoinedRelation) -> Flow {
         let widths = [join.left.columns.len(), join.right.columns.len()];
         let own_key = if join.has_own_key { join.on.clone() } else { Default::default() };
         let both = move |left: Option<&Row>, right: Option<&Row>| {
@@ -302,7 +302,7 @@ impl Builder<'_> {
                 JoinKind::Inner => left.join_table(&right, move |a: &Row, b: &Row| Some(both(Some(a), Some(b)))),
                 _ => left.left_join_table(&right, move |a: &Row, b: Option<&Row>| Some(both(Some(a), b))),
             }),
-            (Flow::Rows(left), Flow::Rows(right)) if matches!(join.how, How::Foreign) => {
+            (Flow::Rows(left), Flow::Rows(right)) if matches!(join.how, JoinStrategy::Foreign) => {
                 let (key, by) = (join.key.clone(), join.on[0].clone());
                 let named = move |_: &Key, row: &Row| key_of(&key, &by, &row.0);
                 Flow::Rows(match join.kind {
@@ -321,7 +321,7 @@ impl Builder<'_> {
         joined.filtered(join.also.clone().filter(|_| join.kind == JoinKind::Inner))
     }
 
-    fn group(&mut self, flow: Flow, plan: &Plan, group: &Group) -> Results {
+    fn group(&mut self, flow: Flow, plan: &Plan, group: &GroupByStep) -> ResultRows {
         let (key, by) = (group.key.clone(), group.by.clone());
         let keeps_nulls = group.keeps_nulls;
         let key_of = move |row: &Row| match () {
@@ -344,7 +344,7 @@ impl Builder<'_> {
                     undoes.iter().zip(&mut state.0).for_each(|(call, state)| call.undo(state, &row.0));
                     state
                 };
-                Results::Flow(Flow::Rows(results(groups.aggregate(start, add, undo, store), plan, group)))
+                ResultRows::Flow(Flow::Rows(results(groups.aggregate(start, add, undo, store), plan, group)))
             }
             Flow::Events(events) => {
                 let groups = match group.is_keyed {
@@ -360,8 +360,8 @@ impl Builder<'_> {
                     state
                 };
                 match &group.window {
-                    None => Results::Flow(Flow::Rows(results(groups.aggregate(start, add, store), plan, group))),
-                    Some(_) => Results::Windows(results(windows(&groups, group, start, add, store), plan, group)),
+                    None => ResultRows::Flow(Flow::Rows(results(groups.aggregate(start, add, store), plan, group))),
+                    Some(_) => ResultRows::Windows(results(windows(&groups, group, start, add, store), plan, group)),
                 }
             }
         }
@@ -373,7 +373,7 @@ const GRACE: Duration = Duration::from_secs(24 * 3600);
 
 fn windows(
     groups: &KGroupedStream<Key, Option<Row>>,
-    group: &Group,
+    group: &GroupByStep,
     start: impl Fn() -> Row + Send + Sync + 'static,
     add: impl Fn(&Key, &Option<Row>, Row) -> Row + Send + Sync + 'static,
     store: String,
@@ -406,7 +406,7 @@ fn windows(
 }
 
 /// Converts aggregation state to rows of grouping columns, window bounds and aggregate results, and applies `HAVING`.
-fn results<K: Bounded>(states: KTable<K, Row>, plan: &Plan, group: &Group) -> KTable<K, Row> {
+fn results<K: MaybeWindowedKey>(states: KTable<K, Row>, plan: &Plan, group: &GroupByStep) -> KTable<K, Row> {
     let (key, calls) = (group.key.clone(), group.calls.clone());
     let keys = group.by.len();
     let mut used = vec![false; keys];
@@ -438,10 +438,10 @@ fn results<K: Bounded>(states: KTable<K, Row>, plan: &Plan, group: &Group) -> KT
 fn streams(
     left: &Events,
     right: &Events,
-    join: &Joined,
+    join: &JoinedRelation,
     both: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
 ) -> Events {
-    let How::Streams(within) = &join.how else { unreachable!("only stream-stream joins use WITHIN") };
+    let JoinStrategy::Streams(within) = &join.how else { unreachable!("only stream-stream joins use WITHIN") };
     let swaps = join.kind == JoinKind::Right;
     let (before, after) = if swaps { (within.after, within.before) } else { (within.before, within.after) };
     let windows = JoinWindows::of_time_difference(before.max(after)).before(before).after(after);

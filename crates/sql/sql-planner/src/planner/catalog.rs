@@ -1,7 +1,7 @@
 //! The catalog of streams, tables, types and settings, and the execution of statements against it.
 
-use crate::ast::{Assert, ColumnOf, Create, From, Item, Kind as Written, Role, Select, Statement, Steer};
-use crate::compile::{Compiler, OwnTypes, nearest};
+use crate::ast::{Assert, ColumnDefinition, Create, From, Item, Kind as Written, Role, Select, Statement, Steer};
+use crate::compile::{Compiler, UserDefinedTypes, nearest};
 use crate::error::{Refused, Result, refuse};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, Schemas};
@@ -9,9 +9,9 @@ use crate::lexer::{Kind as TokenKind, substitute, tokens};
 use crate::names::Name;
 use crate::parser::Parser;
 use crate::planner::plan::{Plan, plan};
-use crate::planner::query::{Answer, Open, Persistent};
-use crate::planner::relation::Sources;
-use crate::source::{Defaults, Options, PSEUDO, Source, create, declared, of_role};
+use crate::planner::query::{Answer, Persistent, UnresolvedQuery};
+use crate::planner::relation::SourceResolver;
+use crate::source::{FormatDefaults, Options, PSEUDO, Source, create, declared, of_role};
 use crate::types::{Type, quoted};
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ mod sinks;
 #[derive(Clone, Debug)]
 pub struct Catalog {
     sources: BTreeMap<String, Arc<Source>>,
-    types: OwnTypes,
+    types: UserDefinedTypes,
     settings: BTreeMap<String, String>,
     variables: BTreeMap<String, String>,
     clock: Clock,
@@ -94,9 +94,9 @@ pub enum Outcome {
     /// Run a transient query and return its results to the client.
     Answer(Arc<Answer>),
     /// Produce a record.
-    Insert(Inserted),
+    Insert(InsertedRecord),
     /// Assert that this is the next record of its topic. Used only in tests.
-    Expect(Inserted),
+    Expect(InsertedRecord),
     /// Delete a topic.
     DeleteTopic(String),
     /// Print a topic's records.
@@ -112,7 +112,7 @@ pub enum Outcome {
 
 /// A record produced by `INSERT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Inserted {
+pub struct InsertedRecord {
     /// The destination topic.
     pub topic: String,
     /// The serialized key.
@@ -276,9 +276,9 @@ impl Catalog {
         if text.contains("${") { substitute(text, &self.variables) } else { Ok(text.to_owned()) }
     }
 
-    fn defaults(&self) -> Result<Defaults> {
+    fn defaults(&self) -> Result<FormatDefaults> {
         let format = |name: &str| self.setting(name).map(|format| Format::named(0, format)).transpose();
-        Ok(Defaults {
+        Ok(FormatDefaults {
             key: format("ksql.persistence.default.format.key")?.unwrap_or(Format::Kafka),
             value: format("ksql.persistence.default.format.value")?,
             is_wrapped: self.setting("ksql.persistence.wrap.single.values") != Some("false"),
@@ -406,7 +406,7 @@ impl Catalog {
         }
     }
 
-    fn create_source(&mut self, create: &Create, columns: &[ColumnOf]) -> Result<Outcome> {
+    fn create_source(&mut self, create: &Create, columns: &[ColumnDefinition]) -> Result<Outcome> {
         let made = self::create(create, columns, &self.types, self.defaults()?)?;
         if self.keeps_old(create)? {
             return Ok(Outcome::Done(format!("{} is there already", made.name)));
@@ -464,7 +464,7 @@ impl Catalog {
         })
     }
 
-    fn alter(&mut self, name: &Name, is_table: bool, columns: &[ColumnOf]) -> Result<Outcome> {
+    fn alter(&mut self, name: &Name, is_table: bool, columns: &[ColumnDefinition]) -> Result<Outcome> {
         let source = self.known(name)?.clone();
         if source.is_table != is_table || source.is_read_only {
             return refuse(
@@ -504,7 +504,7 @@ impl Catalog {
         if let Some(refused) = refused {
             return Err(refused);
         }
-        let open = |inner| Box::new(Open { select: select.clone(), catalog: self.clone(), inner });
+        let open = |inner| Box::new(UnresolvedQuery { select: select.clone(), catalog: self.clone(), inner });
         Ok(Answer { open: Some(inner).filter(|inner| !inner.is_empty()).map(open), ..self.closed(&known)? })
     }
 
@@ -538,7 +538,7 @@ impl Catalog {
             let column = value.as_column().filter(|_| plan.group.is_none()).map(|at| &plan.relation.columns[at]);
             column.is_some_and(|column| PSEUDO[3..].contains(&column.name.as_str()))
         };
-        let is_key = |column: &crate::planner::plan::Selected| {
+        let is_key = |column: &crate::planner::plan::ResultColumn| {
             let is_one = plan.keys.iter().flatten().any(|key| *key == column.value);
             plan.is_table() && (is_one || is_window(&column.value))
         };
@@ -575,12 +575,12 @@ impl Catalog {
     }
 }
 
-impl Sources for Catalog {
+impl SourceResolver for Catalog {
     fn source(&self, from: &From) -> Result<Arc<Source>> {
         self.known(&from.name).cloned()
     }
 
-    fn types(&self) -> &OwnTypes {
+    fn types(&self) -> &UserDefinedTypes {
         &self.types
     }
 

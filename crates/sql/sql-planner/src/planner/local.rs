@@ -30,7 +30,7 @@ pub struct Event<'a> {
 pub(crate) const OFFSET_BITS: u32 = 47;
 
 /// A record in transit between two subtopologies.
-struct Moved {
+struct InTransitRecord {
     topic: usize,
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
@@ -46,7 +46,7 @@ pub struct Local {
     /// Index of the task that reads each topic.
     readers: Vec<Option<usize>>,
     globals: GlobalStores,
-    moved: VecDeque<Moved>,
+    moved: VecDeque<InTransitRecord>,
     uncommitted: u32,
 }
 
@@ -121,7 +121,7 @@ impl Local {
             let name = &self.topology.topics()[record.topic];
             match self.answer.read(name, record.key, record.value, record.timestamp) {
                 Some(result) => found(result),
-                None if self.readers[record.topic].is_some() => self.moved.push_back(Moved {
+                None if self.readers[record.topic].is_some() => self.moved.push_back(InTransitRecord {
                     topic: record.topic,
                     key: record.key.map(<[u8]>::to_vec),
                     value: record.value.map(<[u8]>::to_vec),
@@ -135,7 +135,7 @@ impl Local {
     }
 
     fn move_on(&mut self, found: &mut impl FnMut(Found)) -> Result<(), Fault> {
-        while let Some(Moved { topic, key, value, timestamp, headers }) = self.moved.pop_front() {
+        while let Some(InTransitRecord { topic, key, value, timestamp, headers }) = self.moved.pop_front() {
             let (key, value) = (key.as_deref(), value.as_deref());
             let incoming = Incoming { offset: Offset(0), timestamp, key, value, headers: &headers };
             self.process(topic, incoming, found)?;

@@ -2,12 +2,12 @@
 
 use crate::aggregates::Call;
 use crate::ast::{Emit, Expression, From, Item, Kind as Written, Select, Shape, Window};
-use crate::compile::{Calls, Column, Compiler, OwnTypes, Part};
+use crate::compile::{CallResolver, Column, Compiler, Part, UserDefinedTypes};
 use crate::error::{Refused, Result, refuse};
 use crate::expr::{Clock, Expr, Kind};
 use crate::formats::{Format, Layout};
-use crate::planner::reader::Keys;
-use crate::planner::relation::{Relation, Sources};
+use crate::planner::reader::KeyRowDecoder;
+use crate::planner::relation::{Relation, SourceResolver};
 use crate::source::{PSEUDO, Windowing};
 use crate::types::Type;
 use crate::value::Value;
@@ -25,10 +25,10 @@ pub(crate) struct Plan {
     pub(crate) filter: Option<Expr>,
     /// Table function calls. Each adds a column, and each element of its array becomes a row.
     pub(crate) rows: Vec<Expr>,
-    pub(crate) group: Option<Group>,
+    pub(crate) group: Option<GroupByStep>,
     /// The key expressions of `PARTITION BY`, if present.
     pub(crate) partition: Option<Vec<Expr>>,
-    pub(crate) columns: Vec<Selected>,
+    pub(crate) columns: Vec<ResultColumn>,
     /// For each key column, the expressions equal to it, over the same input row as `columns`.
     pub(crate) keys: Vec<Vec<Expr>>,
     pub(crate) order: Vec<(Expr, bool)>,
@@ -41,7 +41,7 @@ pub(crate) struct Plan {
 
 /// The grouping and aggregation step of a query.
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct GroupByStep {
     pub(crate) by: Vec<Expr>,
     /// Whether the records are already keyed by the grouping expressions.
     pub(crate) is_keyed: bool,
@@ -56,7 +56,7 @@ pub(crate) struct Group {
 
 /// A column of the result.
 #[derive(Clone, Debug)]
-pub(crate) struct Selected {
+pub(crate) struct ResultColumn {
     pub(crate) at: usize,
     pub(crate) name: String,
     pub(crate) value: Expr,
@@ -69,10 +69,10 @@ impl Plan {
     }
 
     /// Returns the mapping from serialized result keys to row columns.
-    pub(crate) fn result_keys(&self) -> Keys {
-        let Some(group) = &self.group else { return Keys::new(&self.relation) };
+    pub(crate) fn result_keys(&self) -> KeyRowDecoder {
+        let Some(group) = &self.group else { return KeyRowDecoder::new(&self.relation) };
         let keys = group.by.len();
-        Keys {
+        KeyRowDecoder {
             key: self.result_key().clone(),
             window: self.windowing(),
             places: (0..keys).map(|at| vec![at]).collect(),
@@ -104,7 +104,7 @@ impl Plan {
 
 /// Plans a `SELECT`. `keeps` is true if the results are written to a topic, in which case different column naming rules
 /// apply.
-pub(crate) fn plan(sources: &dyn Sources, select: &Select, keeps: bool) -> Result<Plan> {
+pub(crate) fn plan(sources: &dyn SourceResolver, select: &Select, keeps: bool) -> Result<Plan> {
     if !select.distinct || !keeps && select.emit.is_none() {
         return plan_over(Relation::read(sources, &select.from, &select.joins, keeps)?, sources, select, keeps);
     }
@@ -121,11 +121,11 @@ pub(crate) fn plan(sources: &dyn Sources, select: &Select, keeps: bool) -> Resul
 }
 
 /// Plans a query over `relation`, the result of its `FROM` clause.
-fn plan_over(relation: Relation, sources: &dyn Sources, select: &Select, keeps: bool) -> Result<Plan> {
+fn plan_over(relation: Relation, sources: &dyn SourceResolver, select: &Select, keeps: bool) -> Result<Plan> {
     let (types, clock) = (sources.types(), sources.clock());
     let is_grouped = is_grouped(select);
-    let mut items =
-        Items { relation: &relation, partition: &select.partition_by, types, clock, keeps }.expand(&select.items)?;
+    let mut items = WildcardContext { relation: &relation, partition: &select.partition_by, types, clock, keeps }
+        .expand(&select.items)?;
     let mut filter = select.filter.clone();
     let of_rows = items.0.iter_mut().map(|(_, _, item)| item).filter(|_| !is_grouped);
     let relation = relation.with_subqueries(sources, filter.iter_mut().chain(of_rows))?;
@@ -141,7 +141,7 @@ fn plan_over(relation: Relation, sources: &dyn Sources, select: &Select, keeps: 
     if select.emit == Some(Emit::Final) {
         return refuse(select.at, "EMIT FINAL waits for windows to close, so it requires WINDOW .. and GROUP BY");
     }
-    let mut makers = RowMakers { width: relation.columns.len(), found: Vec::new() };
+    let mut makers = TableFunctionCalls { width: relation.columns.len(), found: Vec::new() };
     let items = Named(items.0, items.1, items.2, partition.clone().unwrap_or_default());
     let columns = items.compile(&relation.columns, &mut makers, keeps)?;
     if let Some((first, _)) = makers.found.first()
@@ -188,7 +188,7 @@ fn is_grouped(select: &Select) -> bool {
 }
 
 /// Resolves an `ORDER BY` item that refers to a result column by name or by 1-based position.
-fn ordered_by(columns: &[Selected], by: &Expression) -> Result<Option<Expr>> {
+fn ordered_by(columns: &[ResultColumn], by: &Expression) -> Result<Option<Expr>> {
     let found = match &by.kind {
         Written::Column { table: None, name } => columns.iter().find(|column| column.name == *name),
         Written::Int(number) => Some(&columns[place(by.at, *number, columns.len())?]),
@@ -227,18 +227,18 @@ fn partition(compiler: &mut Compiler<'_>, relation: &Relation, select: &Select) 
 }
 
 /// Context for expanding `*` in the select list.
-struct Items<'a> {
+struct WildcardContext<'a> {
     relation: &'a Relation,
     partition: &'a [Expression],
-    types: &'a OwnTypes,
+    types: &'a UserDefinedTypes,
     clock: Clock,
     keeps: bool,
 }
 
 /// The expanded select list with its column names, and the expressions that form a new key.
-struct Named(Vec<(usize, Option<String>, Expression)>, OwnTypes, Clock, Vec<Expr>);
+struct Named(Vec<(usize, Option<String>, Expression)>, UserDefinedTypes, Clock, Vec<Expr>);
 
-impl Items<'_> {
+impl WildcardContext<'_> {
     fn expand(&self, items: &[(usize, Item)]) -> Result<Named> {
         let mut named = Vec::new();
         for (at, item) in items {
@@ -335,8 +335,8 @@ impl Items<'_> {
 
 impl Named {
     /// Compiles and names the select list. If `keeps` is true, rejects names that clash with pseudo columns.
-    fn compile(&self, columns: &[Column], calls: &mut dyn Calls, keeps: bool) -> Result<Vec<Selected>> {
-        let mut selected: Vec<Selected> = Vec::new();
+    fn compile(&self, columns: &[Column], calls: &mut dyn CallResolver, keeps: bool) -> Result<Vec<ResultColumn>> {
+        let mut selected: Vec<ResultColumn> = Vec::new();
         let mut next = 0;
         let is_key = |value: &Expr| self.3.contains(value);
         for (at, name, written) in &self.0 {
@@ -372,19 +372,19 @@ impl Named {
             if selected.iter().any(|known| known.name == name) {
                 return refuse(*at, format!("duplicate column name {name}; add an alias: .. AS {name}_2"));
             }
-            selected.push(Selected { at: *at, name, value });
+            selected.push(ResultColumn { at: *at, name, value });
         }
         Ok(selected)
     }
 }
 
 /// Collects table function calls, whose results are appended after the row's own columns.
-struct RowMakers {
+struct TableFunctionCalls {
     width: usize,
     found: Vec<(usize, Expr)>,
 }
 
-impl Calls for RowMakers {
+impl CallResolver for TableFunctionCalls {
     fn take(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>> {
         let Written::Call { name, .. } = &written.kind else { return Ok(None) };
         if !crate::functions::find(name).is_some_and(|function| function.makes_rows) {

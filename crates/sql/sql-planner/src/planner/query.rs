@@ -5,10 +5,10 @@ use crate::ast::{Kind as Written, Select};
 use crate::error::Refused;
 use crate::expr::Expr;
 use crate::formats::Layout;
-use crate::planner::build::{Bounded, End, Key, build, with_window};
+use crate::planner::build::{End, Key, MaybeWindowedKey, build, with_window};
 use crate::planner::catalog::Catalog;
 use crate::planner::plan::{Plan, empty_row};
-use crate::planner::reader::{Keys, time_of, without_window};
+use crate::planner::reader::{KeyRowDecoder, time_of, without_window};
 use crate::source::{Source, TimeColumn, Windowing};
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -90,7 +90,7 @@ impl Persistent {
 
     /// Defines the query's topology.
     pub fn define(&self, builder: &StreamsBuilder) {
-        build(builder, &self.plan, ToTopic { writer: self.writer.clone(), topic: self.into.topic.clone() });
+        build(builder, &self.plan, TopicSink { writer: self.writer.clone(), topic: self.into.topic.clone() });
     }
 
     /// Builds the query's topology.
@@ -105,7 +105,7 @@ impl Persistent {
 
 /// How the output key is produced.
 #[derive(Clone, Debug)]
-pub(crate) enum KeyOut {
+pub(crate) enum OutputKey {
     /// The key is null.
     None,
     /// The key bytes are passed through unchanged.
@@ -119,18 +119,18 @@ pub(crate) enum KeyOut {
 /// Serializes result rows to records.
 #[derive(Clone, Debug)]
 pub(crate) struct Writer {
-    pub(crate) key: KeyOut,
+    pub(crate) key: OutputKey,
     pub(crate) values: Vec<Expr>,
     pub(crate) value: Layout,
     pub(crate) time: Option<(Expr, TimeColumn)>,
-    pub(crate) keys: Keys,
+    pub(crate) keys: KeyRowDecoder,
     pub(crate) window: Option<Windowing>,
 }
 
 impl Writer {
     fn key(&self, key: &Key, window: Option<(Timestamp, Timestamp)>) -> Result<Option<Key>, Fault> {
         let written = match &self.key {
-            KeyOut::Written(from, to) => {
+            OutputKey::Written(from, to) => {
                 let Some((bare, _)) = without_window(key, self.window.filter(|_| window.is_none())) else {
                     return Ok(None);
                 };
@@ -154,13 +154,13 @@ impl Writer {
 }
 
 /// The sink of a persistent query.
-struct ToTopic {
+struct TopicSink {
     writer: Writer,
     topic: String,
 }
 
-impl End for ToTopic {
-    fn take<K: Bounded>(self, results: &KStream<K, Option<Row>>) {
+impl End for TopicSink {
+    fn take<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
         let writer = Arc::new(self.writer);
         results.process(&[], move || WriteRows { writer: writer.clone(), values: Vec::new() }).to(&self.topic);
     }
@@ -172,7 +172,7 @@ struct WriteRows {
     values: Vec<Value>,
 }
 
-impl<K: Bounded> Processor<K, Option<Row>> for WriteRows {
+impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
     type Key = Option<Vec<u8>>;
     type Value = Option<Vec<u8>>;
 
@@ -183,9 +183,9 @@ impl<K: Bounded> Processor<K, Option<Row>> for WriteRows {
     ) -> Result<(), Fault> {
         let writer = &*self.writer;
         let made = match &writer.key {
-            KeyOut::None => None,
-            KeyOut::Same if writer.window.is_none() => None,
-            KeyOut::Of(layout, by) => {
+            OutputKey::None => None,
+            OutputKey::Same if writer.window.is_none() => None,
+            OutputKey::Of(layout, by) => {
                 let of_key = || record.key.and_then(|key| writer.keys.row(key.key()));
                 let row = record.value.as_ref().map(|row| row.0.clone()).or_else(of_key);
                 let row = row.unwrap_or_else(|| empty_row(writer.keys.width));
@@ -216,8 +216,8 @@ impl<K: Bounded> Processor<K, Option<Row>> for WriteRows {
             None => None,
         };
         // Most keys pass through unchanged.
-        let same = record.key.filter(|_| matches!(writer.key, KeyOut::Same) && writer.window.is_none());
-        context.forward_by(same.map(Bounded::key).or(made.as_ref()), &value, timestamp, record.headers)
+        let same = record.key.filter(|_| matches!(writer.key, OutputKey::Same) && writer.window.is_none());
+        context.forward_by(same.map(MaybeWindowedKey::key).or(made.as_ref()), &value, timestamp, record.headers)
     }
 }
 
@@ -232,12 +232,12 @@ pub struct Answer {
     /// For each column, whether it is part of the table's key. All false for streams.
     pub keys: Vec<bool>,
     /// Set if subqueries must be evaluated first.
-    pub(crate) open: Option<Box<Open>>,
+    pub(crate) open: Option<Box<UnresolvedQuery>>,
 }
 
 /// A query with subqueries that have not been evaluated yet.
 #[derive(Debug)]
-pub(crate) struct Open {
+pub(crate) struct UnresolvedQuery {
     pub(crate) select: Select,
     pub(crate) catalog: Catalog,
     /// The subqueries, in statement order.
@@ -339,7 +339,7 @@ impl Answer {
             build(
                 builder,
                 &self.plan,
-                ToAnswers {
+                QueryResultSink {
                     columns,
                     keys,
                     window: self.plan.windowing(),
@@ -351,7 +351,7 @@ impl Answer {
     }
 
     /// Returns the mapping that reconstructs the key columns of a deleted row.
-    fn deleted(&self) -> Keys {
+    fn deleted(&self) -> KeyRowDecoder {
         self.plan.result_keys()
     }
 
@@ -397,24 +397,24 @@ impl Answer {
     }
 }
 
-struct ToAnswers {
+struct QueryResultSink {
     columns: Vec<Expr>,
-    keys: Keys,
+    keys: KeyRowDecoder,
     window: Option<Windowing>,
     follows: bool,
     is_table: bool,
 }
 
-impl End for ToAnswers {
-    fn take<K: Bounded>(self, results: &KStream<K, Option<Row>>) {
+impl End for QueryResultSink {
+    fn take<K: MaybeWindowedKey>(self, results: &KStream<K, Option<Row>>) {
         let end = Arc::new(self);
-        results.process(&[], move || AnswerRows(end.clone())).to(Answer::TOPIC);
+        results.process(&[], move || ResultRowProcessor(end.clone())).to(Answer::TOPIC);
     }
 }
 
-struct AnswerRows(Arc<ToAnswers>);
+struct ResultRowProcessor(Arc<QueryResultSink>);
 
-impl<K: Bounded> Processor<K, Option<Row>> for AnswerRows {
+impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
     type Key = Option<Vec<u8>>;
     type Value = Option<Row>;
 
@@ -423,7 +423,7 @@ impl<K: Bounded> Processor<K, Option<Row>> for AnswerRows {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, Option<Row>>,
     ) -> Result<(), Fault> {
-        let ToAnswers { columns, keys, window, follows, is_table } = &*self.0;
+        let QueryResultSink { columns, keys, window, follows, is_table } = &*self.0;
         let key = record.key.map(|key| match (*window, key.window()) {
             (Some(windowing), Some(window)) => with_window(key.key().clone(), windowing, window),
             _ => key.key().clone(),

@@ -12,14 +12,14 @@ use crate::types::Type;
 use crate::value::{Row, Value};
 use jiff::tz::TimeZone;
 use std::sync::Arc;
-use streams_dsl::Raw;
+use streams_dsl::RawEvent;
 use types::Timestamp;
 
 /// A key without its window suffix, and the window's start and end.
-type Bare<'k> = (&'k [u8], Option<(i64, i64)>);
+type SplitWindowedKey<'k> = (&'k [u8], Option<(i64, i64)>);
 
 /// Splits the window suffix off a serialized key.
-pub(crate) fn without_window(key: &[u8], windowing: Option<Windowing>) -> Option<Bare<'_>> {
+pub(crate) fn without_window(key: &[u8], windowing: Option<Windowing>) -> Option<SplitWindowedKey<'_>> {
     let time = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
     Some(match windowing {
         None => (key, None),
@@ -83,13 +83,13 @@ impl Reader {
     }
 
     /// Fetches the schemas that a record refers to, so that a registry failure is not mistaken for a malformed record.
-    pub(crate) fn fetch_schemas(&self, raw: &Raw<'_>) -> Result<(), FormatError> {
+    pub(crate) fn fetch_schemas(&self, raw: &RawEvent<'_>) -> Result<(), FormatError> {
         self.source.key.fetch_schema(raw.key.filter(|_| self.source.keys() > 0))?;
         self.source.value.fetch_schema(raw.value.filter(|_| self.uses_value))
     }
 
     /// Decodes a record into its key bytes, row and timestamp. Returns `None` if it is not in the source's format.
-    pub(crate) fn read(&self, raw: &Raw<'_>) -> Option<(Option<Key>, Option<Row>, Timestamp)> {
+    pub(crate) fn read(&self, raw: &RawEvent<'_>) -> Option<(Option<Key>, Option<Row>, Timestamp)> {
         let source = &*self.source;
         let mut row = if self.uses_row { empty_row(self.used.len()) } else { Vec::new() };
         let mut key = raw.key.filter(|_| source.keys() > 0).map(<[u8]>::to_vec);
@@ -133,7 +133,7 @@ impl Reader {
         Some((key, Some(Row(row)), timestamp))
     }
 
-    fn headers(&self, raw: &Raw<'_>, row: &mut [Value]) {
+    fn headers(&self, raw: &RawEvent<'_>, row: &mut [Value]) {
         use crate::ast::Role;
         for (at, column) in self.source.columns.iter().enumerate().filter(|(at, _)| self.used[*at]) {
             let bytes = |value: &Option<Vec<u8>>| {
@@ -168,7 +168,7 @@ pub(crate) fn time_of(value: &Value, column: &TimeColumn) -> Option<i64> {
 
 /// Reconstructs rows from keys alone, leaving all other columns `NULL`.
 #[derive(Clone, Debug)]
-pub(crate) struct Keys {
+pub(crate) struct KeyRowDecoder {
     pub(crate) key: Layout,
     pub(crate) window: Option<Windowing>,
     pub(crate) places: Vec<Vec<usize>>,
@@ -177,9 +177,9 @@ pub(crate) struct Keys {
     pub(crate) width: usize,
 }
 
-impl Keys {
-    pub(crate) fn new(relation: &Relation) -> Keys {
-        Keys {
+impl KeyRowDecoder {
+    pub(crate) fn new(relation: &Relation) -> KeyRowDecoder {
+        KeyRowDecoder {
             key: relation.key.clone(),
             window: relation.window,
             places: relation.keys.iter().map(|equal| equal.iter().filter_map(Expr::as_column).collect()).collect(),

@@ -1,15 +1,15 @@
 //! The input relation of a query: one source, or a join of several.
 
 use crate::ast::{From, Join, JoinKind, Within};
-use crate::compile::{Column, OwnTypes, Part};
+use crate::compile::{Column, Part, UserDefinedTypes};
 use crate::error::{Refused, Result, refuse};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Layout};
 use crate::planner::plan::Plan;
 use crate::source::{PSEUDO, Source, Windowing};
-use conditions::{Conditions, all_of};
+use conditions::{JoinConditions, all_of};
 use std::sync::Arc;
-pub(crate) use subqueries::{Probe, Subquery};
+pub(crate) use subqueries::{Subquery, SubqueryLookup};
 
 mod conditions;
 mod queries;
@@ -34,7 +34,7 @@ pub(crate) struct Relation {
 pub(crate) enum Node {
     /// A source, and which of its columns are used.
     Source(Arc<Source>, Vec<bool>),
-    Join(Box<Joined>),
+    Join(Box<JoinedRelation>),
     /// The union of the rows of these queries.
     Queries(Vec<Plan>),
     /// The latest window of each key of a windowed table.
@@ -49,7 +49,7 @@ pub(crate) enum Node {
 
 /// The join strategy.
 #[derive(Clone, Debug)]
-pub(crate) enum How {
+pub(crate) enum JoinStrategy {
     /// Stream-stream join within a time window.
     Streams(Within),
     /// Stream-table join: each record is matched with the table's current row.
@@ -61,11 +61,11 @@ pub(crate) enum How {
 }
 
 #[derive(Debug)]
-pub(crate) struct Joined {
+pub(crate) struct JoinedRelation {
     pub(crate) left: Relation,
     pub(crate) right: Relation,
     pub(crate) kind: JoinKind,
-    pub(crate) how: How,
+    pub(crate) how: JoinStrategy,
     /// The equi-join expressions of the left and right side, each over that side's row.
     pub(crate) on: [Vec<Expr>; 2],
     /// Additional join condition, over the combined row.
@@ -78,9 +78,9 @@ pub(crate) struct Joined {
 }
 
 /// Resolves sources by name.
-pub(crate) trait Sources {
+pub(crate) trait SourceResolver {
     fn source(&self, from: &From) -> Result<Arc<Source>>;
-    fn types(&self) -> &OwnTypes;
+    fn types(&self) -> &UserDefinedTypes;
     fn clock(&self) -> Clock;
     /// Returns the configured maximum array size for an aggregate function, if any.
     fn limit(&self, aggregate: &str) -> Option<usize>;
@@ -112,7 +112,7 @@ impl Relation {
     }
 
     /// Plans a `FROM` clause with its joins. `keeps` is true if the results are written to a topic.
-    pub(crate) fn read(sources: &dyn Sources, from: &From, joins: &[Join], keeps: bool) -> Result<Relation> {
+    pub(crate) fn read(sources: &dyn SourceResolver, from: &From, joins: &[Join], keeps: bool) -> Result<Relation> {
         let one = |from: &From| -> Result<Relation> {
             if !from.queries.is_empty() {
                 return Relation::of_queries(sources, from, keeps);
@@ -143,9 +143,9 @@ impl Relation {
         !self.keys.is_empty() && self.keys.len() == on.len() && self.keys.iter().zip(on).all(is_key)
     }
 
-    fn join(self, sources: &dyn Sources, join: &Join, right: Relation) -> Result<Relation> {
+    fn join(self, sources: &dyn SourceResolver, join: &Join, right: Relation) -> Result<Relation> {
         let left = self;
-        let mut conditions = Conditions::read(sources, &left, &right, &join.on)?;
+        let mut conditions = JoinConditions::read(sources, &left, &right, &join.on)?;
         if right.is_table {
             conditions.find_by_key(&right.keys);
         } else {
@@ -178,17 +178,17 @@ impl Relation {
         let rekeys = [0, 1].map(|side| {
             !stays(side)
                 || sides[side].key.format != key.format
-                || !matches!(how, How::Foreign)
+                || !matches!(how, JoinStrategy::Foreign)
                     && sides[side].key.columns.iter().map(|(_, of)| of).ne(key.columns.iter().map(|(_, of)| of))
         });
-        if let How::Foreign = how {
+        if let JoinStrategy::Foreign = how {
             return Ok(Relation::joined(left, right, join.kind, how, (on, also), [false; 2], key, None));
         }
         let window = if keeps_windows { left.window } else { None };
         Ok(Relation::joined(left, right, join.kind, how, (on, also), rekeys, key, Some(window)))
     }
 
-    fn how(&self, join: &Join, right: &Relation, on: &[Vec<Expr>; 2]) -> Result<How> {
+    fn how(&self, join: &Join, right: &Relation, on: &[Vec<Expr>; 2]) -> Result<JoinStrategy> {
         if let Some(within) = &join.within {
             if self.is_table || right.is_table {
                 return refuse(
@@ -196,7 +196,7 @@ impl Relation {
                     "WITHIN applies only to stream-stream joins; a table join uses the current row, so remove it",
                 );
             }
-            return Ok(How::Streams(within.clone()));
+            return Ok(JoinStrategy::Streams(within.clone()));
         }
         let (name, other) = (&self.columns[0].table, &right.columns[0].table);
         match (self.is_table, right.is_table) {
@@ -225,15 +225,15 @@ impl Relation {
                     (false, JoinKind::Full | JoinKind::Right) => {
                         refuse(join.at, "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN")
                     }
-                    (false, _) => Ok(How::Lookup),
+                    (false, _) => Ok(JoinStrategy::Lookup),
                     // A windowed left side needs a foreign-key join, because every window of a key matches the same
                     // row.
-                    (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => Ok(How::Tables),
+                    (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => Ok(JoinStrategy::Tables),
                     (true, JoinKind::Full | JoinKind::Right) => refuse(
                         join.at,
                         format!("unmatched rows of {other} have no key in {name}; use JOIN or LEFT JOIN"),
                     ),
-                    (true, _) => Ok(How::Foreign),
+                    (true, _) => Ok(JoinStrategy::Foreign),
                 }
             }
         }
@@ -244,7 +244,7 @@ impl Relation {
         left: Relation,
         right: Relation,
         kind: JoinKind,
-        how: How,
+        how: JoinStrategy,
         (on, also): ([Vec<Expr>; 2], Option<Expr>),
         rekeys: [bool; 2],
         key: Layout,
@@ -259,7 +259,7 @@ impl Relation {
         };
         let mut keys: Vec<Vec<Expr>> =
             on[0].iter().zip(&on[1]).map(|(a, b)| [equal(&left, a, 0), equal(&right, b, width)].concat()).collect();
-        let is_foreign = matches!(how, How::Foreign);
+        let is_foreign = matches!(how, JoinStrategy::Foreign);
         let has_own_key = !is_foreign
             && (kind == JoinKind::Full || keys.iter().any(|equal| !equal.iter().any(|one| one.as_column().is_some())));
         if has_own_key {
@@ -283,7 +283,7 @@ impl Relation {
             keys,
             first: left.first.clone(),
             columns,
-            node: Node::Join(Box::new(Joined { left, right, kind, how, on, also, rekeys, key, has_own_key })),
+            node: Node::Join(Box::new(JoinedRelation { left, right, kind, how, on, also, rekeys, key, has_own_key })),
         }
     }
 
@@ -303,7 +303,7 @@ impl Relation {
             }
             Node::Join(join) => {
                 let width = join.left.columns.len();
-                let Joined { left, right, on, also, .. } = &mut **join;
+                let JoinedRelation { left, right, on, also, .. } = &mut **join;
                 let mut wanted = wanted.to_vec();
                 also.iter().for_each(|also| also.each_column(&mut |at| wanted[at] = true));
                 for (side, relation, shift) in [(0, left, 0), (1, right, width)] {
@@ -338,7 +338,7 @@ impl Relation {
     pub(crate) fn is_driven_by(&self, topic: &str) -> bool {
         match &self.node {
             Node::Source(source, _) => source.topic == topic,
-            Node::Join(join) if matches!(join.how, How::Lookup) => join.left.is_driven_by(topic),
+            Node::Join(join) if matches!(join.how, JoinStrategy::Lookup) => join.left.is_driven_by(topic),
             Node::Subquery(subquery) => subquery.outer.is_driven_by(topic),
             _ => self.parts().into_iter().any(|part| part.is_driven_by(topic)),
         }
@@ -405,9 +405,9 @@ impl Relation {
 
 /// Rejects non-equality conditions in outer joins that cannot support them. A stream record is reported as unmatched
 /// only when its window closes, and by then the records it was compared with are gone.
-fn check_also(join: &Join, how: &How) -> Result<()> {
+fn check_also(join: &Join, how: &JoinStrategy) -> Result<()> {
     match (how, join.kind) {
-        (How::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => {
+        (JoinStrategy::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => {
             refuse(join.at, "this outer join supports only equality conditions; move the others to WHERE")
         }
         _ => Ok(()),

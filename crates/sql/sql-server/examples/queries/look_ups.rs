@@ -1,7 +1,7 @@
 //! Benchmarks key lookups in a table that is being updated.
 
 use crate::node::{Node, failed, said};
-use client::{Producer, ProducerOptions, ToSend};
+use client::{Producer, ProducerOptions, ProducerRecord};
 use std::time::Duration;
 use thalweg_sql_server::Error;
 use tokio::time::{Instant, interval};
@@ -38,7 +38,7 @@ pub(crate) async fn run(program: &str) -> Result<(), Error> {
             _ = paces.tick() => {
                 for _ in 0..TOGETHER {
                     let (key, value) = (format!("shop-{}", sent * 7_919 % KEYS), format!("{{\"N\":{}}}", sent % 10));
-                    let record = ToSend { key: Some(key.as_bytes()), value: Some(value.as_bytes()), ..ToSend::default() };
+                    let record = ProducerRecord { key: Some(key.as_bytes()), value: Some(value.as_bytes()), ..ProducerRecord::default() };
                     producer.send("sales", &record).await?;
                     sent += 1;
                 }

@@ -1,7 +1,7 @@
 //! Benchmarks a large number of small, idle queries.
 
 use crate::node::Node;
-use client::{Client, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, Start, ToSend};
+use client::{Client, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, ProducerRecord, Start};
 use std::time::Duration;
 use thalweg_sql_server::Error;
 use tokio::time::{Instant, sleep};
@@ -20,7 +20,7 @@ pub(crate) async fn run(program: &str, count: usize) -> Result<(), Error> {
         "CREATE STREAM sales (shop STRING KEY, n INT) WITH (KAFKA_TOPIC = 'sales', VALUE_FORMAT = 'JSON', PARTITIONS = 1);",
     )?;
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
-    let sale = ToSend { key: Some(b"ulm"), value: Some(b"{\"N\":1}"), ..ToSend::default() };
+    let sale = ProducerRecord { key: Some(b"ulm"), value: Some(b"{\"N\":1}"), ..ProducerRecord::default() };
     producer.send("sales", &sale).await?.wait().await?;
     println!("the first result of the first query after {} ms", first_result(&node, &client, "first").await?);
     sleep(SETTLING).await;

@@ -1,6 +1,6 @@
 //! Runs the Postgres handshake on a socket.
 
-use auth::Accounts;
+use auth::CredentialStore;
 use http_server::Stream;
 use network::TlsServer;
 use pgwire::{Connection, Handshake, Key, Progress};
@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
 /// The outcome of a handshake.
-pub(super) enum Opened {
+pub(super) enum HandshakeOutcome {
     /// The client has authenticated, or does not have to.
     Session(Stream, Box<Connection>),
     /// The client connected to cancel the statement of the session with this key.
@@ -26,15 +26,15 @@ pub(super) enum Opened {
 pub(super) async fn open(
     mut stream: Stream,
     key: Key,
-    accounts: Option<&dyn Accounts>,
+    accounts: Option<&dyn CredentialStore>,
     tls: Option<Arc<TlsServer>>,
-) -> io::Result<Opened> {
+) -> io::Result<HandshakeOutcome> {
     let mut handshake = Handshake::new(key, accounts, tls.is_some());
     let mut bytes = vec![0; 4096];
     loop {
         let length = stream.read(&mut bytes).await?;
         if length == 0 {
-            return Ok(Opened::Closed);
+            return Ok(HandshakeOutcome::Closed);
         }
         let mut output = Vec::new();
         let progress = handshake.receive(&bytes[..length], &mut output).map_err(io::Error::other)?;
@@ -48,9 +48,9 @@ pub(super) async fn open(
                 stream = stream.secured(tls.as_ref().expect("TLS is offered only when it is configured")).await?;
                 next
             }
-            Progress::Ready(connection) => return Ok(Opened::Session(stream, connection)),
-            Progress::Cancel(key) => return Ok(Opened::Cancel(key)),
-            Progress::Rejected => return Ok(Opened::Closed),
+            Progress::Ready(connection) => return Ok(HandshakeOutcome::Session(stream, connection)),
+            Progress::Cancel(key) => return Ok(HandshakeOutcome::Cancel(key)),
+            Progress::Rejected => return Ok(HandshakeOutcome::Closed),
         };
     }
 }

@@ -98,7 +98,7 @@ impl Sink for Rows<'_> {
 }
 
 /// How a query is executed.
-enum Way {
+enum QueryExecution {
     /// With Thalweg's SQL, returning these columns.
     Ours(Arc<Answer>, Vec<Column>),
     /// The query has no `FROM` clause and is already evaluated.
@@ -150,11 +150,13 @@ impl Client {
         catalog
     }
 
-    async fn way(&mut self, text: &str) -> Result<Way, Refused> {
+    async fn way(&mut self, text: &str) -> Result<QueryExecution, Refused> {
         self.session.refresh().await;
         let catalog = self.catalog().await;
         let query = match Query::new(text, &catalog) {
-            Ok(query) if query.scans().is_empty() || text.contains('"') => return Ok(Way::Postgres(query, catalog)),
+            Ok(query) if query.scans().is_empty() || text.contains('"') => {
+                return Ok(QueryExecution::Postgres(query, catalog));
+            }
             // Syntax errors and unknown tables may still be valid in Thalweg's grammar or refer to undeclared topics.
             Err(refusal) if !matches!(refusal.code, "42601" | "42P01") => return Err(refusal.into()),
             other => other,
@@ -171,13 +173,13 @@ impl Client {
             }
             (Ok(Outcome::Answer(answer)), _) => {
                 let columns = named(&answer.columns);
-                Ok(Way::Ours(answer, columns))
+                Ok(QueryExecution::Ours(answer, columns))
             }
             (Ok(Outcome::Row { columns, row }), _) => {
                 let row = row.iter().zip(&columns).map(|(value, (_, of))| value_of(value, of)).collect();
-                Ok(Way::Row(Table { columns: named(&columns), rows: vec![row], tag: "SELECT" }))
+                Ok(QueryExecution::Row(Table { columns: named(&columns), rows: vec![row], tag: "SELECT" }))
             }
-            (_, Ok(query)) => Ok(Way::Postgres(query, catalog)),
+            (_, Ok(query)) => Ok(QueryExecution::Postgres(query, catalog)),
             (Err(error), Err(refusal)) => Err(if refusal.code == "42P01" { refusal.into() } else { error.into() }),
             (Ok(_), Err(refusal)) => Err(refusal.into()),
         }
@@ -186,9 +188,11 @@ impl Client {
     /// Returns a query's result columns.
     pub(super) async fn columns(&mut self, text: &str) -> Result<Vec<Column>, Refused> {
         Ok(match self.way(text).await? {
-            Way::Ours(_, columns) => columns,
-            Way::Row(table) => table.columns,
-            Way::Postgres(query, _) => query.columns().into_iter().map(|(name, kind)| Column { name, kind }).collect(),
+            QueryExecution::Ours(_, columns) => columns,
+            QueryExecution::Row(table) => table.columns,
+            QueryExecution::Postgres(query, _) => {
+                query.columns().into_iter().map(|(name, kind)| Column { name, kind }).collect()
+            }
         })
     }
 
@@ -205,15 +209,15 @@ impl Client {
     /// Runs a query and returns its rows.
     pub(super) async fn table(&mut self, text: &str) -> Result<Table, Refused> {
         match self.way(text).await? {
-            Way::Row(table) => Ok(table),
-            Way::Ours(answer, columns) => {
+            QueryExecution::Row(table) => Ok(table),
+            QueryExecution::Ours(answer, columns) => {
                 let wanted = Some(columns.iter().map(|column| column.kind).collect());
                 let mut rows = Rows { types: &answer.columns, wanted, rows: Vec::new(), bytes: 0 };
                 self.session.answer(&answer, &mut rows).await?;
                 let rows = rows.rows;
                 Ok(Table { columns, rows, tag: "SELECT" })
             }
-            Way::Postgres(query, catalog) => {
+            QueryExecution::Postgres(query, catalog) => {
                 let (mut scans, mut bytes) = (Vec::new(), 0);
                 for scan in query.scans() {
                     scans.push(self.scan(scan, &catalog, &mut bytes).await?);

@@ -4,7 +4,7 @@ use pgwire::CopyFormat;
 use std::time::Duration;
 
 /// A statement split into words. The original text is kept for extracting names and queries.
-pub(super) struct Words<'a> {
+pub(super) struct StatementWords<'a> {
     text: &'a str,
     /// The words in uppercase, split at whitespace and punctuation.
     all: Vec<String>,
@@ -38,12 +38,12 @@ pub(super) fn parse_timeout(value: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(number.parse::<f64>().ok()? * unit_seconds).ok()
 }
 
-impl<'a> Words<'a> {
-    pub(super) fn new(text: &'a str) -> Words<'a> {
+impl<'a> StatementWords<'a> {
+    pub(super) fn new(text: &'a str) -> StatementWords<'a> {
         let text = text.trim().trim_end_matches(';').trim_end();
         let all = text.split(|letter: char| letter.is_whitespace() || "(),;=".contains(letter));
         let all = all.filter(|word| !word.is_empty()).map(str::to_uppercase).collect();
-        Words { text, all }
+        StatementWords { text, all }
     }
 
     fn at(&self, place: usize) -> &str {
@@ -176,27 +176,29 @@ impl<'a> Words<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::Words;
+    use super::StatementWords;
     use pgwire::CopyFormat;
     use std::time::Duration;
 
     #[test]
     fn parses_cursor_copy_and_setting_statements() {
-        let declared = Words::new("DECLARE \"Big\" NO SCROLL CURSOR WITH HOLD FOR SELECT * FROM rides;").declared();
+        let declared =
+            StatementWords::new("DECLARE \"Big\" NO SCROLL CURSOR WITH HOLD FOR SELECT * FROM rides;").declared();
         assert_eq!(declared, Some(("Big".to_owned(), "SELECT * FROM rides")));
-        assert_eq!(Words::new("FETCH FORWARD 100 FROM C").fetched(), Some(("c".to_owned(), 100)));
-        assert_eq!(Words::new("fetch 5 in \"C\"").fetched(), Some(("C".to_owned(), 5)));
-        assert_eq!(Words::new("CLOSE c").closed(), Some(Some("c".to_owned())));
-        let copied = Words::new("COPY (SELECT ')' FROM (SELECT 1) a) TO STDOUT (FORMAT binary)").copied();
+        assert_eq!(StatementWords::new("FETCH FORWARD 100 FROM C").fetched(), Some(("c".to_owned(), 100)));
+        assert_eq!(StatementWords::new("fetch 5 in \"C\"").fetched(), Some(("C".to_owned(), 5)));
+        assert_eq!(StatementWords::new("CLOSE c").closed(), Some(Some("c".to_owned())));
+        let copied = StatementWords::new("COPY (SELECT ')' FROM (SELECT 1) a) TO STDOUT (FORMAT binary)").copied();
         assert_eq!(copied, Some(("SELECT ')' FROM (SELECT 1) a", CopyFormat::Binary)));
-        assert_eq!(Words::new("SELECT pg_sleep(0.5)").slept(), Some(Duration::from_millis(500)));
-        assert_eq!(Words::new("SHOW STREAMS").shown(), None);
-        assert_eq!(Words::new("show time zone").shown(), Some(("TimeZone".to_owned(), "UTC")));
+        assert_eq!(StatementWords::new("SELECT pg_sleep(0.5)").slept(), Some(Duration::from_millis(500)));
+        assert_eq!(StatementWords::new("SHOW STREAMS").shown(), None);
+        assert_eq!(StatementWords::new("show time zone").shown(), Some(("TimeZone".to_owned(), "UTC")));
     }
 
     #[test]
     fn statement_timeout_has_postgres_units() {
-        let millis = |text| super::parse_timeout(&Words::new(text).timeout()?).map(|timeout| timeout.as_millis());
+        let millis =
+            |text| super::parse_timeout(&StatementWords::new(text).timeout()?).map(|timeout| timeout.as_millis());
         assert_eq!(millis("SET statement_timeout = '5s'"), Some(5_000));
         assert_eq!(millis("SET statement_timeout = 250"), Some(250));
         assert_eq!(millis("SET statement_timeout = '5min'"), Some(300_000));

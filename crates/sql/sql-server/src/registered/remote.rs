@@ -13,7 +13,7 @@ use schema_formats::rest::encoded;
 use schema_formats::{Import, Schema, SchemaType};
 use serde::Deserialize;
 use serde_json::json;
-use sql_planner::{FormatError, WrittenSchema};
+use sql_planner::{FormatError, SchemaToRegister};
 use std::error::Error;
 use std::sync::Arc;
 
@@ -70,7 +70,7 @@ impl RemoteRegistry {
         Ok(RemoteRegistry { url, tls, authorization, cache: Mutex::default() })
     }
 
-    pub(super) fn register(&self, schema: &WrittenSchema) -> Result<(), FormatError> {
+    pub(super) fn register(&self, schema: &SchemaToRegister) -> Result<(), FormatError> {
         let path = format!("/subjects/{}/versions", encoded(&schema.subject));
         Ok(self.ask(&path, Some(schema))?.map(drop).ok_or_else(|| self.failure(&path, "it does not know this call"))?)
     }
@@ -105,7 +105,7 @@ impl RemoteRegistry {
     }
 
     /// Sends a GET to `path`, or a POST if a schema is given. Returns `None` for status 404.
-    fn ask(&self, path: &str, posted: Option<&WrittenSchema>) -> Result<Option<Version>, FormatError> {
+    fn ask(&self, path: &str, posted: Option<&SchemaToRegister>) -> Result<Option<Version>, FormatError> {
         let exchange = || -> Result<(StatusCode, Vec<u8>), Failure> {
             let request = self.request(path, posted)?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -131,7 +131,7 @@ impl RemoteRegistry {
         }
     }
 
-    fn request(&self, path: &str, posted: Option<&WrittenSchema>) -> Result<Request<String>, Failure> {
+    fn request(&self, path: &str, posted: Option<&SchemaToRegister>) -> Result<Request<String>, Failure> {
         let mut request = Request::builder()
             .method(if posted.is_some() { Method::POST } else { Method::GET })
             .uri(format!("{}{path}", self.url.to_string().trim_end_matches('/')))
@@ -157,7 +157,7 @@ impl sql_planner::Schemas for RemoteRegistry {
         Ok(self.ask(&format!("/subjects/{}/versions/latest", encoded(subject)), None)?.and_then(|found| found.id))
     }
 
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError> {
+    fn id_of(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError> {
         Ok(self.ask(&format!("/subjects/{}", encoded(&schema.subject)), Some(schema))?.and_then(|found| found.id))
     }
 }

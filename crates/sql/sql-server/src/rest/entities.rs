@@ -1,7 +1,7 @@
 //! Response entities of `/ksql` for each kind of statement.
 
 use crate::error::Error;
-use crate::kept::KeptQuery;
+use crate::kept::StoredQuery;
 use crate::running::{State, no_query};
 use crate::session::Session;
 use crate::shared::Changed;
@@ -43,7 +43,7 @@ pub(super) async fn shown(session: &Session, outcome: Outcome, statement: &str) 
     Ok(entity)
 }
 
-fn listed(query: &KeptQuery, state: &State) -> Json {
+fn listed(query: &StoredQuery, state: &State) -> Json {
     json!({
         "queryString": query.statement,
         "sinks": [query.into],
@@ -58,7 +58,7 @@ fn listed(query: &KeptQuery, state: &State) -> Json {
 
 async fn explained(session: &Session, id: &str) -> Result<Json, Error> {
     let found = session.queries().await.into_iter().find(|(query, _)| query.id.eq_ignore_ascii_case(id));
-    let (query, state): (Arc<KeptQuery>, State) = found.ok_or_else(|| no_query(id))?;
+    let (query, state): (Arc<StoredQuery>, State) = found.ok_or_else(|| no_query(id))?;
     let errors = match &state {
         State::Failed(why) => json!([{ "errorMessage": why, "type": "SYSTEM" }]),
         State::Running | State::Paused => json!([]),
@@ -127,7 +127,7 @@ fn source_info(source: &Source) -> Json {
 
 async fn described(session: &Session, source: &Source) -> Json {
     let queries = session.queries().await;
-    let those = |is_one: &dyn Fn(&KeptQuery) -> bool| {
+    let those = |is_one: &dyn Fn(&StoredQuery) -> bool| {
         let those = queries.iter().filter(|(query, _)| is_one(query));
         those.map(|(query, state)| listed(query, state)).collect::<Vec<Json>>()
     };

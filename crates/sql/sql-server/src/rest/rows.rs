@@ -13,7 +13,7 @@ const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Format of the rows in the response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum RowOutputFormat {
     /// One JSON array per line (`/query-stream`).
     Lines,
     /// A single JSON array of row arrays.
@@ -22,37 +22,41 @@ pub(super) enum Form {
     Objects,
 }
 
-type Begun = oneshot::Sender<Result<(), Error>>;
+type QueryStartSender = oneshot::Sender<Result<(), Error>>;
 
 pub(super) struct Rows {
-    form: Form,
+    form: RowOutputFormat,
     types: Vec<Type>,
     out: String,
     count: usize,
     to: Sender,
     /// Notified when the first rows are sent, or with the error if the query fails before that.
-    begun: Option<Begun>,
+    begun: Option<QueryStartSender>,
 }
 
 impl Rows {
     /// Creates a row writer with the result header buffered, and the response whose body it writes.
-    pub(super) fn new(form: Form, columns: &[(String, Type)], id: Option<&str>) -> (Rows, Response) {
+    pub(super) fn new(form: RowOutputFormat, columns: &[(String, Type)], id: Option<&str>) -> (Rows, Response) {
         let (names, types): (Vec<&str>, Vec<String>) =
             columns.iter().map(|(name, of)| (name.as_str(), of.to_string())).unzip();
         let schema: Vec<String> = names.iter().zip(&types).map(|(name, of)| format!("`{name}` {of}")).collect();
         let head = match form {
-            Form::Lines | Form::Array => json!({ "queryId": id, "columnNames": names, "columnTypes": types }),
-            Form::Objects => json!({ "header": { "queryId": id.unwrap_or("query"), "schema": schema.join(", ") } }),
+            RowOutputFormat::Lines | RowOutputFormat::Array => {
+                json!({ "queryId": id, "columnNames": names, "columnTypes": types })
+            }
+            RowOutputFormat::Objects => {
+                json!({ "header": { "queryId": id.unwrap_or("query"), "schema": schema.join(", ") } })
+            }
         };
         let (to, body) = Body::in_pieces();
-        let content_type = if form == Form::Lines { "application/vnd.ksqlapi.delimited.v1" } else { JSON };
-        let open = if form == Form::Lines { "" } else { "[" };
+        let content_type = if form == RowOutputFormat::Lines { "application/vnd.ksqlapi.delimited.v1" } else { JSON };
+        let open = if form == RowOutputFormat::Lines { "" } else { "[" };
         let types = columns.iter().map(|(_, of)| of.clone()).collect();
         let rows = Rows { form, types, out: format!("{open}{head}"), count: 0, to, begun: None };
         (rows, Response { status: 200, content_type: Some(content_type.to_owned()), body })
     }
 
-    pub(super) fn tell_when_begun(&mut self, begun: Begun) {
+    pub(super) fn tell_when_begun(&mut self, begun: QueryStartSender) {
         self.begun = Some(begun);
     }
 
@@ -63,7 +67,7 @@ impl Rows {
     }
 
     fn next(&mut self, text: &str) {
-        self.out.push_str(if self.form == Form::Lines { "\n" } else { ",\n" });
+        self.out.push_str(if self.form == RowOutputFormat::Lines { "\n" } else { ",\n" });
         self.out.push_str(text);
     }
 
@@ -73,8 +77,8 @@ impl Rows {
             row.iter().zip(&self.types).map(|(value, of)| sql_planner::to_readable_json(value, of)).collect();
         let cells = cells.join(",");
         match self.form {
-            Form::Lines | Form::Array => self.next(&format!("[{cells}]")),
-            Form::Objects => self.next(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}")),
+            RowOutputFormat::Lines | RowOutputFormat::Array => self.next(&format!("[{cells}]")),
+            RowOutputFormat::Objects => self.next(&format!("{{\"row\":{{\"columns\":[{cells}]}}}}")),
         }
     }
 
@@ -83,7 +87,7 @@ impl Rows {
         if let Some(last) = last {
             self.next(&last.to_string());
         }
-        self.out.push_str(if self.form == Form::Lines { "\n" } else { "]\n" });
+        self.out.push_str(if self.form == RowOutputFormat::Lines { "\n" } else { "]\n" });
         self.flush().await
     }
 
@@ -98,9 +102,11 @@ impl Rows {
                     return Ok(());
                 }
                 let told = json!({ "@type": "generic_error", "error_code": FAILED, "message": error.to_string() });
-                Some(if self.form == Form::Objects { json!({ "errorMessage": told }) } else { told })
+                Some(if self.form == RowOutputFormat::Objects { json!({ "errorMessage": told }) } else { told })
             }
-            Ok(()) if is_cut && self.form == Form::Objects => Some(json!({ "finalMessage": "Limit Reached" })),
+            Ok(()) if is_cut && self.form == RowOutputFormat::Objects => {
+                Some(json!({ "finalMessage": "Limit Reached" }))
+            }
             Ok(()) => None,
         };
         self.end(last).await

@@ -1,13 +1,13 @@
 //! Validates a statement against the current state and computes the records that apply it.
 
-use super::{Failed, Statements};
+use super::{CommandTopic, Failed};
 use crate::error::Error;
-use crate::kept::{Beginning, Kept, KeptQuery, Record, changes};
+use crate::kept::{Kept, NewQueryIdentity, Record, StoredQuery, changes};
 use crate::permissions::{Permissions, User};
 use crate::registered::Registrar;
 use crate::running::no_query;
 use crate::session;
-use crate::shared::{Ask, Changed};
+use crate::shared::{Changed, EngineRequest};
 use crate::topics::Topics;
 use authorizer::{Operation, Resource};
 use sql_planner::{Catalog, Outcome, Persistent, Steer};
@@ -17,16 +17,16 @@ use std::sync::Arc;
 const USER_BYTES_MAX: usize = 4 << 20;
 
 /// The records that apply a change, and the response to send once they are written.
-pub(super) struct Decision {
+pub(super) struct PlannedChange {
     pub(super) records: Vec<Record>,
     pub(super) changed: Changed,
     /// A topic to delete after the records are written.
     pub(super) topic_gone: Option<String>,
 }
 
-impl Decision {
-    fn new(records: Vec<Record>, number: i64, command: String, message: String) -> Decision {
-        Decision { records, changed: Changed { command, message, query: None, number }, topic_gone: None }
+impl PlannedChange {
+    fn new(records: Vec<Record>, number: i64, command: String, message: String) -> PlannedChange {
+        PlannedChange { records, changed: Changed { command, message, query: None, number }, topic_gone: None }
     }
 }
 
@@ -35,9 +35,9 @@ fn kind(is_table: bool) -> &'static str {
     if is_table { "table" } else { "stream" }
 }
 
-impl Statements {
+impl CommandTopic {
     /// Validates a statement and computes its records. `number` is the change's unique sequence number.
-    pub(super) async fn decide(&self, kept: &Kept, ask: &Ask, number: i64) -> Result<Decision, Failed> {
+    pub(super) async fn decide(&self, kept: &Kept, ask: &EngineRequest, number: i64) -> Result<PlannedChange, Failed> {
         let (client, permissions) = (self.log.client(), ask.permissions.as_ref());
         let mut catalog = kept.catalog.with_settings_of(&ask.session);
         let hidden = permissions.map(|permissions| permissions.restrict(&mut catalog)).unwrap_or_default();
@@ -61,7 +61,7 @@ impl Statements {
         let mut decision = match &outcome {
             Outcome::Declared(source) => {
                 let command = format!("{}/{}/create", kind(source.is_table), source.name);
-                Decision::new(records, number, command, format!("{} is declared", source.name))
+                PlannedChange::new(records, number, command, format!("{} is declared", source.name))
             }
             Outcome::Persistent(query) => {
                 let author = permissions.map(|permissions| permissions.user.clone());
@@ -96,10 +96,10 @@ impl Statements {
         (statement, author): (&str, Option<User>),
         (query, number): (&Arc<Persistent>, i64),
         mut records: Vec<Record>,
-    ) -> Result<Decision, Failed> {
+    ) -> Result<PlannedChange, Failed> {
         let into = &query.into;
         let id = format!("{}_{}_{number}", query.kind, into.name);
-        let mut beginning = Beginning { application: format!("sql-{}", as_topic_name(&id)), id, author };
+        let mut beginning = NewQueryIdentity { application: format!("sql-{}", as_topic_name(&id)), id, author };
         if let Some(old) = kept.queries.values().find(|old| old.makes(&into.name)).filter(|_| makes(query)) {
             let name = &into.name;
             if !query.goes_on_from(&*old.plan(&self.shared.schemas())?) {
@@ -107,21 +107,21 @@ impl Statements {
                     "the state of {name} would mean something else; DROP {name} first, or give the new one another name"
                 ))));
             }
-            beginning = Beginning { id: old.id.clone(), application: old.application.clone(), ..beginning };
+            beginning = NewQueryIdentity { id: old.id.clone(), application: old.application.clone(), ..beginning };
         }
-        let begun = KeptQuery::new(beginning, statement, query, catalog)?;
+        let begun = StoredQuery::new(beginning, statement, query, catalog)?;
         records.push(begun.record());
         let what = if makes(query) { "create" } else { "insert" };
         let command = format!("{}/{}/{what}", kind(into.is_table), into.name);
         let message = format!("{} is written to the topic {} by query {}", into.name, into.topic, begun.id);
-        let mut decision = Decision::new(records, number, command, message);
+        let mut decision = PlannedChange::new(records, number, command, message);
         decision.changed.query = Some(begun.id);
         Ok(decision)
     }
 }
 
 /// Checks that the user owns every source, type and query that a decision changes, or has ALTER on the cluster.
-fn authorize(kept: &Kept, permissions: &Permissions, decision: &Decision) -> Result<(), Error> {
+fn authorize(kept: &Kept, permissions: &Permissions, decision: &PlannedChange) -> Result<(), Error> {
     let mut existing = decision.records.iter().map(|(key, _)| key).filter(|key| kept.contains(key));
     if let Some(key) = existing.find(|key| kept.owner(key) != Some(&permissions.user.principal)) {
         let denied =
@@ -157,7 +157,7 @@ fn makes(query: &Persistent) -> bool {
     query.kind != "INSERTQUERY"
 }
 
-impl KeptQuery {
+impl StoredQuery {
     fn makes(&self, name: &str) -> bool {
         self.into == name && !self.id.starts_with("INSERTQUERY")
     }
@@ -168,13 +168,13 @@ fn as_topic_name(id: &str) -> String {
     id.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).collect()
 }
 
-fn steer(kept: &Kept, what: Steer, id: Option<&str>, number: i64) -> Result<Decision, Failed> {
-    let is_meant = |query: &&Arc<KeptQuery>| id.is_none_or(|id| id.eq_ignore_ascii_case(&query.id));
-    let meant: Vec<&Arc<KeptQuery>> = kept.queries.values().filter(is_meant).collect();
+fn steer(kept: &Kept, what: Steer, id: Option<&str>, number: i64) -> Result<PlannedChange, Failed> {
+    let is_meant = |query: &&Arc<StoredQuery>| id.is_none_or(|id| id.eq_ignore_ascii_case(&query.id));
+    let meant: Vec<&Arc<StoredQuery>> = kept.queries.values().filter(is_meant).collect();
     if let Some(id) = id.filter(|_| meant.is_empty()) {
         return Err(Failed::Refused(no_query(id)));
     }
-    let record = |query: &&Arc<KeptQuery>| match what {
+    let record = |query: &&Arc<StoredQuery>| match what {
         Steer::Terminate => (format!("query/{}", query.id), None),
         Steer::Pause | Steer::Resume => query.paused(what == Steer::Pause).record(),
     };
@@ -187,7 +187,7 @@ fn steer(kept: &Kept, what: Steer, id: Option<&str>, number: i64) -> Result<Deci
     let message =
         if ids.is_empty() { "there are no queries".to_owned() } else { format!("{said}: {}", ids.join(", ")) };
     let command = format!("{name}/{}/execute", id.unwrap_or("ALL"));
-    Ok(Decision::new(meant.iter().map(record).collect(), number, command, message))
+    Ok(PlannedChange::new(meant.iter().map(record).collect(), number, command, message))
 }
 
 /// Completes an alter or drop. Dropping a stream or table also terminates the query that created it, and fails if other
@@ -199,7 +199,7 @@ fn without(
     number: i64,
     text: String,
     topic_gone: Option<String>,
-) -> Result<Decision, Failed> {
+) -> Result<PlannedChange, Failed> {
     let mut command = "catalog/-/change".to_owned();
     let changed = records.first().and_then(|(key, value)| Some((key.split_once('/')?, value.is_some())));
     if let Some(((of, name), is_there)) = changed {
@@ -213,7 +213,7 @@ fn without(
         .filter_map(|(key, _)| key.strip_prefix("source/").map(str::to_owned))
         .collect();
     for name in &gone {
-        let uses = |query: &&Arc<KeptQuery>| query.reads.contains(name) || query.into == *name && !query.makes(name);
+        let uses = |query: &&Arc<StoredQuery>| query.reads.contains(name) || query.into == *name && !query.makes(name);
         let users: Vec<&str> = kept.queries.values().filter(uses).map(|query| query.id.as_str()).collect();
         if !users.is_empty() {
             let users = users.join(", ");
@@ -224,5 +224,5 @@ fn without(
         let makers = kept.queries.values().filter(|query| query.makes(name));
         records.extend(makers.map(|query| (format!("query/{}", query.id), None)));
     }
-    Ok(Decision { topic_gone, ..Decision::new(records, number, command, text) })
+    Ok(PlannedChange { topic_gone, ..PlannedChange::new(records, number, command, text) })
 }

@@ -1,6 +1,6 @@
 use super::{Commit, Committer, LAG_MS_MAX};
 use parking_lot::Mutex;
-use partition_log::{DiskError, SyncTicket};
+use partition_log::{DiskError, PendingLogSync};
 use std::sync::Arc;
 use test_util::ManualClock;
 use types::{Clock, Monotonic, Offset};
@@ -11,9 +11,9 @@ struct Member {
 }
 
 impl Commit for Member {
-    fn ticket(&self, _: &Committer) -> Result<Option<SyncTicket>, DiskError> {
+    fn ticket(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         self.seen.lock().push("ticket");
-        Ok(Some(SyncTicket {
+        Ok(Some(PendingLogSync {
             writes: vec![],
             dirs: vec![],
             up_to: Offset(1),
@@ -23,7 +23,7 @@ impl Commit for Member {
             gives_way: false,
         }))
     }
-    fn synced(self: Arc<Self>, _: &SyncTicket) {
+    fn synced(self: Arc<Self>, _: &PendingLogSync) {
         self.seen.lock().push("synced");
     }
     fn failed(&self, _: &Committer, _: &DiskError) {
@@ -66,7 +66,7 @@ fn failed_sync_is_never_retried() {
     let syncs = Mutex::new(0);
     committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
     committer.close();
-    let fail_once = |_: &[SyncTicket]| {
+    let fail_once = |_: &[PendingLogSync]| {
         *syncs.lock() += 1;
         // A second sync would succeed, as it does in the kernel.
         if *syncs.lock() == 1 {

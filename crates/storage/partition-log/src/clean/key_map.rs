@@ -51,7 +51,7 @@ pub(super) struct KeyMap {
 
 /// A hashed key to look up, with the offset of its record.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sought(Slot, Offset);
+pub(super) struct KeyLookup(Slot, Offset);
 
 /// Bitmap of the offsets that hold the latest record of their key. Lets records in the dirty range be checked without
 /// hashing their keys again.
@@ -102,15 +102,15 @@ impl KeyMap {
     }
 
     /// Hashes a record's key for a later lookup.
-    pub(super) fn seek(&self, key: &[u8], offset: Offset) -> Sought {
-        Sought(self.slot_of(key, 0), offset)
+    pub(super) fn seek(&self, key: &[u8], offset: Offset) -> KeyLookup {
+        KeyLookup(self.slot_of(key, 0), offset)
     }
 
     /// Returns, for each record, whether it is the latest of its key as far as the map knows.
-    pub(super) fn are_newest<'a>(&'a self, sought: &'a [Sought]) -> impl Iterator<Item = bool> + 'a {
+    pub(super) fn are_newest<'a>(&'a self, sought: &'a [KeyLookup]) -> impl Iterator<Item = bool> + 'a {
         sought.chunks(AT_ONCE).flat_map(|some| {
-            touch(&self.slots, some.iter().map(|Sought(slot, _)| slot));
-            some.iter().map(|Sought(slot, offset)| self.find(*slot).is_none_or(|newest| *offset >= newest))
+            touch(&self.slots, some.iter().map(|KeyLookup(slot, _)| slot));
+            some.iter().map(|KeyLookup(slot, offset)| self.find(*slot).is_none_or(|newest| *offset >= newest))
         })
     }
 

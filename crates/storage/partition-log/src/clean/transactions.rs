@@ -7,7 +7,7 @@ use types::{Offset, ProducerId};
 
 /// Transaction state of a log up to the last batch read.
 #[derive(Debug, Default)]
-pub(super) struct Transactions {
+pub(super) struct CleanerTxnState {
     /// Aborted transactions that the scan has not reached yet, ordered by first offset.
     coming: VecDeque<TxnEntry>,
     /// Aborted transactions that are open at the scan position, each with whether one of its batches was seen.
@@ -16,10 +16,10 @@ pub(super) struct Transactions {
     committed: BTreeSet<ProducerId>,
 }
 
-impl Transactions {
-    pub(super) fn new(mut aborted: Vec<TxnEntry>) -> Transactions {
+impl CleanerTxnState {
+    pub(super) fn new(mut aborted: Vec<TxnEntry>) -> CleanerTxnState {
         aborted.sort_by_key(|entry| entry.first_offset);
-        Transactions { coming: aborted.into(), ..Transactions::default() }
+        CleanerTxnState { coming: aborted.into(), ..CleanerTxnState::default() }
     }
 
     fn advance(&mut self, to: Offset) {

@@ -4,7 +4,7 @@ mod cachestat;
 mod removal;
 mod write_back;
 
-use super::{Disk, DiskFile, DiskLock, Entry, OpenMode, Space, slices};
+use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode, slices};
 use rustix::fs::Advice;
 use rustix::io::ReadWriteFlags;
 use rustix::process::{Resource, Rlimit};
@@ -293,9 +293,9 @@ impl Disk for RealDisk {
         Ok(())
     }
 
-    fn space(&self, path: &Path) -> io::Result<Space> {
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let stat = rustix::fs::statvfs(path)?;
-        Ok(Space {
+        Ok(DiskSpace {
             total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
             usable_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
         })

@@ -3,7 +3,7 @@
 //! Methods that [`Disk`] composes from other calls also go through the wrapper, so they cannot bypass its overrides.
 //! Opening a segment, reading a whole file and replacing a file all use the wrapper's `open`.
 
-use super::{Disk, DiskFile, DiskLock, Entry, OpenMode, SegmentReader, Space, first_reader};
+use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, OpenMode, SegmentReader, first_reader};
 use std::fmt::Debug;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -68,7 +68,7 @@ pub trait DiskWrapper: Send + Sync + Debug {
         self.target().watch_filesystem(path)
     }
     /// Delegates to the target by default.
-    fn space(&self, path: &Path) -> io::Result<Space> {
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.target().space(path)
     }
     /// Delegates to the target by default.
@@ -117,7 +117,7 @@ impl<T: DiskWrapper> Disk for T {
     fn watch_filesystem(&self, path: &Path) -> io::Result<()> {
         DiskWrapper::watch_filesystem(self, path)
     }
-    fn space(&self, path: &Path) -> io::Result<Space> {
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         DiskWrapper::space(self, path)
     }
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {

@@ -5,7 +5,7 @@
 //! segments or the new one is in effect.
 
 use super::{Log, SWAP};
-use crate::clean::{CLEANED, CleanedSegment, CleaningPlan, LastOf, SUFFIXES, Source};
+use crate::clean::{CLEANED, CleanedSegment, CleaningPlan, LastProducerWrite, SUFFIXES, SourceSegment};
 use crate::deletion::{Deletion, GivenUp};
 use crate::error::{DiskError, ReadError};
 use crate::index::Index;
@@ -106,16 +106,16 @@ impl Log {
         let source = |at: usize| {
             let segment = &self.segments[at];
             let index_bytes = segment.offsets.bytes().max(segment.times.bytes());
-            Source { base: segment.base, end: self.segments[at + 1].base, bytes: segment.size, index_bytes }
+            SourceSegment { base: segment.base, end: self.segments[at + 1].base, bytes: segment.size, index_bytes }
         };
-        let sources: Vec<Source> = (0..count).map(source).collect();
+        let sources: Vec<SourceSegment> = (0..count).map(source).collect();
         let Some(last) = sources.last().filter(|last| last.end > dirty_from) else { return Ok(None) };
         let end = last.end;
         let trusts_all = self.config.disabled_checks.skip_aborted_record_check.is_active();
         let aborted = if trusts_all { Vec::new() } else { self.aborted(self.segments[0].base, end)? };
         let producers = self.producers.iter().map(|(id, entry)| {
             let records_end = entry.batches.back().map(|batch| batch.last_offset);
-            (id, LastOf { epoch: entry.epoch, records_end })
+            (id, LastProducerWrite { epoch: entry.epoch, records_end })
         });
         Ok(Some(CleaningPlan {
             folder: self.folder.clone(),

@@ -4,12 +4,12 @@
 //! Indexes, producer snapshots and the leader epoch checkpoint are persisted only by a flush, which is rare. Until
 //! then, recovery rebuilds them from the batches.
 
-use super::{Active, Log};
+use super::{ActiveSegment, Log};
 use crate::commit::{flush_files, flush_names};
 use crate::error::DiskError;
 use crate::file_names::offset_of_file;
 use crate::producers::SNAPSHOT;
-use crate::ticket::{FlushTicket, SyncTicket, WriteAheadKey};
+use crate::ticket::{PendingLogFlush, PendingLogSync, WriteAheadKey};
 use crate::write_ahead::WriteAhead;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails if a file cannot be reopened or buffered batches cannot be written, now or in an earlier attempt.
-    pub fn ticket(&mut self) -> Result<Option<SyncTicket>, DiskError> {
+    pub fn ticket(&mut self) -> Result<Option<PendingLogSync>, DiskError> {
         let mut writes = Vec::new();
         let keeps = self.write_ahead.is_none();
         for segment in &mut self.segments {
@@ -51,13 +51,13 @@ impl Log {
         }
         let key = self.write_ahead.as_ref().map(|(_, topic_id)| self.key_of(*topic_id));
         let dir_cuts = self.write_ahead.as_ref().map_or(0, |(write_ahead, _)| write_ahead.cuts());
-        Ok(Some(SyncTicket { writes, dirs, up_to: self.log_end, cuts: self.cuts, dir_cuts, key, gives_way: false }))
+        Ok(Some(PendingLogSync { writes, dirs, up_to: self.log_end, cuts: self.cuts, dir_cuts, key, gives_way: false }))
     }
 
     /// Returns the offset up to which the log is durable once `ticket` is committed, or `None` if the log has since
     /// been truncated or gone offline.
     #[must_use]
-    pub fn durable_end(&self, ticket: &SyncTicket) -> Option<Offset> {
+    pub fn durable_end(&self, ticket: &PendingLogSync) -> Option<Offset> {
         // The kernel reports a write error only once, so one of the log's own syncs may have received it instead of the
         // commit.
         (ticket.cuts == self.cuts && self.offline.is_none()).then_some(ticket.up_to)
@@ -69,7 +69,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn flush_ticket(&mut self) -> Result<Option<FlushTicket>, DiskError> {
+    pub fn flush_ticket(&mut self) -> Result<Option<PendingLogFlush>, DiskError> {
         self.prepare_flush(false)
     }
 
@@ -78,11 +78,11 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn close_ticket(&mut self) -> Result<Option<FlushTicket>, DiskError> {
+    pub fn close_ticket(&mut self) -> Result<Option<PendingLogFlush>, DiskError> {
         self.prepare_flush(true)
     }
 
-    fn prepare_flush(&mut self, closes: bool) -> Result<Option<FlushTicket>, DiskError> {
+    fn prepare_flush(&mut self, closes: bool) -> Result<Option<PendingLogFlush>, DiskError> {
         if let Some(error) = &self.offline {
             return Err(error.as_ref().clone());
         }
@@ -92,7 +92,7 @@ impl Log {
         }
         self.unclosed = !closes && (self.unclosed || is_touched);
         let disk = Arc::clone(&self.disk);
-        let Active { segment, folder } = self.active();
+        let ActiveSegment { segment, folder } = self.active();
         segment.flush_indexes(disk.as_ref(), folder, closes)?;
         let base = segment.base;
         self.sync_indexes_of(base);
@@ -116,7 +116,7 @@ impl Log {
         if self.folder_is_new {
             dirs.push(self.folder.log_dir().to_path_buf());
         }
-        Ok(Some(FlushTicket { files, dirs, up_to: self.log_end, cuts: self.cuts, renames }))
+        Ok(Some(PendingLogFlush { files, dirs, up_to: self.log_end, cuts: self.cuts, renames }))
     }
 
     /// Renames temporary files into place. Call this after the files of `ticket` are synced.
@@ -124,7 +124,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn name_flushed(&mut self, ticket: &FlushTicket) -> Result<(), DiskError> {
+    pub fn name_flushed(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         // A truncation writes a newer leader epoch checkpoint itself.
         if ticket.renames && ticket.cuts == self.cuts {
             crate::LeaderEpochs::take_place(self.disk.as_ref(), &self.folder.path())?;
@@ -137,7 +137,7 @@ impl Log {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn on_flushed(&mut self, ticket: &FlushTicket) -> Result<(), DiskError> {
+    pub fn on_flushed(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         if ticket.cuts != self.cuts {
             return Ok(());
         }
@@ -174,7 +174,7 @@ impl Log {
         self.flush_now(ticket)
     }
 
-    fn flush_now(&mut self, ticket: Option<FlushTicket>) -> Result<(), DiskError> {
+    fn flush_now(&mut self, ticket: Option<PendingLogFlush>) -> Result<(), DiskError> {
         let Some(ticket) = ticket else { return Ok(()) };
         let (tickets, folder) = (std::slice::from_ref(&ticket), self.folder.path());
         flush_files(self.disk.as_ref(), &folder, tickets)?;

@@ -6,7 +6,7 @@
 
 use super::{FoundTimestamp, Log};
 use crate::error::ReadError;
-use crate::segment::Located;
+use crate::segment::LocatedBatch;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -16,7 +16,7 @@ type Newest = (Timestamp, Offset);
 
 /// Cached progress of the scan through the segment that contains the log start offset.
 #[derive(Debug)]
-pub(super) struct Walked {
+pub(super) struct StartSegmentScan {
     log_start: Offset,
     /// Position of the next batch to scan.
     to: u64,
@@ -74,21 +74,21 @@ impl Log {
     }
 
     /// Starts the scan at the batch that contains the log start offset, ignoring its deleted records.
-    fn begin_walk_at_start(&mut self, at: usize) -> Result<Walked, ReadError> {
+    fn begin_walk_at_start(&mut self, at: usize) -> Result<StartSegmentScan, ReadError> {
         let log_start = self.log_start;
         let disk = Arc::clone(&self.disk);
         let Some(batch) = self.segments[at].locate(disk.as_ref(), &self.folder, log_start)? else {
-            return Ok(Walked { log_start, to: self.segments[at].size, newest: None });
+            return Ok(StartSegmentScan { log_start, to: self.segments[at].size, newest: None });
         };
         if batch.header.base_offset >= log_start {
-            return Ok(Walked { log_start, to: batch.position, newest: None });
+            return Ok(StartSegmentScan { log_start, to: batch.position, newest: None });
         }
         let newest = self.newest_of_batch(at, &batch)?.map(|newest| (newest, batch.header.last_offset()));
-        Ok(Walked { log_start, to: batch.position + batch.header.size as u64, newest })
+        Ok(StartSegmentScan { log_start, to: batch.position + batch.header.size as u64, newest })
     }
 
     /// Returns the largest timestamp among a batch's records at or after the log start offset.
-    fn newest_of_batch(&mut self, at: usize, batch: &Located) -> Result<Option<Timestamp>, ReadError> {
+    fn newest_of_batch(&mut self, at: usize, batch: &LocatedBatch) -> Result<Option<Timestamp>, ReadError> {
         let (log_start, mut newest) = (self.log_start, None);
         self.for_each_time(at, batch, |timestamp, offset| {
             if offset >= log_start {

@@ -4,7 +4,7 @@
 //! index interval is scanned. After a crash, everything above the recovery point is scanned; see `recover`.
 
 use super::files::{Files, list};
-use super::recover::{Recovery, RecoveryWatch, Tally};
+use super::recover::{Recovery, RecoveryTracker, RecoveryWatch};
 use super::{Log, LogOptions, corrupt};
 use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
@@ -109,7 +109,7 @@ impl Log {
             folder: options.folder,
         };
         let known_epochs = log.epochs.clone();
-        let mut tally = Tally::new(watch);
+        let mut tally = RecoveryTracker::new(watch);
         log.load_segments(&files, options.clean, &mut tally)?;
         let untrusted_from = if options.clean { None } else { Some(log.recover(&files, &mut tally)?) };
         log.find_end()?;
@@ -153,7 +153,7 @@ impl Log {
         Ok(Log { epochs_dirty: has_epochs, touched: has_epochs, ..Log::create(disk, options)? })
     }
 
-    fn load_segments(&mut self, files: &Files, clean: bool, tally: &mut Tally<'_>) -> Result<(), LogError> {
+    fn load_segments(&mut self, files: &Files, clean: bool, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
         let last = self.segments.len() - 1;
         for at in 0..self.segments.len() {
             let next = self.segments.get(at + 1).map(|next| next.base);

@@ -4,7 +4,7 @@ use super::Log;
 use crate::commit::sync_files;
 use crate::disk::{OpenMode, SegmentReader};
 use crate::error::{DiskError, ReadError};
-use crate::segment::Located;
+use crate::segment::LocatedBatch;
 use record::{BatchView, Scratch, TimestampType};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -134,7 +134,7 @@ impl Log {
     pub(super) fn record_at_time(
         &mut self,
         at: usize,
-        batch: &Located,
+        batch: &LocatedBatch,
         time: Timestamp,
     ) -> Result<Option<FoundTimestamp>, ReadError> {
         let epoch = batch.header.leader_epoch;
@@ -160,7 +160,7 @@ impl Log {
     pub(super) fn for_each_time(
         &mut self,
         at: usize,
-        batch: &Located,
+        batch: &LocatedBatch,
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let mut bytes = vec![0; batch.header.size];

@@ -11,7 +11,7 @@ use crate::disk::OpenMode;
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::segment::Segment;
-use crate::sound::{BadBatch, Window};
+use crate::sound::{BadBatch, ScanBuffer};
 use record::BatchHeader;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -42,14 +42,14 @@ impl RecoveryWatch for () {
 }
 
 /// Accumulates recovery statistics and reports progress to a watcher.
-pub(super) struct Tally<'w> {
+pub(super) struct RecoveryTracker<'w> {
     pub(super) recovery: Recovery,
     watch: &'w dyn RecoveryWatch,
     /// Segments reported to the watcher but not scanned yet.
     left: i64,
 }
 
-impl<'w> Tally<'w> {
+impl<'w> RecoveryTracker<'w> {
     pub(super) fn new(watch: &'w dyn RecoveryWatch) -> Self {
         Self { recovery: Recovery::default(), watch, left: 0 }
     }
@@ -68,7 +68,7 @@ impl<'w> Tally<'w> {
     }
 }
 
-impl Drop for Tally<'_> {
+impl Drop for RecoveryTracker<'_> {
     /// Subtracts the segments that were truncated, or were not scanned because of an error.
     fn drop(&mut self) {
         self.watch.segments_left(-self.left);
@@ -76,19 +76,19 @@ impl Drop for Tally<'_> {
 }
 
 /// Scan state of a segment, equivalent to that of a scan from its start up to `position`.
-struct Walk {
+struct SegmentScanState {
     segment: Segment,
     position: u64,
     /// The lowest valid base offset of the next batch.
     expected: Offset,
 }
 
-type IndexesAsFound = (Option<Index<OffsetEntry>>, Option<Index<TimeEntry>>);
+type LoadedIndexes = (Option<Index<OffsetEntry>>, Option<Index<TimeEntry>>);
 
 impl Log {
     /// Scans the log above the recovery point and truncates it at the first incomplete or corrupt batch. Returns the
     /// offset from which producer snapshots and aborted transaction entries cannot be trusted.
-    pub(super) fn recover(&mut self, files: &Files, tally: &mut Tally<'_>) -> Result<Offset, LogError> {
+    pub(super) fn recover(&mut self, files: &Files, tally: &mut RecoveryTracker<'_>) -> Result<Offset, LogError> {
         let from = self.segments.partition_point(|segment| segment.base < self.recovery_point).saturating_sub(1);
         tally.found(self.segments.len() - from);
         let mut walk = self.resume_walk(from, files)?;
@@ -138,16 +138,16 @@ impl Log {
     }
 
     /// Starts a scan at the beginning of a segment.
-    fn begin_walk(&self, at: usize) -> Walk {
+    fn begin_walk(&self, at: usize) -> SegmentScanState {
         let Segment { base, size, has_aborted, .. } = self.segments[at];
         let mut segment = Segment::listed(base, size);
         segment.has_aborted = has_aborted;
-        Walk { segment, position: 0, expected: base }
+        SegmentScanState { segment, position: 0, expected: base }
     }
 
     /// Starts a scan after the last indexed batch below the recovery point. Returns `None` if there is no such batch or
     /// the files are inconsistent, in which case the whole segment must be scanned.
-    fn resume_walk(&mut self, at: usize, files: &Files) -> Result<Option<Walk>, LogError> {
+    fn resume_walk(&mut self, at: usize, files: &Files) -> Result<Option<SegmentScanState>, LogError> {
         let Segment { base, size, has_aborted, .. } = self.segments[at];
         let below = self.recovery_point.0.saturating_sub(base.0);
         let len = |suffix: &str| files.others.get(&(base, suffix.to_owned())).copied();
@@ -181,7 +181,7 @@ impl Log {
         segment.release();
         segment.go_on_after(&header, newest);
         let position = u64::try_from(entry.position).unwrap_or(0) + header.size as u64;
-        Ok(Some(Walk { segment, position, expected: header.next_offset() }))
+        Ok(Some(SegmentScanState { segment, position, expected: header.next_offset() }))
     }
 
     /// Returns the header of the batch that an index entry points to, if it is valid and matches the entry.
@@ -191,7 +191,7 @@ impl Log {
         };
         let log_path = self.folder.file(segment.base, "log");
         let (file, size) = (segment.file(self.disk.as_ref(), &self.folder)?, segment.size);
-        match Window::default().batch(file.as_ref(), &log_path, position, size) {
+        match ScanBuffer::default().batch(file.as_ref(), &log_path, position, size) {
             Ok(header) => {
                 let is_meant =
                     header.base_offset >= segment.base && header.last_offset() == segment.at(entry.relative_offset);
@@ -215,7 +215,7 @@ impl Log {
     }
 
     /// Rebuilds the untrusted indexes of a flushed segment.
-    pub(super) fn rebuild(&mut self, at: usize, tally: &mut Tally<'_>) -> Result<(), LogError> {
+    pub(super) fn rebuild(&mut self, at: usize, tally: &mut RecoveryTracker<'_>) -> Result<(), LogError> {
         let begun = self.begin_walk(at);
         self.walk(at, begun, true, tally).map(drop)
     }
@@ -227,11 +227,11 @@ impl Log {
     fn walk(
         &mut self,
         at: usize,
-        begun: Walk,
+        begun: SegmentScanState,
         flushed: bool,
-        tally: &mut Tally<'_>,
+        tally: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
-        let Walk { mut segment, mut position, mut expected } = begun;
+        let SegmentScanState { mut segment, mut position, mut expected } = begun;
         tally.recovery.rebuilt_segments += 1;
         let (disk, interval) = (Arc::clone(&self.disk), self.config.index_interval_bytes);
         let disk = disk.as_ref();
@@ -253,19 +253,19 @@ impl Log {
                 disk.open(&file, OpenMode::Truncate).map_err(DiskError::on("create", &file))?;
             }
         }
-        let mut window = Window::default();
+        let mut window = ScanBuffer::default();
         while position < size {
             let header = match window.batch(file.as_ref(), &log_path, position, size) {
                 Ok(header) => header,
                 Err(BadBatch::Disk(error)) => return Err(error.into()),
                 Err(BadBatch::Bytes(what)) => {
-                    return self.torn(at, Walk { segment, position, expected }, flushed, &what, tally);
+                    return self.torn(at, SegmentScanState { segment, position, expected }, flushed, &what, tally);
                 }
             };
             // The CRC does not cover the base offset, so its corruption can be detected only here.
             if !self.can_follow(at, &segment, expected, &header) {
                 let what = format!("offset {} follows offset {expected}", header.base_offset);
-                return self.torn(at, Walk { segment, position, expected }, flushed, &what, tally);
+                return self.torn(at, SegmentScanState { segment, position, expected }, flushed, &what, tally);
             }
             segment.note(disk, &self.folder, &header, position, interval)?;
             if !flushed {
@@ -294,7 +294,7 @@ impl Log {
     }
 
     /// Loads the indexes without rebuilding them, as a faulty recovery would. Used as a negative control in tests.
-    fn indexes_as_found(&self, base: Offset) -> Result<IndexesAsFound, LogError> {
+    fn indexes_as_found(&self, base: Offset) -> Result<LoadedIndexes, LogError> {
         let len = |suffix: &str| -> Result<u64, LogError> {
             let file = self.folder.file(base, suffix);
             let found = self.disk.read(&file).map_err(DiskError::on("read", &file))?;
@@ -309,12 +309,12 @@ impl Log {
     fn torn(
         &mut self,
         at: usize,
-        walk: Walk,
+        walk: SegmentScanState,
         flushed: bool,
         what: &str,
-        tally: &mut Tally<'_>,
+        tally: &mut RecoveryTracker<'_>,
     ) -> Result<Option<Offset>, LogError> {
-        let Walk { mut segment, position, expected } = walk;
+        let SegmentScanState { mut segment, position, expected } = walk;
         if self.config.disabled_checks.skip_torn_tail_truncation.is_active() {
             self.segments[at] = segment;
             return Ok(None);

@@ -11,7 +11,7 @@ use crate::clean::CLEANED;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
 use crate::file_names::offset_of_file;
-use crate::sound::{BadBatch, Window};
+use crate::sound::{BadBatch, ScanBuffer};
 use std::path::Path;
 use types::Offset;
 
@@ -19,7 +19,7 @@ pub(crate) const SWAP: &str = ".swap";
 const DELETED: &str = ".deleted";
 
 /// A segment file with a temporary suffix.
-struct Marked<'n> {
+struct SuffixedSegmentFile<'n> {
     name: &'n str,
     /// The file name without the temporary suffix.
     plain: &'n str,
@@ -27,11 +27,11 @@ struct Marked<'n> {
     is_log: bool,
 }
 
-fn marked<'n>(names: &'n [(String, bool)], mark: &str) -> Vec<Marked<'n>> {
+fn marked<'n>(names: &'n [(String, bool)], mark: &str) -> Vec<SuffixedSegmentFile<'n>> {
     let of_segment = |(name, _): &'n (String, bool)| {
         let plain = name.strip_suffix(mark)?;
         let (base, suffix) = offset_of_file(plain)?;
-        Some(Marked { name, plain, base, is_log: suffix == "log" })
+        Some(SuffixedSegmentFile { name, plain, base, is_log: suffix == "log" })
     };
     names.iter().filter_map(of_segment).collect()
 }
@@ -86,7 +86,7 @@ pub(super) fn finish(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> R
 fn end_of(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offset, LogError> {
     let file = disk.open(log, OpenMode::Read).map_err(DiskError::on("open", log))?;
     let size = file.len().map_err(DiskError::on("measure", log))?;
-    let (mut window, mut position, mut end) = (Window::default(), 0, base);
+    let (mut window, mut position, mut end) = (ScanBuffer::default(), 0, base);
     while position < size {
         match window.batch(file.as_ref(), log, position, size) {
             Ok(header) if header.base_offset >= end => {

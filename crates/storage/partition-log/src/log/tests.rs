@@ -1,6 +1,6 @@
 use super::{Log, LogOptions, Recovery};
 use crate::log_config::LogConfig;
-use crate::{AppendError, Disk, FaultyMemDisk, LogError, OpenMode, ReadError, SyncTicket, commit};
+use crate::{AppendError, Disk, FaultyMemDisk, LogError, OpenMode, PendingLogSync, ReadError, commit};
 use proptest::prelude::*;
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::Path;
@@ -363,7 +363,7 @@ fn crash_run(seed: u64, steps: &[(u8, u8)], sync_names: bool) -> (Offset, Offset
             0 => {
                 if let Some(ticket) = log.ticket().unwrap() {
                     let dirs = if sync_names { ticket.dirs.clone() } else { Vec::new() };
-                    commit(&disk, Path::new("/d"), None, &[SyncTicket { dirs, ..ticket.clone() }]).unwrap();
+                    commit(&disk, Path::new("/d"), None, &[PendingLogSync { dirs, ..ticket.clone() }]).unwrap();
                     confirmed = ticket.up_to;
                 }
             }

@@ -7,7 +7,7 @@
 
 use super::Log;
 use crate::error::{AppendError, ReadError};
-use crate::producers::{ProducerBatch, ProducerRefusal};
+use crate::producers::{ProducerBatch, ProducerStateError};
 use record::BatchHeader;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ impl Log {
     /// Runs [`crate::ProducerStates::check`], restoring the producer's full window if necessary.
     pub(super) fn check_producer(&mut self, header: &BatchHeader) -> Result<Option<ProducerBatch>, AppendError> {
         match self.producers.check(header) {
-            Err(ProducerRefusal::OutOfOrder { id, .. }) if self.complete_window(id)? => {
+            Err(ProducerStateError::OutOfOrder { id, .. }) if self.complete_window(id)? => {
                 Ok(self.producers.check(header)?)
             }
             checked => Ok(checked?),

@@ -52,7 +52,7 @@ impl Dir {
 
 /// The directory tree. The root has index 0.
 #[derive(Clone, Debug)]
-pub(super) struct Names {
+pub(super) struct DirectoryTree {
     dirs: Vec<Dir>,
 }
 
@@ -66,9 +66,9 @@ fn split(path: &Path) -> io::Result<(&Path, String)> {
     Ok((path.parent().unwrap_or(Path::new("/")), name.to_string_lossy().into_owned()))
 }
 
-impl Names {
-    pub(super) fn new() -> Names {
-        Names { dirs: vec![Dir::default()] }
+impl DirectoryTree {
+    pub(super) fn new() -> DirectoryTree {
+        DirectoryTree { dirs: vec![Dir::default()] }
     }
 
     pub(super) fn get(&self, path: &Path) -> Option<Node> {
@@ -200,8 +200,8 @@ impl Names {
         &self,
         rng: &mut SeededRng,
         file: &mut dyn FnMut(&mut SeededRng, usize) -> usize,
-    ) -> Names {
-        let mut after = Names { dirs: Vec::new() };
+    ) -> DirectoryTree {
+        let mut after = DirectoryTree { dirs: Vec::new() };
         self.survive(0, rng, file, &mut after);
         after
     }
@@ -211,7 +211,7 @@ impl Names {
         at: usize,
         rng: &mut SeededRng,
         file: &mut dyn FnMut(&mut SeededRng, usize) -> usize,
-        after: &mut Names,
+        after: &mut DirectoryTree,
     ) -> usize {
         let dir = &self.dirs[at];
         let all = dir.unsynced.len();

@@ -1,7 +1,7 @@
 use super::BoundedDisk;
 use crate::{
     Committed, Deletion, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, LogConfig, LogOptions,
-    OpenMode, SyncTicket, WriteAhead, commit,
+    OpenMode, PendingLogSync, WriteAhead, commit,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::io;
@@ -41,7 +41,7 @@ impl DiskWrapper for CountingDisk {
     }
 }
 
-struct Many {
+struct ManyLogsFixture {
     mem: FaultyMemDisk,
     disk: Arc<dyn Disk>,
     open: Arc<()>,
@@ -68,8 +68,8 @@ fn append_to(log: &mut Log) {
     log.append(Timestamp(1), &batch, LeaderEpoch(0)).unwrap();
 }
 
-impl Many {
-    fn new(files_max: usize) -> Many {
+impl ManyLogsFixture {
+    fn new(files_max: usize) -> ManyLogsFixture {
         let (mem, open) = (FaultyMemDisk::new(1), Arc::new(()));
         let root = Path::new(ROOT);
         mem.create_dir(root).unwrap();
@@ -82,7 +82,7 @@ impl Many {
             log.attach(Arc::clone(&write_ahead), Uuid(at as u128 + 1));
             log
         };
-        let mut many = Many { logs: (0..LOGS).map(make).collect(), mem, disk, open, write_ahead };
+        let mut many = ManyLogsFixture { logs: (0..LOGS).map(make).collect(), mem, disk, open, write_ahead };
         many.tickets();
         many.mem.sync_filesystem(root).unwrap();
         many
@@ -97,14 +97,14 @@ impl Many {
         self.logs.iter_mut().for_each(append_to);
     }
 
-    fn tickets(&mut self) -> Vec<SyncTicket> {
+    fn tickets(&mut self) -> Vec<PendingLogSync> {
         self.logs.iter_mut().filter_map(|log| log.ticket().unwrap()).collect()
     }
 }
 
 #[test]
 fn many_logs_are_written_and_read_with_few_files_open() {
-    let mut many = Many::new(FILES_MAX);
+    let mut many = ManyLogsFixture::new(FILES_MAX);
     for end in 1..=3 {
         many.append_to_each();
         assert!(many.open() <= FILES_MAX, "{} files are open", many.open());
@@ -116,14 +116,14 @@ fn many_logs_are_written_and_read_with_few_files_open() {
     }
     assert!(many.open() <= FILES_MAX, "{} files are open", many.open());
     // Negative control: with a high limit, each log keeps one file open.
-    let mut many = Many::new(10 * LOGS);
+    let mut many = ManyLogsFixture::new(10 * LOGS);
     many.append_to_each();
     assert_eq!(many.open(), LOGS);
 }
 
 #[test]
 fn large_commit_round_is_durable_within_open_file_limit() {
-    let mut many = Many::new(FILES_MAX);
+    let mut many = ManyLogsFixture::new(FILES_MAX);
     many.append_to_each();
     let tickets = many.tickets();
     assert_eq!(tickets.len(), LOGS);
@@ -141,7 +141,7 @@ fn large_commit_round_is_durable_within_open_file_limit() {
 
 #[test]
 fn closed_files_are_reopened_for_individual_sync() {
-    let mut many = Many::new(1);
+    let mut many = ManyLogsFixture::new(1);
     many.append_to_each();
     let mut tickets = many.tickets();
     tickets.truncate(2);
@@ -157,7 +157,7 @@ fn closed_files_are_reopened_for_individual_sync() {
 
 #[test]
 fn concurrently_deleted_log_does_not_fail_commit() {
-    let mut many = Many::new(1);
+    let mut many = ManyLogsFixture::new(1);
     many.append_to_each();
     let tickets = many.tickets();
     many.disk.rename(&options(0).folder.path(), &Path::new(ROOT).join("t-0.gone-delete")).unwrap();
@@ -168,7 +168,7 @@ fn concurrently_deleted_log_does_not_fail_commit() {
 
 #[test]
 fn idle_log_holds_no_open_file() {
-    let mut many = Many::new(FILES_MAX);
+    let mut many = ManyLogsFixture::new(FILES_MAX);
     many.append_to_each();
     many.tickets();
     many.logs.iter_mut().for_each(Log::release_files);
@@ -178,8 +178,8 @@ fn idle_log_holds_no_open_file() {
 }
 
 /// Creates a log with five open segments.
-fn segmented() -> (Many, Log) {
-    let mut many = Many::new(10 * LOGS);
+fn segmented() -> (ManyLogsFixture, Log) {
+    let mut many = ManyLogsFixture::new(10 * LOGS);
     many.append_to_each();
     let mut log = many.logs.swap_remove(0);
     many.logs.clear();
@@ -198,7 +198,7 @@ fn deleted_segment_is_closed_despite_recent_use() {
     log.delete_records(Offset(3), Offset(5)).unwrap();
     let deletion = log.drop_deleted().unwrap().unwrap();
     assert!(!deletion.is_read());
-    let marked = |many: &Many| {
+    let marked = |many: &ManyLogsFixture| {
         let names = many.disk.names(&options(0).folder.path()).unwrap();
         names.iter().filter(|(name, _)| name.ends_with(".deleted")).count()
     };

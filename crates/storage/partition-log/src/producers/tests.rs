@@ -1,4 +1,4 @@
-use super::{ProducerRefusal, ProducerStates};
+use super::{ProducerStateError, ProducerStates};
 use record::{BatchBuilder, BatchHeader, BatchOptions, NewRecord};
 use types::{Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
 
@@ -33,17 +33,17 @@ fn last_five_batches_are_deduplicated() {
     }
     assert!(matches!(
         states.check(&header(0, 10, 10, 999)),
-        Err(ProducerRefusal::OutOfOrder { last: 69, got: 10, .. })
+        Err(ProducerStateError::OutOfOrder { last: 69, got: 10, .. })
     ));
-    assert!(matches!(states.check(&header(0, 80, 10, 999)), Err(ProducerRefusal::OutOfOrder { .. })));
+    assert!(matches!(states.check(&header(0, 80, 10, 999)), Err(ProducerStateError::OutOfOrder { .. })));
 }
 
 #[test]
 fn old_epoch_is_fenced_and_new_epoch_starts_at_sequence_zero() {
     let mut states = ProducerStates::default();
     states.apply(&header(3, 5, 1, 0), None, NOW);
-    assert!(matches!(states.check(&header(2, 6, 1, 1)), Err(ProducerRefusal::Fenced { .. })));
-    assert!(matches!(states.check(&header(4, 6, 1, 1)), Err(ProducerRefusal::OutOfOrder { .. })));
+    assert!(matches!(states.check(&header(2, 6, 1, 1)), Err(ProducerStateError::Fenced { .. })));
+    assert!(matches!(states.check(&header(4, 6, 1, 1)), Err(ProducerStateError::OutOfOrder { .. })));
     assert_eq!(states.check(&header(4, 0, 1, 1)), Ok(None));
 }
 
@@ -166,7 +166,10 @@ fn batch_arriving_after_transaction_end_is_rejected() {
     let mut states = ProducerStates::default();
     let asked = states.new_transaction(it, ProducerEpoch(0), false).unwrap();
     assert!(asked.is_some(), "the coordinator has to know");
-    assert_eq!(states.check_transaction(&transactional(0, 0, 0), None), Err(ProducerRefusal::NoTransaction { id: it }));
+    assert_eq!(
+        states.check_transaction(&transactional(0, 0, 0), None),
+        Err(ProducerStateError::NoTransaction { id: it })
+    );
     assert_eq!(states.check_transaction(&transactional(0, 0, 0), asked), Ok(()));
     states.apply(&transactional(0, 0, 0), None, NOW);
     assert_eq!(states.new_transaction(it, ProducerEpoch(0), false), Ok(None), "it has written here");
@@ -176,7 +179,7 @@ fn batch_arriving_after_transaction_end_is_rejected() {
     states.apply(&marker(0, 1), Some((3, false)), NOW);
     assert_eq!(
         states.check_transaction(&transactional(0, 1, 2), asked),
-        Err(ProducerRefusal::NoTransaction { id: it }),
+        Err(ProducerStateError::NoTransaction { id: it }),
         "it was asked about the transaction before"
     );
     assert_eq!(states.check_transaction(&transactional(0, 0, 2), None), Ok(()), "a retry is answered again");
@@ -184,7 +187,7 @@ fn batch_arriving_after_transaction_end_is_rejected() {
     assert_eq!(states.check_transaction(&transactional(0, 1, 2), asked), Ok(()));
     // If the epoch is bumped, the old one is fenced.
     states.apply(&marker(1, 2), Some((3, false)), NOW);
-    assert!(matches!(states.new_transaction(it, ProducerEpoch(0), false), Err(ProducerRefusal::Fenced { .. })));
+    assert!(matches!(states.new_transaction(it, ProducerEpoch(0), false), Err(ProducerStateError::Fenced { .. })));
 }
 
 /// A client starts its next transaction as soon as the outcome of the previous one is decided, so the new transaction's
@@ -198,7 +201,7 @@ fn previous_marker_does_not_end_next_transaction() {
     states.apply(&marker(1, 1), Some((3, true)), NOW);
     assert_eq!(states.check_transaction(&transactional(1, 0, 2), asked), Ok(()));
     states.apply(&marker(2, 2), Some((3, false)), NOW);
-    assert!(matches!(states.check_transaction(&transactional(1, 0, 3), asked), Err(ProducerRefusal::Fenced { .. })));
+    assert!(matches!(states.check_transaction(&transactional(1, 0, 3), asked), Err(ProducerStateError::Fenced { .. })));
 }
 
 #[test]
@@ -210,9 +213,9 @@ fn duplicate_marker_does_not_end_next_transaction() {
     states.apply(&marker(1, 1), Some((3, true)), NOW);
     states.apply(&transactional(1, 0, 2), None, NOW);
     assert_eq!(states.check_marker(it, ProducerEpoch(1), 3, true), Ok(false), "it is there");
-    assert!(matches!(states.check_marker(it, ProducerEpoch(0), 3, false), Err(ProducerRefusal::Fenced { .. })));
+    assert!(matches!(states.check_marker(it, ProducerEpoch(0), 3, false), Err(ProducerStateError::Fenced { .. })));
     let old = states.check_marker(it, ProducerEpoch(2), 2, true);
-    assert!(matches!(old, Err(ProducerRefusal::CoordinatorFenced { current: 3, got: 2, .. })));
+    assert!(matches!(old, Err(ProducerStateError::CoordinatorFenced { current: 3, got: 2, .. })));
     assert_eq!(states.check_marker(it, ProducerEpoch(1), 3, false), Ok(true), "an operator ends it by hand");
 }
 
@@ -220,7 +223,7 @@ fn duplicate_marker_does_not_end_next_transaction() {
 fn non_transactional_batch_is_rejected_during_open_transaction() {
     let mut states = ProducerStates::default();
     states.apply(&transactional(0, 0, 0), None, NOW);
-    assert_eq!(states.check(&header(0, 1, 1, 1)), Err(ProducerRefusal::NotTransactional { id: ProducerId(7) }));
+    assert_eq!(states.check(&header(0, 1, 1, 1)), Err(ProducerStateError::NotTransactional { id: ProducerId(7) }));
     assert_eq!(states.check(&transactional(0, 1, 1)), Ok(None));
 }
 
@@ -232,7 +235,7 @@ fn unknown_producer_with_bumped_epoch_must_start_at_sequence_zero() {
     let asked = states.new_transaction(ProducerId(7), ProducerEpoch(0), true).unwrap();
     assert!(matches!(
         states.check_transaction(&transactional(0, 4, 0), asked),
-        Err(ProducerRefusal::OutOfOrder { .. })
+        Err(ProducerStateError::OutOfOrder { .. })
     ));
     assert_eq!(states.check_transaction(&transactional(0, 0, 0), asked), Ok(()));
 }

@@ -5,14 +5,14 @@
 //! before its first batch. The log is not locked in the meantime, so the verification is void if the transaction ends
 //! before the batch is appended.
 
-use super::{ProducerRefusal, ProducerStates};
+use super::{ProducerStateError, ProducerStates};
 use record::BatchHeader;
 use types::{Offset, ProducerEpoch, ProducerId};
 
 /// Verification guard for a transaction that has not written to this log yet. Captures the state at the time the
 /// coordinator was queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NewTransaction {
+pub struct TxnVerificationGuard {
     last_marker: Option<Offset>,
     /// Whether each of the producer's transactions has its own epoch and starts at sequence 0 (KIP-890).
     pub has_own_epoch: bool,
@@ -37,22 +37,22 @@ impl ProducerStates {
     ///
     /// # Errors
     ///
-    /// Returns [`ProducerRefusal::Fenced`] if a newer producer epoch has been seen.
+    /// Returns [`ProducerStateError::Fenced`] if a newer producer epoch has been seen.
     pub fn new_transaction(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
         has_own_epoch: bool,
-    ) -> Result<Option<NewTransaction>, ProducerRefusal> {
+    ) -> Result<Option<TxnVerificationGuard>, ProducerStateError> {
         let Some(entry) = self.producers.get(&id) else {
-            return Ok(Some(NewTransaction { last_marker: None, has_own_epoch }));
+            return Ok(Some(TxnVerificationGuard { last_marker: None, has_own_epoch }));
         };
         if epoch < entry.epoch {
-            return Err(ProducerRefusal::Fenced { id, current: entry.epoch, got: epoch });
+            return Err(ProducerStateError::Fenced { id, current: entry.epoch, got: epoch });
         }
         let is_known = entry.epoch == epoch && entry.txn_first_offset.is_some();
         let last_marker = entry.last_marker.0;
-        Ok((!is_known).then_some(NewTransaction { last_marker, has_own_epoch }))
+        Ok((!is_known).then_some(TxnVerificationGuard { last_marker, has_own_epoch }))
     }
 
     /// Validates a transactional batch. Its transaction must be open in this log, or be verified by `new` and not have
@@ -60,8 +60,12 @@ impl ProducerStates {
     ///
     /// # Errors
     ///
-    /// See [`ProducerRefusal`].
-    pub fn check_transaction(&self, header: &BatchHeader, new: Option<NewTransaction>) -> Result<(), ProducerRefusal> {
+    /// See [`ProducerStateError`].
+    pub fn check_transaction(
+        &self,
+        header: &BatchHeader,
+        new: Option<TxnVerificationGuard>,
+    ) -> Result<(), ProducerStateError> {
         if self.check(header)?.is_some() {
             return Ok(());
         }
@@ -69,7 +73,7 @@ impl ProducerStates {
         self.admit(id, header.producer_epoch, new)?;
         let begins_late = new.is_some_and(|new| new.has_own_epoch) && header.base_sequence != 0;
         if begins_late && !self.producers.contains_key(&id) {
-            return Err(ProducerRefusal::OutOfOrder { id, last: -1, got: header.base_sequence });
+            return Err(ProducerStateError::OutOfOrder { id, last: -1, got: header.base_sequence });
         }
         Ok(())
     }
@@ -79,19 +83,19 @@ impl ProducerStates {
     ///
     /// # Errors
     ///
-    /// See [`ProducerRefusal`].
+    /// See [`ProducerStateError`].
     pub fn admit(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
-        new: Option<NewTransaction>,
-    ) -> Result<(), ProducerRefusal> {
+        new: Option<TxnVerificationGuard>,
+    ) -> Result<(), ProducerStateError> {
         let Some(now) = self.new_transaction(id, epoch, false)? else { return Ok(()) };
         // A transaction with its own epoch cannot have ended, or that epoch would now be stale. The previous
         // transaction's marker may have arrived in the meantime, since the coordinator waits for it before admitting
         // the next.
         let is_it = new.is_some_and(|then| then.has_own_epoch || then.last_marker == now.last_marker);
-        if is_it { Ok(()) } else { Err(ProducerRefusal::NoTransaction { id }) }
+        if is_it { Ok(()) } else { Err(ProducerStateError::NoTransaction { id }) }
     }
 
     /// Validates a transaction marker and returns whether it must be written, which is false for a duplicate. `raised`
@@ -99,7 +103,7 @@ impl ProducerStates {
     ///
     /// # Errors
     ///
-    /// Returns [`ProducerRefusal::Fenced`] for a stale producer epoch, and [`ProducerRefusal::CoordinatorFenced`] if
+    /// Returns [`ProducerStateError::Fenced`] for a stale producer epoch, and [`ProducerStateError::CoordinatorFenced`] if
     /// another coordinator has taken over.
     pub fn check_marker(
         &self,
@@ -107,14 +111,14 @@ impl ProducerStates {
         epoch: ProducerEpoch,
         coordinator_epoch: i32,
         raised: bool,
-    ) -> Result<bool, ProducerRefusal> {
+    ) -> Result<bool, ProducerStateError> {
         let Some(entry) = self.producers.get(&id) else { return Ok(true) };
         if epoch < entry.epoch {
-            return Err(ProducerRefusal::Fenced { id, current: entry.epoch, got: epoch });
+            return Err(ProducerStateError::Fenced { id, current: entry.epoch, got: epoch });
         }
         if coordinator_epoch < entry.coordinator_epoch {
             let current = entry.coordinator_epoch;
-            return Err(ProducerRefusal::CoordinatorFenced { id, current, got: coordinator_epoch });
+            return Err(ProducerStateError::CoordinatorFenced { id, current, got: coordinator_epoch });
         }
         // If the log already has the bumped epoch, this marker was already written, and writing it again could end the
         // next transaction.

@@ -24,7 +24,7 @@ pub(super) const SLOTS_AT: [u64; 2] = [0, ALIGN];
 
 /// The control record of the write-ahead file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Control {
+pub(super) struct WalControlRecord {
     /// Write counter. Of two valid slots, the one with the higher sequence wins.
     pub(super) sequence: u64,
     /// The first live generation. The data of older generations is synced in the segments.
@@ -32,7 +32,7 @@ pub(super) struct Control {
     pub(super) area_bytes: u64,
 }
 
-impl Control {
+impl WalControlRecord {
     /// Serializes the record for a slot.
     pub(super) fn slot(self) -> Vec<u8> {
         let mut bytes = CONTROL_MAGIC.to_vec();
@@ -44,12 +44,12 @@ impl Control {
     }
 
     /// Parses the latest valid slot from the start of the file.
-    pub(super) fn read(file: &[u8]) -> Option<Control> {
+    pub(super) fn read(file: &[u8]) -> Option<WalControlRecord> {
         let slot = |at: usize| {
             let bytes = file.get(at..at + CONTROL_BYTES)?;
             let (body, crc) = bytes.split_at(CONTROL_BYTES - 4);
             let is_sound = body.starts_with(CONTROL_MAGIC) && crc32c(body).to_be_bytes() == crc;
-            is_sound.then(|| Control {
+            is_sound.then(|| WalControlRecord {
                 sequence: number(body, 8),
                 live_from: number(body, 16),
                 area_bytes: number(body, 24),

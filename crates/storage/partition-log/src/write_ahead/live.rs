@@ -9,7 +9,7 @@
 //! - A generation with fewer blocks than the next generation records.
 //! - Blocks without a valid control slot.
 
-use super::block::{self, Change, Control};
+use super::block::{self, Change, WalControlRecord};
 use super::{ALIGN, AREAS_AT};
 use crate::error::LogError;
 use std::path::Path;
@@ -41,7 +41,7 @@ impl Run<'_> {
 /// Returns the live blocks in the file contents `bytes`, older generation first. If `verify` is false, checksums are
 /// ignored, which is used only as a negative control.
 pub(super) fn runs<'a>(file: &Path, bytes: &'a [u8], verify: bool) -> Result<Vec<Run<'a>>, LogError> {
-    let Some(control) = Control::read(bytes) else {
+    let Some(control) = WalControlRecord::read(bytes) else {
         // The control record is durable before the first byte of any block is written.
         let has_blocks = bytes.iter().skip(AREAS_AT as usize).any(|byte| *byte != 0);
         let what = "blocks were written, but both control slots that identify the valid blocks are corrupt";

@@ -13,14 +13,14 @@ use crate::error::{DiskError, LogError, ReadError};
 use crate::folder::Folder;
 use crate::index::{Index, OffsetEntry};
 use crate::segment::Segment;
-use crate::sound::{BadBatch, Window};
+use crate::sound::{BadBatch, ScanBuffer};
 use record::BatchHeader;
 use std::path::PathBuf;
 use std::sync::Arc;
 use types::Offset;
 
 /// A segment that data is being restored to.
-pub(super) struct Place<'d> {
+pub(super) struct RestoreTarget<'d> {
     disk: &'d dyn Disk,
     folder: Folder,
     log: PathBuf,
@@ -34,7 +34,7 @@ pub(super) struct Place<'d> {
 }
 
 /// The outcome of restoring one write.
-pub(super) enum Placed {
+pub(super) enum RestoreOutcome {
     /// This many bytes were written; the rest were already present.
     Written(u64),
     /// The data no longer belongs there, for this reason.
@@ -51,7 +51,7 @@ enum Found {
     Damaged,
 }
 
-impl<'d> Place<'d> {
+impl<'d> RestoreTarget<'d> {
     pub(super) fn open(
         disk: &'d dyn Disk,
         folder: &Folder,
@@ -67,8 +67,8 @@ impl<'d> Place<'d> {
     }
 
     /// Overwrites the segment without any checks. Used only as a negative control.
-    pub(super) fn put_blindly(&mut self, position: u64, data: &[u8]) -> Result<Placed, LogError> {
-        self.write(position, data).map(Placed::Written)
+    pub(super) fn put_blindly(&mut self, position: u64, data: &[u8]) -> Result<RestoreOutcome, LogError> {
+        self.write(position, data).map(RestoreOutcome::Written)
     }
 
     fn write(&mut self, position: u64, data: &[u8]) -> Result<u64, LogError> {
@@ -80,25 +80,25 @@ impl<'d> Place<'d> {
     }
 
     /// Restores `data`, which starts with a batch, at `position`.
-    pub(super) fn put(&mut self, position: u64, data: &[u8]) -> Result<Placed, LogError> {
+    pub(super) fn put(&mut self, position: u64, data: &[u8]) -> Result<RestoreOutcome, LogError> {
         let least = match self.look(position)? {
             Found::Boundary(offset) => Some(offset),
-            Found::Elsewhere(why) => return Ok(Placed::Refused(why)),
+            Found::Elsewhere(why) => return Ok(RestoreOutcome::Refused(why)),
             // The log can be read only up to the corruption, so what follows it does not matter.
             Found::Damaged => None,
         };
         if let Some(why) = self.contradiction(data, least) {
-            return Ok(Placed::Refused(why));
+            return Ok(RestoreOutcome::Refused(why));
         }
         let kept = match self.already_there(position, data, least.unwrap_or(self.base))? {
             Ok(kept) => kept,
             Err(header) => {
                 let why =
                     format!("an intact batch with offset {} exists at or after byte {position}", header.base_offset);
-                return Ok(Placed::Refused(why));
+                return Ok(RestoreOutcome::Refused(why));
             }
         };
-        self.write(position + kept as u64, &data[kept..]).map(Placed::Written)
+        self.write(position + kept as u64, &data[kept..]).map(RestoreOutcome::Written)
     }
 
     /// Follows the batch headers up to `position`.
@@ -178,7 +178,7 @@ impl<'d> Place<'d> {
         data: &[u8],
         mut least: Offset,
     ) -> Result<Result<usize, BatchHeader>, LogError> {
-        let (mut window, mut there) = (Window::default(), Vec::new());
+        let (mut window, mut there) = (ScanBuffer::default(), Vec::new());
         let mut kept = 0;
         while kept < data.len() {
             let at = position + kept as u64;

@@ -7,7 +7,7 @@
 
 use super::block::{self, Change};
 use super::live::{self, Run, damaged};
-use super::place::{Place, Placed};
+use super::place::{RestoreOutcome, RestoreTarget};
 use super::{WRITE_AHEAD_FILE, remove};
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
@@ -23,7 +23,7 @@ pub const PASSED_BY_FILE: &str = "thalweg.wal.stale";
 
 /// The result of a replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Replayed {
+pub struct WalReplayStats {
     /// Number of blocks read.
     pub blocks: u64,
     /// Number of bytes written to segments.
@@ -44,7 +44,7 @@ type Plan<'a> = BTreeMap<(&'a str, Uuid), BTreeMap<Offset, Vec<(u64, &'a [u8])>>
 /// # Errors
 ///
 /// Fails on a disk error, or if a block that was durable is corrupt rather than torn. The file is then left unchanged.
-pub fn replay(disk: &dyn Disk, root: &Path) -> Result<Replayed, LogError> {
+pub fn replay(disk: &dyn Disk, root: &Path) -> Result<WalReplayStats, LogError> {
     replay_checked(disk, root, true)
 }
 
@@ -58,11 +58,11 @@ fn forget(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
 }
 
 /// Replays the file. `verify` is false only in negative controls.
-pub(super) fn replay_checked(disk: &dyn Disk, root: &Path, verify: bool) -> Result<Replayed, LogError> {
+pub(super) fn replay_checked(disk: &dyn Disk, root: &Path, verify: bool) -> Result<WalReplayStats, LogError> {
     let file = root.join(WRITE_AHEAD_FILE);
     forget(disk, &file)?;
     let bytes = disk.read(&file).map_err(DiskError::on("read", &file))?.unwrap_or_default();
-    let mut replayed = Replayed::default();
+    let mut replayed = WalReplayStats::default();
     let mut all = Plan::new();
     for run in live::runs(&file, &bytes, verify)? {
         replayed.blocks += run.blocks.len() as u64;
@@ -121,7 +121,7 @@ fn put_back(
     topic_id: Uuid,
     segments: &BTreeMap<Offset, Vec<(u64, &[u8])>>,
     verify: bool,
-    replayed: &mut Replayed,
+    replayed: &mut WalReplayStats,
 ) -> Result<(), LogError> {
     let path = folder.path();
     match owner_known(disk, &path, topic_id)? {
@@ -138,12 +138,12 @@ fn put_back(
         .collect();
     for (base, writes) in segments {
         let Ok(at) = bases.binary_search(base) else { continue };
-        let mut place = Place::open(disk, folder, *base, bases.get(at + 1).copied())?;
+        let mut place = RestoreTarget::open(disk, folder, *base, bases.get(at + 1).copied())?;
         for (position, data) in writes {
             let placed = if verify { place.put(*position, data) } else { place.put_blindly(*position, data) };
             match placed? {
-                Placed::Written(bytes) => replayed.bytes += bytes,
-                Placed::Refused(why) => {
+                RestoreOutcome::Written(bytes) => replayed.bytes += bytes,
+                RestoreOutcome::Refused(why) => {
                     let log = folder.file(*base, "log");
                     replayed.passed_by.push(format!("{}: {why}", log.display()));
                     break;

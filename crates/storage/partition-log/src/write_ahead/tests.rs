@@ -4,7 +4,7 @@ mod model;
 
 use super::{AREAS_AT, WRITE_AHEAD_FILE, WriteAhead};
 use crate::mem_disk::DiskFault;
-use crate::{Committed, Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, SyncTicket, commit, replay};
+use crate::{Committed, Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, PendingLogSync, commit, replay};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -90,7 +90,7 @@ fn append(logs: &mut [Log], size: usize) {
     }
 }
 
-fn tickets(logs: &mut [Log]) -> Vec<SyncTicket> {
+fn tickets(logs: &mut [Log]) -> Vec<PendingLogSync> {
     logs.iter_mut().filter_map(|log| log.ticket().unwrap()).collect()
 }
 

@@ -1,22 +1,22 @@
 //! The chunks of a `.log` object. Each is compressed and encrypted separately, so that readers fetch only what they
 //! need.
 
-use super::BadObject;
+use super::ObjectDecodeError;
 use std::ops::Range;
 
 /// The chunk index: maps positions in the segment file to positions in the object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Chunks {
+pub struct ChunkIndex {
     /// Original size of each chunk except the last, in bytes.
     pub chunk_bytes: u64,
     /// Size of the segment file in bytes.
     pub file_bytes: u64,
-    pub(super) stored: Stored,
+    pub(super) stored: StoredChunkSizes,
 }
 
 /// The stored sizes of the chunks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Stored {
+pub(super) enum StoredChunkSizes {
     /// All chunks except the last have the same size.
     Even {
         /// Stored size of each chunk except the last.
@@ -28,22 +28,22 @@ pub(super) enum Stored {
     Ends(Vec<u64>),
 }
 
-impl Chunks {
+impl ChunkIndex {
     /// Creates the index of uncompressed chunks, each with `added` bytes of encryption overhead.
     #[must_use]
-    pub fn even(chunk_bytes: u64, file_bytes: u64, added: u64) -> Chunks {
+    pub fn even(chunk_bytes: u64, file_bytes: u64, added: u64) -> ChunkIndex {
         let last = last_of(chunk_bytes, file_bytes) + added;
-        Chunks { chunk_bytes, file_bytes, stored: Stored::Even { full: chunk_bytes + added, last } }
+        ChunkIndex { chunk_bytes, file_bytes, stored: StoredChunkSizes::Even { full: chunk_bytes + added, last } }
     }
 
     /// Creates the index of chunks that were compressed to these sizes.
     #[must_use]
-    pub fn packed(chunk_bytes: u64, file_bytes: u64, sizes: &[u32]) -> Chunks {
+    pub fn packed(chunk_bytes: u64, file_bytes: u64, sizes: &[u32]) -> ChunkIndex {
         let ends = sizes.iter().scan(0, |end, size| {
             *end += u64::from(*size);
             Some(*end)
         });
-        Chunks { chunk_bytes, file_bytes, stored: Stored::Ends(ends.collect()) }
+        ChunkIndex { chunk_bytes, file_bytes, stored: StoredChunkSizes::Ends(ends.collect()) }
     }
 
     /// Returns the number of chunks.
@@ -69,11 +69,11 @@ impl Chunks {
     #[must_use]
     pub fn stored(&self, chunk: u64) -> Range<u64> {
         match &self.stored {
-            Stored::Even { full, last } => {
+            StoredChunkSizes::Even { full, last } => {
                 let start = chunk.saturating_mul(*full);
                 start..start + if chunk + 1 == self.count() { *last } else { *full }
             }
-            Stored::Ends(ends) => {
+            StoredChunkSizes::Ends(ends) => {
                 let at = usize::try_from(chunk).unwrap_or(usize::MAX);
                 let end = ends.get(at).copied().unwrap_or(0);
                 at.checked_sub(1).map_or(0, |before| ends[before])..end
@@ -95,8 +95,9 @@ pub(super) fn last_of(chunk_bytes: u64, file_bytes: u64) -> u64 {
 /// # Errors
 ///
 /// Fails if the codec cannot allocate memory.
-pub fn seal_chunk(plain: &[u8]) -> Result<Vec<u8>, BadObject> {
-    zstd::bulk::compress(plain, zstd::DEFAULT_COMPRESSION_LEVEL).map_err(|error| BadObject::Chunk(error.to_string()))
+pub fn seal_chunk(plain: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
+    zstd::bulk::compress(plain, zstd::DEFAULT_COMPRESSION_LEVEL)
+        .map_err(|error| ObjectDecodeError::Chunk(error.to_string()))
 }
 
 /// Decompresses a chunk of `len` original bytes.
@@ -104,10 +105,10 @@ pub fn seal_chunk(plain: &[u8]) -> Result<Vec<u8>, BadObject> {
 /// # Errors
 ///
 /// Fails if the chunk is corrupt or decompresses to a different size.
-pub fn open_chunk(stored: &[u8], len: usize) -> Result<Vec<u8>, BadObject> {
-    let plain = zstd::bulk::decompress(stored, len).map_err(|error| BadObject::Chunk(error.to_string()))?;
+pub fn open_chunk(stored: &[u8], len: usize) -> Result<Vec<u8>, ObjectDecodeError> {
+    let plain = zstd::bulk::decompress(stored, len).map_err(|error| ObjectDecodeError::Chunk(error.to_string()))?;
     if plain.len() != len {
-        return Err(BadObject::Chunk(format!("decompressed to {} bytes, expected {len}", plain.len())));
+        return Err(ObjectDecodeError::Chunk(format!("decompressed to {} bytes, expected {len}", plain.len())));
     }
     Ok(plain)
 }

@@ -1,8 +1,8 @@
 //! The segment manifest: a JSON object that describes how a segment was encoded and where its indexes are.
 
-use super::chunks::{Chunks, Stored, last_of};
+use super::chunks::{ChunkIndex, StoredChunkSizes, last_of};
 use super::indexes::IndexRanges;
-use super::{BadObject, IndexKind};
+use super::{IndexKind, ObjectDecodeError};
 use crate::{Place, RemoteSegment};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +17,7 @@ const SIZES_BYTES_MAX: usize = 16 << 20;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Manifest {
     /// The chunk index of the segment file.
-    pub chunks: Chunks,
+    pub chunks: ChunkIndex,
     /// The byte ranges of the indexes.
     pub indexes: IndexRanges,
     /// Whether the chunks are compressed.
@@ -99,8 +99,8 @@ impl From<JsonRange> for Range<u64> {
 impl Manifest {
     /// Creates the manifest for a segment whose chunks and indexes are uploaded.
     #[must_use]
-    pub fn new(place: &Place, segment: &RemoteSegment, chunks: Chunks, indexes: IndexRanges) -> Manifest {
-        let is_compressed = matches!(chunks.stored, Stored::Ends(_));
+    pub fn new(place: &Place, segment: &RemoteSegment, chunks: ChunkIndex, indexes: IndexRanges) -> Manifest {
+        let is_compressed = matches!(chunks.stored, StoredChunkSizes::Ends(_));
         Manifest { chunks, indexes, is_compressed, encryption: None, metadata: described(place, segment) }
     }
 
@@ -117,16 +117,16 @@ impl Manifest {
     /// Never panics: every field can be represented in JSON.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
-        let Chunks { chunk_bytes, file_bytes, stored } = &self.chunks;
+        let ChunkIndex { chunk_bytes, file_bytes, stored } = &self.chunks;
         let (original_chunk_size, original_file_size) = (*chunk_bytes, *file_bytes);
         let chunk_index = match stored {
-            Stored::Even { full, last } => JsonChunks::Fixed {
+            StoredChunkSizes::Even { full, last } => JsonChunks::Fixed {
                 original_chunk_size,
                 original_file_size,
                 transformed_chunk_size: *full,
                 final_transformed_chunk_size: *last,
             },
-            Stored::Ends(ends) => JsonChunks::Variable {
+            StoredChunkSizes::Ends(ends) => JsonChunks::Variable {
                 original_chunk_size,
                 original_file_size,
                 transformed_chunks: sizes_to_text(ends),
@@ -155,8 +155,8 @@ impl Manifest {
     /// # Errors
     ///
     /// Fails if the text is not a version 1 manifest or its sizes are inconsistent.
-    pub fn from_json(text: &[u8]) -> Result<Manifest, BadObject> {
-        let wrong = |why: String| BadObject::Manifest(why);
+    pub fn from_json(text: &[u8]) -> Result<Manifest, ObjectDecodeError> {
+        let wrong = |why: String| ObjectDecodeError::Manifest(why);
         let json: Json = serde_json::from_slice(text).map_err(|error| wrong(error.to_string()))?;
         if json.version != "1" {
             return Err(wrong(format!("it has version {}, and not 1", json.version)));
@@ -175,7 +175,7 @@ impl Manifest {
     }
 }
 
-fn chunks(json: JsonChunks) -> Result<Chunks, String> {
+fn chunks(json: JsonChunks) -> Result<ChunkIndex, String> {
     let (chunk_bytes, file_bytes, stored) = match json {
         JsonChunks::Fixed {
             original_chunk_size,
@@ -183,26 +183,26 @@ fn chunks(json: JsonChunks) -> Result<Chunks, String> {
             transformed_chunk_size,
             final_transformed_chunk_size,
         } => {
-            let stored = Stored::Even { full: transformed_chunk_size, last: final_transformed_chunk_size };
+            let stored = StoredChunkSizes::Even { full: transformed_chunk_size, last: final_transformed_chunk_size };
             (original_chunk_size, original_file_size, stored)
         }
         JsonChunks::Variable { original_chunk_size, original_file_size, transformed_chunks } => {
-            (original_chunk_size, original_file_size, Stored::Ends(sizes_from_text(&transformed_chunks)?))
+            (original_chunk_size, original_file_size, StoredChunkSizes::Ends(sizes_from_text(&transformed_chunks)?))
         }
     };
     // Kafka segments are smaller than 2 GiB, which bounds everything computed from these sizes.
     if chunk_bytes == 0 || file_bytes == 0 || file_bytes > i32::MAX as u64 || chunk_bytes > i32::MAX as u64 {
         return Err(format!("invalid sizes: segment of {file_bytes} bytes, chunks of {chunk_bytes} bytes"));
     }
-    let chunks = Chunks { chunk_bytes, file_bytes, stored };
+    let chunks = ChunkIndex { chunk_bytes, file_bytes, stored };
     match &chunks.stored {
-        Stored::Ends(ends) if ends.len() as u64 != chunks.count() => {
+        StoredChunkSizes::Ends(ends) if ends.len() as u64 != chunks.count() => {
             Err(format!("it lists {} chunks, but the segment size requires {}", ends.len(), chunks.count()))
         }
-        Stored::Even { full, last } if *full < chunk_bytes || *last < last_of(chunk_bytes, file_bytes) => {
+        StoredChunkSizes::Even { full, last } if *full < chunk_bytes || *last < last_of(chunk_bytes, file_bytes) => {
             Err("stored chunks are smaller than the segment data they contain".to_owned())
         }
-        Stored::Even { full, .. } if *full > chunk_bytes + 1024 => {
+        StoredChunkSizes::Even { full, .. } if *full > chunk_bytes + 1024 => {
             Err("stored chunks exceed the maximum size".to_owned())
         }
         _ => Ok(chunks),

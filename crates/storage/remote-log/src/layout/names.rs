@@ -12,22 +12,22 @@ const KEY: u32 = 2;
 
 /// The custom metadata fields that determine a segment's object keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Named {
+struct ObjectKeyFields {
     /// Key prefix that overrides the store's configured prefix.
     prefix: Option<String>,
     /// The object key without its suffix.
     key: Option<String>,
 }
 
-impl Named {
+impl ObjectKeyFields {
     /// Parses the segment's custom metadata. If another plugin wrote it, object names are derived from the segment
     /// metadata.
-    fn of(segment: &RemoteSegment) -> Named {
-        segment.custom_metadata.as_deref().and_then(|bytes| Named::read(bytes).ok()).unwrap_or_default()
+    fn of(segment: &RemoteSegment) -> ObjectKeyFields {
+        segment.custom_metadata.as_deref().and_then(|bytes| ObjectKeyFields::read(bytes).ok()).unwrap_or_default()
     }
 
-    fn read(bytes: &[u8]) -> Result<Named, DecodeError> {
-        let mut named = Named::default();
+    fn read(bytes: &[u8]) -> Result<ObjectKeyFields, DecodeError> {
+        let mut named = ObjectKeyFields::default();
         let mut reader = Reader::new(bytes);
         reader.tagged(&mut UnknownTags::default(), |reader, tag| {
             let field = match tag {
@@ -61,7 +61,7 @@ impl Named {
 /// Returns the key of one of a segment's objects. `prefix` is prepended verbatim.
 #[must_use]
 pub fn object_key(prefix: &str, place: &Place, segment: &RemoteSegment, suffix: &str) -> String {
-    let Named { prefix: own, key } = Named::of(segment);
+    let ObjectKeyFields { prefix: own, key } = ObjectKeyFields::of(segment);
     let key = key.unwrap_or_else(|| stem(place, segment));
     format!("{}{key}.{suffix}", own.as_deref().unwrap_or(prefix))
 }
@@ -69,8 +69,8 @@ pub fn object_key(prefix: &str, place: &Place, segment: &RemoteSegment, suffix: 
 /// Returns custom metadata that makes a segment in another topic refer to this segment's objects.
 #[must_use]
 pub fn reference(place: &Place, segment: &RemoteSegment) -> Box<[u8]> {
-    let named = Named::of(segment);
-    Named { key: Some(named.key.unwrap_or_else(|| stem(place, segment))), ..named }.write()
+    let named = ObjectKeyFields::of(segment);
+    ObjectKeyFields { key: Some(named.key.unwrap_or_else(|| stem(place, segment))), ..named }.write()
 }
 
 fn stem(Place { topic, topic_id, partition }: &Place, segment: &RemoteSegment) -> String {
@@ -79,7 +79,7 @@ fn stem(Place { topic, topic_id, partition }: &Place, segment: &RemoteSegment) -
 
 #[cfg(test)]
 mod tests {
-    use super::{Named, object_key, reference};
+    use super::{ObjectKeyFields, object_key, reference};
     use crate::Place;
     use crate::remote_log::tests::segment;
     use types::Uuid;
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn plugin_custom_metadata_is_parsed() {
         let bytes = [2, 0, 2, 200, 1, 2, 4, 4, b'f', b'o', b'o'];
-        assert_eq!(Named::read(&bytes), Ok(Named { prefix: None, key: Some("foo".to_owned()) }));
+        assert_eq!(ObjectKeyFields::read(&bytes), Ok(ObjectKeyFields { prefix: None, key: Some("foo".to_owned()) }));
     }
 
     #[test]

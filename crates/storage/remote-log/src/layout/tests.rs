@@ -1,4 +1,4 @@
-use super::{BadObject, Chunks, IndexKind, Indexes, Manifest, object_key, open_chunk, seal_chunk};
+use super::{ChunkIndex, IndexKind, Indexes, Manifest, ObjectDecodeError, object_key, open_chunk, seal_chunk};
 use crate::{Place, RemoteSegment, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
@@ -58,11 +58,11 @@ fn manifests_and_indexes_match_plugin() {
     for (chunk_bytes, expected) in
         [(1024, &vector!("plain/segment.rsm-manifest")[..]), (4 << 20, vector!("one-chunk/segment.rsm-manifest"))]
     {
-        let manifest = Manifest::new(&place, &segment, Chunks::even(chunk_bytes, 3044, 0), ranges.clone());
+        let manifest = Manifest::new(&place, &segment, ChunkIndex::even(chunk_bytes, 3044, 0), ranges.clone());
         assert_eq!(json(&manifest.to_json()), json(expected));
         assert_eq!(Manifest::from_json(expected).unwrap(), manifest);
     }
-    let none = Manifest::new(&place, &segment, Chunks::even(1024, 3044, 0), Indexes::default().join().1);
+    let none = Manifest::new(&place, &segment, ChunkIndex::even(1024, 3044, 0), Indexes::default().join().1);
     let written = json(&none.to_json());
     assert!(written["segmentIndexes"].get("transaction").unwrap().is_null(), "the plug-in asks for the field");
     assert!(written.get("encryption").is_none());
@@ -99,7 +99,7 @@ fn compressed_chunks_and_sizes_round_trip() {
     for chunk_bytes in [100, 1024, 3044, 3045] {
         let sealed: Vec<Vec<u8>> = SEGMENT.chunks(chunk_bytes).map(|chunk| seal_chunk(chunk).unwrap()).collect();
         let sizes: Vec<u32> = sealed.iter().map(|chunk| chunk.len() as u32).collect();
-        let chunks = Chunks::packed(chunk_bytes as u64, 3044, &sizes);
+        let chunks = ChunkIndex::packed(chunk_bytes as u64, 3044, &sizes);
         let manifest = Manifest::new(&place, &segment, chunks, indexes().join().1);
         let read = Manifest::from_json(&manifest.to_json()).unwrap();
         assert_eq!(read, manifest);
@@ -121,7 +121,7 @@ fn inconsistent_manifest_is_rejected() {
         let bad = good.replace(from, to);
         assert_ne!(bad, good);
         let read = Manifest::from_json(bad.as_bytes());
-        assert!(matches!(read, Err(BadObject::Manifest(_))) || from == "\"transaction\"", "{to}: {read:?}");
+        assert!(matches!(read, Err(ObjectDecodeError::Manifest(_))) || from == "\"transaction\"", "{to}: {read:?}");
     }
     let packed = std::str::from_utf8(vector!("zstd/segment.rsm-manifest")).unwrap();
     let bad = packed.replace("\"originalFileSize\":3044", "\"originalFileSize\":9044");

@@ -1,11 +1,17 @@
-use super::{LocalLog, LocalSegment, Plan, Policy, plan};
+use super::{LocalLog, LocalSegment, Plan, TieringPolicy, plan};
 use crate::remote_log::tests::{change, copied, lineage, segment};
 use crate::{Event, RemoteLog, SegmentState};
 use types::{NodeId, Offset, Timestamp, Uuid};
 
 const ME: NodeId = NodeId(1);
-const KEEP_ALL: Policy =
-    Policy { deletes: true, retention_ms: -1, retention_bytes: -1, copies: true, copy_lag_ms: 0, copy_lag_bytes: -1 };
+const KEEP_ALL: TieringPolicy = TieringPolicy {
+    deletes: true,
+    retention_ms: -1,
+    retention_bytes: -1,
+    copies: true,
+    copy_lag_ms: 0,
+    copy_lag_bytes: -1,
+};
 
 /// Returns a log whose closed segments each have 100 bytes and ten records, with offsets as timestamps.
 fn local(log_start: i64, firsts: &[i64]) -> LocalLog {
@@ -28,7 +34,7 @@ fn tens(ids_and_firsts: &[(u128, i64)]) -> RemoteLog {
     copied(ids_and_firsts.iter().map(|(id, first)| segment(*id, (*first, first + 9), &[(0, *first)])))
 }
 
-fn ask(now: i64, policy: &Policy, local: &LocalLog, remote: &RemoteLog) -> Plan {
+fn ask(now: i64, policy: &TieringPolicy, local: &LocalLog, remote: &RemoteLog) -> Plan {
     plan(Timestamp(now), ME, policy, local, remote)
 }
 
@@ -38,7 +44,7 @@ fn segments_are_uploaded_once_and_in_order() {
     assert_eq!(ask(0, &KEEP_ALL, &log, &RemoteLog::default()).copy, Some(log.segments[0]));
     assert_eq!(ask(0, &KEEP_ALL, &log, &tens(&[(1, 0)])).copy, Some(log.segments[1]));
     assert_eq!(ask(0, &KEEP_ALL, &log, &tens(&[(1, 0), (2, 10), (3, 20)])), Plan::default());
-    let disabled = Policy { copies: false, ..KEEP_ALL };
+    let disabled = TieringPolicy { copies: false, ..KEEP_ALL };
     assert_eq!(ask(0, &disabled, &log, &RemoteLog::default()).copy, None);
 }
 
@@ -47,7 +53,7 @@ fn segments_are_uploaded_once_and_in_order() {
 fn a_copy_may_wait_for_age_or_for_newer_bytes() {
     let log = local(0, &[0, 10, 20]);
     let copy = |now, copy_lag_ms, copy_lag_bytes| {
-        ask(now, &Policy { copy_lag_ms, copy_lag_bytes, ..KEEP_ALL }, &log, &RemoteLog::default()).copy.is_some()
+        ask(now, &TieringPolicy { copy_lag_ms, copy_lag_bytes, ..KEEP_ALL }, &log, &RemoteLog::default()).copy.is_some()
     };
     assert!(copy(9, 0, -1) && copy(9, 1000, 0), "0 of either is at once");
     assert!(!copy(1008, 1000, -1) && copy(1009, 1000, -1));
@@ -58,21 +64,24 @@ fn a_copy_may_wait_for_age_or_for_newer_bytes() {
 #[test]
 fn retention_deletes_only_after_log_start_is_persisted() {
     let remote = tens(&[(1, 0), (2, 10), (3, 20)]);
-    let policy = Policy { retention_ms: 100, ..KEEP_ALL };
+    let policy = TieringPolicy { retention_ms: 100, ..KEEP_ALL };
     let first = ask(115, &policy, &local(0, &[20, 30]), &remote);
     assert_eq!((first.log_start, &first.deletions[..]), (Offset(10), &[][..]));
     let second = ask(115, &policy, &local(10, &[20, 30]), &remote);
     assert_eq!((second.log_start, &second.deletions[..]), (Offset(10), &[Uuid(1)][..]));
     // Remote and local bytes are added together, and segments in both count once.
-    let by_size = Policy { retention_bytes: 250, ..KEEP_ALL };
+    let by_size = TieringPolicy { retention_bytes: 250, ..KEEP_ALL };
     assert_eq!(ask(0, &by_size, &local(0, &[20, 30]), &remote).log_start, Offset(10));
-    assert_eq!(ask(0, &Policy { deletes: false, ..by_size }, &local(0, &[20, 30]), &remote).log_start, Offset(0));
+    assert_eq!(
+        ask(0, &TieringPolicy { deletes: false, ..by_size }, &local(0, &[20, 30]), &remote).log_start,
+        Offset(0)
+    );
 }
 
 /// While the object store is down, local segments can outlive their retention.
 #[test]
 fn a_segment_that_has_expired_is_not_copied() {
-    let policy = Policy { retention_ms: 100, ..KEEP_ALL };
+    let policy = TieringPolicy { retention_ms: 100, ..KEEP_ALL };
     let log = local(0, &[0, 10, 20]);
     let plan = ask(125, &policy, &log, &RemoteLog::default());
     assert_eq!((plan.log_start, plan.copy), (Offset(20), Some(log.segments[2])));
@@ -116,5 +125,5 @@ fn started_deletion_is_finished() {
 fn empty_local_log_deletes_no_remote_segment() {
     let remote = tens(&[(1, 0), (2, 10)]);
     let empty = LocalLog::default();
-    assert_eq!(ask(i64::MAX, &Policy { retention_ms: 1, ..KEEP_ALL }, &empty, &remote), Plan::default());
+    assert_eq!(ask(i64::MAX, &TieringPolicy { retention_ms: 1, ..KEEP_ALL }, &empty, &remote), Plan::default());
 }

@@ -1,5 +1,5 @@
 use super::RemoteLog;
-use crate::{Event, Lineage, RemoteSegment, SegmentState};
+use crate::{Event, LeaderEpochHistory, RemoteSegment, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// Returns a remote segment with the given offset range and leader epochs.
@@ -19,8 +19,8 @@ pub(crate) fn segment(id: u128, range: (i64, i64), epochs: &[(i32, i64)]) -> Rem
     }
 }
 
-pub(crate) fn lineage(epochs: &[(i32, i64)]) -> Lineage {
-    Lineage::new(epochs.iter().map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset))).collect())
+pub(crate) fn lineage(epochs: &[(i32, i64)]) -> LeaderEpochHistory {
+    LeaderEpochHistory::new(epochs.iter().map(|(epoch, offset)| (LeaderEpoch(*epoch), Offset(*offset))).collect())
 }
 
 pub(crate) fn change(id: u128, state: SegmentState) -> Event {
@@ -69,7 +69,11 @@ fn segments_with_divergent_epochs_are_not_read() {
     // Only the known epochs are compared, and the segment matches those.
     let cut = lineage(&[(1, 60)]);
     assert_eq!(log.covered_to(Offset(60), &cut), Offset(100));
-    assert_eq!(log.find(Offset(60), &Lineage::default()), None, "without epochs nothing is known to be the log's");
+    assert_eq!(
+        log.find(Offset(60), &LeaderEpochHistory::default()),
+        None,
+        "without epochs nothing is known to be the log's"
+    );
 }
 
 #[test]

@@ -144,8 +144,8 @@ fn read_returns_batches_before_failed_chunk() {
 /// A disk failure must not leave a complete remote segment.
 #[test]
 fn unreadable_segment_is_not_uploaded() {
-    struct Broken;
-    impl Source for Broken {
+    struct UnreadableSource;
+    impl Source for UnreadableSource {
         fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
             Err(io::Error::other("the disk is gone"))
         }
@@ -154,7 +154,7 @@ fn unreadable_segment_is_not_uploaded() {
         let scratch = Scratch::new("stores");
         let (store, _) = open(StoreSettings::folder(&*scratch));
         let (copied, _, indexes) = segment(0, 3, b"v");
-        let put = store.put((&copied.place, &copied.segment), &Broken, &indexes, u64::MAX).await;
+        let put = store.put((&copied.place, &copied.segment), &UnreadableSource, &indexes, u64::MAX).await;
         assert!(put.unwrap_err().to_string().contains("the disk is gone"));
         assert!(store.list().await.unwrap().is_empty());
     });

@@ -7,14 +7,14 @@ use crate::events::{Event, Span};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
-struct Register {
+struct OffsetCommitHistory {
     asked: BTreeSet<i64>,
     promises: Vec<(Span, i64)>,
     tellings: Vec<(Span, i64)>,
 }
 
 pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
-    let mut registers: BTreeMap<(u32, i32), Register> = BTreeMap::new();
+    let mut registers: BTreeMap<(u32, i32), OffsetCommitHistory> = BTreeMap::new();
     for event in history {
         match event {
             Event::Commit { span, group, partition, offset, acked } => {

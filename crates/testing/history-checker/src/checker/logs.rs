@@ -6,7 +6,7 @@ use crate::events::{Acks, Event, Outcome, Run, Tick, Value};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The contents of a log as read.
-struct Found<'a> {
+struct ObservedLog<'a> {
     invoked: Tick,
     partition: i32,
     start: i64,
@@ -37,7 +37,7 @@ pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
     for event in history {
         let Event::Log { span, partition, start, end, runs } = event else { continue };
         let history = of_partition[partition].as_slice();
-        let found = Found { invoked: span.invoked, partition: *partition, start: *start, end: *end, runs };
+        let found = ObservedLog { invoked: span.invoked, partition: *partition, start: *start, end: *end, runs };
         dense(&found, verdict);
         ordered(&found, &idempotent, verdict);
         acked(history, &found, &cuts, &mut told, verdict);
@@ -45,7 +45,7 @@ pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
     }
 }
 
-fn dense(found: &Found<'_>, verdict: &mut Verdict) {
+fn dense(found: &ObservedLog<'_>, verdict: &mut Verdict) {
     let mut next = found.start;
     for run in found.runs {
         if run.offset != next {
@@ -61,7 +61,7 @@ fn dense(found: &Found<'_>, verdict: &mut Verdict) {
     }
 }
 
-fn ordered(found: &Found<'_>, idempotent: &HashSet<u32>, verdict: &mut Verdict) {
+fn ordered(found: &ObservedLog<'_>, idempotent: &HashSet<u32>, verdict: &mut Verdict) {
     let mut next: BTreeMap<u32, u64> = BTreeMap::new();
     for run in found.runs {
         let producer = run.first.producer;
@@ -79,7 +79,7 @@ fn ordered(found: &Found<'_>, idempotent: &HashSet<u32>, verdict: &mut Verdict) 
 
 fn acked(
     history: &[&Event],
-    found: &Found<'_>,
+    found: &ObservedLog<'_>,
     cuts: &[Tick],
     told: &mut HashSet<(i32, Value)>,
     verdict: &mut Verdict,
@@ -124,7 +124,7 @@ fn acked(
     }
 }
 
-fn seen(history: &[&Event], found: &Found<'_>, verdict: &mut Verdict) {
+fn seen(history: &[&Event], found: &ObservedLog<'_>, verdict: &mut Verdict) {
     let mut last = -1;
     for event in history {
         if let Event::Read { span, partition, runs, .. } | Event::Log { span, partition, runs, .. } = event

@@ -6,13 +6,13 @@ use crate::events::{Event, Span};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
-struct Known {
+struct TopicLifecycle {
     created: Option<(Span, bool)>,
     deleted: Option<(Span, bool)>,
 }
 
 pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
-    let mut topics: BTreeMap<&str, Known> = BTreeMap::new();
+    let mut topics: BTreeMap<&str, TopicLifecycle> = BTreeMap::new();
     for event in history {
         if let Event::Topic { span, name, deleted, acked } = event {
             let known = topics.entry(name).or_default();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How a transaction ended, as far as its producer knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum ObservedTxnOutcome {
     /// The commit was acknowledged.
     Committed,
     /// The abort was acknowledged.
@@ -21,7 +21,7 @@ pub struct Transaction {
     /// The number of records that the transaction intended to write, across all partitions.
     pub records: usize,
     /// The outcome of the transaction.
-    pub ending: Ending,
+    pub ending: ObservedTxnOutcome,
 }
 
 /// A record that a `read_committed` consumer received.
@@ -52,8 +52,8 @@ pub fn check_transactions(history: &TransactionHistory) -> Verdict {
     for (id, Transaction { records, ending }) in &history.transactions {
         let seen = visible.remove(id.as_str()).unwrap_or(0);
         let kind = match ending {
-            Ending::Aborted if seen > 0 => Kind::AbortedRead,
-            Ending::Committed if seen == 0 && *records > 0 => Kind::Lost,
+            ObservedTxnOutcome::Aborted if seen > 0 => Kind::AbortedRead,
+            ObservedTxnOutcome::Committed if seen == 0 && *records > 0 => Kind::Lost,
             _ if seen > *records => Kind::Duplicate,
             _ if seen > 0 && seen < *records => Kind::Torn,
             _ => continue,
@@ -91,14 +91,18 @@ fn check_copy(verdict: &mut Verdict, partition: &str, input: &[String], output: 
 
 #[cfg(test)]
 mod tests {
-    use super::{Ending, Kind, Transaction, TransactionHistory, Visible, check_transactions};
+    use super::{Kind, ObservedTxnOutcome, Transaction, TransactionHistory, Visible, check_transactions};
 
     /// Checks a history in which `a` committed, `b` aborted, and the ending of `c` is unknown. Each transaction wrote
     /// one record to `copy`, whose input is 1 and 2, and one to `side`. A record is its transaction and its value.
     fn anomalies(copy: &str, side: &str) -> Vec<Kind> {
         let record = |word: &str| Visible { transaction: word[..1].to_owned(), value: word[1..].to_owned() };
         let output = |name: &str, records: &str| (name.to_owned(), records.split_whitespace().map(record).collect());
-        let endings = [("a", Ending::Committed), ("b", Ending::Aborted), ("c", Ending::Unknown)];
+        let endings = [
+            ("a", ObservedTxnOutcome::Committed),
+            ("b", ObservedTxnOutcome::Aborted),
+            ("c", ObservedTxnOutcome::Unknown),
+        ];
         let history = TransactionHistory {
             transactions: endings.map(|(id, ending)| (id.to_owned(), Transaction { records: 2, ending })).into(),
             outputs: [output("copy", copy), output("side", side)].into(),

@@ -1,7 +1,9 @@
 //! Produces the words that the application counts, and finally verifies its output against the input topic.
 
 use super::PAUSE;
-use client::{Admin, Client, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend};
+use client::{
+    Admin, Client, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, ProducerRecord, Start,
+};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -20,7 +22,7 @@ const VOCABULARY: [&str; 5] = ["to", "be", "or", "not", "question"];
 /// The committed records of a topic: keys and values.
 type Records = Vec<(Vec<u8>, Vec<u8>)>;
 
-pub(super) struct Witness {
+pub(super) struct WordCountVerifier {
     pub(super) rng: SeededRng,
     pub(super) handle: Rc<RefCell<Option<Handle>>>,
     pub(super) has_topics: watch::Sender<bool>,
@@ -28,7 +30,7 @@ pub(super) struct Witness {
     pub(super) expects_every_count: bool,
 }
 
-impl Witness {
+impl WordCountVerifier {
     /// Produces words until `stop`, then waits for the results. Returns the number of words, or a description of the
     /// violation.
     pub(super) async fn run(mut self, client: Client, stop: watch::Receiver<bool>) -> Result<u64, String> {
@@ -51,7 +53,7 @@ impl Witness {
         while !*stop.borrow() {
             let word = VOCABULARY[self.rng.below(VOCABULARY.len() as u64) as usize].as_bytes();
             let partition = Some(self.rng.below(PARTITIONS as u64) as i32);
-            let record = ToSend { partition, value: Some(word), timestamp_ms: 1, ..ToSend::default() };
+            let record = ProducerRecord { partition, value: Some(word), timestamp_ms: 1, ..ProducerRecord::default() };
             producer.send(WORDS, &record).await?;
             tokio::time::sleep(Duration::from_millis(self.rng.below(100))).await;
         }

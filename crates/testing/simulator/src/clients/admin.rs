@@ -3,7 +3,7 @@
 //! It has one operation in flight at a time. If the outcome of a change is unknown, it completes a barrier change and
 //! then describes the topics, which must match the state either before or after the uncertain change.
 
-use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick};
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_elsewhere, pick};
 use crate::model::{Change, Key, Topic};
 use crate::topics::{LEDGER, tiered_configs};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
@@ -47,7 +47,7 @@ enum Sent {
 /// The admin client.
 pub(crate) struct Admin {
     rng: SeededRng,
-    wire: Wire<Sent>,
+    wire: InFlightRequests<Sent>,
     /// Whether the outcome of a change is unknown.
     is_doubtful: bool,
     /// Whether the barrier has completed, so that topic metadata is final.
@@ -88,7 +88,7 @@ impl Admin {
     pub(crate) fn new(rng: SeededRng) -> Admin {
         Admin {
             rng,
-            wire: Wire::new("admin".to_owned()),
+            wire: InFlightRequests::new("admin".to_owned()),
             is_doubtful: false,
             is_settled: false,
             has_arrived: false,
@@ -97,7 +97,7 @@ impl Admin {
         }
     }
 
-    fn draw(&mut self, cx: &Cx<'_>) -> Option<Change> {
+    fn draw(&mut self, cx: &SimClientContext<'_>) -> Option<Change> {
         let name = (*pick(&mut self.rng, &NAMES)?).to_owned();
         let Some(topic) = cx.model.topics.get(&name) else {
             let mut configs = BTreeMap::new();
@@ -120,7 +120,7 @@ impl Admin {
         }
     }
 
-    fn ask(&mut self, cx: &mut Cx<'_>, change: Change) {
+    fn ask(&mut self, cx: &mut SimClientContext<'_>, change: Change) {
         match &change {
             Change::Create { name, partitions, configs } => {
                 let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
@@ -178,7 +178,7 @@ impl Admin {
         cx.model.topics.ask(change);
     }
 
-    fn delete_records(&mut self, cx: &mut Cx<'_>) {
+    fn delete_records(&mut self, cx: &mut SimClientContext<'_>) {
         let topics = cx.model.topics.iter().filter(|(name, _)| STATIC_TOPICS.contains(name));
         let all: Vec<(String, Key)> = topics
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
@@ -205,7 +205,7 @@ impl Admin {
     }
 
     /// Handles the response to a change. `code` is its error code.
-    fn changed(&mut self, cx: &mut Cx<'_>, change: &Change, code: i16, id: Option<Uuid>) {
+    fn changed(&mut self, cx: &mut SimClientContext<'_>, change: &Change, code: i16, id: Option<Uuid>) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => {
                 cx.model.seen.metadata_changes += 1;
@@ -236,7 +236,7 @@ impl Admin {
     }
 
     /// Resolves an unknown outcome: sends a barrier, then lists all topics, then describes their configs.
-    fn settle(&mut self, cx: &mut Cx<'_>) {
+    fn settle(&mut self, cx: &mut SimClientContext<'_>) {
         if self.is_settled && cx.is_cluster && !self.has_arrived {
             let topics = BTreeMap::from([(STATIC_TOPICS[0].to_owned(), Topic::default())]);
             return self.wire.send(cx, 4, &configs_of(&topics), Sent::Arrival);
@@ -253,7 +253,7 @@ impl Admin {
         (60_000 + self.barriers).to_string()
     }
 
-    fn saw_barrier(&mut self, cx: &mut Cx<'_>, frame: &[u8], version: i16) {
+    fn saw_barrier(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
         match decode::<DescribeConfigsRequest<'_>>(frame, version) {
             Ok(answer) => {
                 let mut configs = answer.results.iter().flat_map(|result| &result.configs);
@@ -265,11 +265,11 @@ impl Admin {
         }
     }
 
-    fn look(&mut self, cx: &mut Cx<'_>) {
+    fn look(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.send(cx, 12, &MetadataRequest { topics: None, ..MetadataRequest::default() }, Sent::Topics);
     }
 
-    fn saw_topics(&mut self, cx: &mut Cx<'_>, frame: &[u8], version: i16) {
+    fn saw_topics(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
         let answer = match decode::<MetadataRequest<'_>>(frame, version) {
             Ok(answer) => answer,
             Err(what) => return cx.model.breach(what),
@@ -287,7 +287,13 @@ impl Admin {
         self.wire.send(cx, 4, &request, Sent::Configs(topics));
     }
 
-    fn saw_configs(&mut self, cx: &mut Cx<'_>, mut topics: BTreeMap<String, Topic>, frame: &[u8], version: i16) {
+    fn saw_configs(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        mut topics: BTreeMap<String, Topic>,
+        frame: &[u8],
+        version: i16,
+    ) {
         let answer = match decode::<DescribeConfigsRequest<'_>>(frame, version) {
             Ok(answer) => answer,
             Err(what) => return cx.model.breach(what),
@@ -308,7 +314,7 @@ impl Admin {
         self.is_doubtful = false;
     }
 
-    fn answered_change(&mut self, cx: &mut Cx<'_>, change: &Change, frame: &[u8], version: i16) {
+    fn answered_change(&mut self, cx: &mut SimClientContext<'_>, change: &Change, frame: &[u8], version: i16) {
         let said = match change {
             Change::Create { .. } => decode::<CreateTopicsRequest<'_>>(frame, version)
                 .map(|answer| answer.topics.first().map(|topic| (topic.error_code, Some(topic.topic_id)))),
@@ -326,7 +332,7 @@ impl Admin {
         }
     }
 
-    fn answered_deletion(&mut self, cx: &mut Cx<'_>, key: Key, offset: i64, frame: &[u8], version: i16) {
+    fn answered_deletion(&mut self, cx: &mut SimClientContext<'_>, key: Key, offset: i64, frame: &[u8], version: i16) {
         let answer = match decode::<DeleteRecordsRequest<'_>>(frame, version) {
             Ok(answer) => answer,
             Err(what) => return cx.model.breach(what),
@@ -353,7 +359,7 @@ impl Admin {
 }
 
 impl Client for Admin {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.check_patience(cx);
         if cx.disconnect || self.wire.len() > 0 || cx.now < self.rests_until {
             return;
@@ -378,7 +384,7 @@ impl Client for Admin {
         }
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]) {
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         let Some((version, sent)) = self.wire.next() else { return };
         match sent {
             Sent::Change(change) => self.answered_change(cx, &change, frame, version),
@@ -393,7 +399,7 @@ impl Client for Admin {
         }
     }
 
-    fn disconnected(&mut self, cx: &mut Cx<'_>) {
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
         if self.wire.drain().iter().any(|sent| matches!(sent, Sent::Change(_))) {
             self.doubt();
         }

@@ -1,7 +1,7 @@
 //! A `read_committed` consumer that repeatedly reads the ledger topic from the beginning.
 
 use super::teller::NUMBER;
-use super::{Client, Cx, Wire, decode, is_elsewhere, plain_fetch};
+use super::{Client, InFlightRequests, SimClientContext, decode, is_elsewhere, plain_fetch};
 use crate::controls::Control;
 use crate::model::{Entry, Key};
 use protocol::messages::fetch_request::FetchRequest;
@@ -56,19 +56,19 @@ pub(crate) fn committed(data: &PartitionData<'_>, position: i64) -> Result<(Vec<
 }
 
 /// A `read_committed` consumer.
-pub(crate) struct Auditor {
+pub(crate) struct ReadCommittedConsumer {
     rng: SeededRng,
     /// Tracks the partition and offset of the in-flight fetch.
-    wire: Wire<(i32, i64)>,
+    wire: InFlightRequests<(i32, i64)>,
     partition: i32,
     position: i64,
     rests_until: Monotonic,
 }
 
-impl Auditor {
-    pub(crate) fn new(number: usize, rng: SeededRng) -> Auditor {
-        let wire = Wire::new(format!("auditor-{number}"));
-        Auditor { rng, wire, partition: 0, position: 0, rests_until: Monotonic(0) }
+impl ReadCommittedConsumer {
+    pub(crate) fn new(number: usize, rng: SeededRng) -> ReadCommittedConsumer {
+        let wire = InFlightRequests::new(format!("auditor-{number}"));
+        ReadCommittedConsumer { rng, wire, partition: 0, position: 0, rests_until: Monotonic(0) }
     }
 
     /// Moves to the beginning of the next partition.
@@ -76,7 +76,7 @@ impl Auditor {
         (self.partition, self.position) = ((self.partition + 1) % partitions.max(1), 0);
     }
 
-    fn took(&mut self, cx: &mut Cx<'_>, (partition, position): (i32, i64), data: &PartitionData<'_>) {
+    fn took(&mut self, cx: &mut SimClientContext<'_>, (partition, position): (i32, i64), data: &PartitionData<'_>) {
         let partitions = cx.model.ledger.topic.map_or(1, |(_, partitions)| partitions);
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
@@ -99,8 +99,8 @@ impl Auditor {
     }
 }
 
-impl Client for Auditor {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for ReadCommittedConsumer {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.check_patience(cx);
         if cx.disconnect || cx.is_ending || self.wire.len() > 0 || cx.now < self.rests_until {
             return;
@@ -114,7 +114,7 @@ impl Client for Auditor {
         self.wire.send(cx, 16, &request, (self.partition, self.position));
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]) {
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         let Some((version, asked)) = self.wire.next() else { return };
         match decode::<FetchRequest<'_>>(frame, version) {
             Ok(answer) => match answer.responses.first().and_then(|topic| topic.partitions.first()) {
@@ -125,7 +125,7 @@ impl Client for Auditor {
         }
     }
 
-    fn disconnected(&mut self, cx: &mut Cx<'_>) {
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
         drop(self.wire.drain());
         self.rests_until = cx.now.plus_millis(self.rng.below(100) as i64);
     }

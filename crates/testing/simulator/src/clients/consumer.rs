@@ -1,7 +1,7 @@
 //! A consumer that reads all partitions from the beginning using a fetch session, and occasionally sends ListOffsets.
 
-use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick};
-use crate::model::{Branch, Floor, Key};
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_elsewhere, pick};
+use crate::model::{Floor, Key, RiskyScenario};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -29,7 +29,7 @@ enum Sent {
 /// A consumer.
 pub(crate) struct Consumer {
     rng: SeededRng,
-    wire: Wire<Sent>,
+    wire: InFlightRequests<Sent>,
     version: i16,
     positions: BTreeMap<Key, i64>,
     /// The fetch session ID and the epoch of its next request.
@@ -44,7 +44,7 @@ impl Consumer {
         let version = 13 + rng.below(5) as i16;
         Consumer {
             rng,
-            wire: Wire::new(format!("consumer-{number}")),
+            wire: InFlightRequests::new(format!("consumer-{number}")),
             version,
             positions: BTreeMap::new(),
             session: (0, 0),
@@ -58,7 +58,7 @@ impl Consumer {
         self.told.clear();
     }
 
-    fn fetch(&mut self, cx: &mut Cx<'_>) {
+    fn fetch(&mut self, cx: &mut SimClientContext<'_>) {
         let topics = cx.model.topics.iter();
         let keys: Vec<Key> =
             topics.flat_map(|(_, topic)| (0..topic.partitions).map(|index| (topic.id, index))).collect();
@@ -112,7 +112,7 @@ impl Consumer {
     }
 
     /// Fetches a single partition, because each may have a different leader.
-    fn fetch_one(&mut self, cx: &mut Cx<'_>) {
+    fn fetch_one(&mut self, cx: &mut SimClientContext<'_>) {
         let all: Vec<(Key, i64)> = self.positions.iter().map(|(key, position)| (*key, *position)).collect();
         let Some((key, position)) = pick(&mut self.rng, &all).copied() else { return };
         let request = FetchRequest {
@@ -130,7 +130,7 @@ impl Consumer {
         self.positions.keys().any(|key| !keys.contains(key))
     }
 
-    fn ask_offsets(&mut self, cx: &mut Cx<'_>) {
+    fn ask_offsets(&mut self, cx: &mut SimClientContext<'_>) {
         let topics = cx.model.topics.iter().filter(|(name, _)| STATIC_TOPICS.contains(name));
         let all: Vec<(String, Key)> = topics
             .flat_map(|(name, topic)| (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index))))
@@ -156,7 +156,12 @@ impl Consumer {
         self.wire.send(cx, 7, &request, Sent::Offsets { key, time, floor });
     }
 
-    fn fetched(&mut self, cx: &mut Cx<'_>, asked: &BTreeMap<Key, (i64, Floor)>, answer: &FetchResponse<'_>) {
+    fn fetched(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        asked: &BTreeMap<Key, (i64, Floor)>,
+        answer: &FetchResponse<'_>,
+    ) {
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) => {}
             Some(
@@ -184,7 +189,7 @@ impl Consumer {
         }
     }
 
-    fn took(&mut self, cx: &mut Cx<'_>, key: Key, position: i64, floor: Floor, data: &PartitionData<'_>) {
+    fn took(&mut self, cx: &mut SimClientContext<'_>, key: Key, position: i64, floor: Floor, data: &PartitionData<'_>) {
         let code = ErrorCode::from_code(data.error_code);
         let is_doomed = cx.model.log(key).is_doomed;
         match code {
@@ -218,7 +223,7 @@ impl Consumer {
     }
 
     /// Handles `OFFSET_OUT_OF_RANGE`, which is only valid if the log start offset has passed `position`.
-    fn out_of_range(&mut self, cx: &mut Cx<'_>, key: Key, position: i64) {
+    fn out_of_range(&mut self, cx: &mut SimClientContext<'_>, key: Key, position: i64) {
         let log = cx.model.log(key);
         if position >= log.deleted_to && !log.has_retention && !log.is_doomed && !cx.model.is_damaged {
             cx.model.breach(format!("{key:?}: offset {position}, which was read up to before, is out of range"));
@@ -229,7 +234,7 @@ impl Consumer {
         self.begin_session();
     }
 
-    fn told_offset(&mut self, cx: &mut Cx<'_>, key: Key, time: i64, floor: Floor, told: (i16, i64)) {
+    fn told_offset(&mut self, cx: &mut SimClientContext<'_>, key: Key, time: i64, floor: Floor, told: (i16, i64)) {
         match ErrorCode::from_code(told.0) {
             Some(ErrorCode::None) => {
                 let log = cx.model.log(key);
@@ -240,7 +245,7 @@ impl Consumer {
                 };
                 cx.model.check(found.map_err(|what| format!("ListOffsets of {key:?}: {what}")));
             }
-            Some(ErrorCode::OffsetNotAvailable) => cx.model.branches.reached.note(Branch::NotReady),
+            Some(ErrorCode::OffsetNotAvailable) => cx.model.branches.reached.note(RiskyScenario::NotReady),
             Some(ErrorCode::KafkaStorageError | ErrorCode::RequestTimedOut) => {}
             code if is_elsewhere(cx, code) => {}
             other => cx.model.breach(format!("ListOffsets of {key:?} was refused with {other:?}")),
@@ -267,7 +272,7 @@ pub(crate) fn read(bytes: &[u8], position: i64) -> Result<Vec<(i64, u64)>, Strin
 }
 
 impl Client for Consumer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.check_patience(cx);
         if cx.disconnect || cx.is_ending || self.wire.len() > 0 || cx.now < self.rests_until {
             return;
@@ -276,7 +281,7 @@ impl Client for Consumer {
         if self.rng.below(5) == 0 { self.ask_offsets(cx) } else { self.fetch(cx) }
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]) {
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         let Some((version, sent)) = self.wire.next() else { return };
         match sent {
             Sent::Fetch(asked) => match decode::<FetchRequest<'_>>(frame, version) {
@@ -293,7 +298,7 @@ impl Client for Consumer {
         }
     }
 
-    fn disconnected(&mut self, cx: &mut Cx<'_>) {
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
         drop(self.wire.drain());
         self.begin_session();
         self.rests_until = cx.now.plus_millis(self.rng.below(100) as i64);

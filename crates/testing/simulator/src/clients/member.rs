@@ -1,7 +1,7 @@
 //! Clients that commit offsets: members of a classic group, which rebalance, and standalone committers with a group of
 //! their own.
 
-use super::{Client, Cx, STATIC_TOPICS, Wire, decode};
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode};
 use crate::model::Handle;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -59,12 +59,12 @@ pub(crate) fn fetch_offsets(group: &str, partitions: i32) -> OffsetFetchRequest<
     }
 }
 
-fn partitions(cx: &Cx<'_>) -> i32 {
+fn partitions(cx: &SimClientContext<'_>) -> i32 {
     cx.model.topics.get(TOPIC).map_or(0, |topic| topic.partitions)
 }
 
 /// Returns the highest end offset observed for a partition of [`TOPIC`].
-fn position(cx: &mut Cx<'_>, partition: i32) -> Option<i64> {
+fn position(cx: &mut SimClientContext<'_>, partition: i32) -> Option<i64> {
     let id = cx.model.topics.get(TOPIC)?.id;
     Some(cx.model.log((id, partition)).seen_end())
 }
@@ -83,7 +83,7 @@ fn is_passing(code: Option<ErrorCode>) -> bool {
 }
 
 /// Applies an OffsetCommit response to the model and returns its error code. Shared by all committing clients.
-fn committed(cx: &mut Cx<'_>, frame: &[u8], version: i16, handle: &Handle) -> Option<ErrorCode> {
+fn committed(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16, handle: &Handle) -> Option<ErrorCode> {
     let answer = match decode::<OffsetCommitRequest<'_>>(frame, version) {
         Ok(answer) => answer,
         Err(what) => {
@@ -111,7 +111,7 @@ fn committed(cx: &mut Cx<'_>, frame: &[u8], version: i16, handle: &Handle) -> Op
 }
 
 /// Checks an OffsetFetch response against the model.
-pub(crate) fn looked_up(cx: &mut Cx<'_>, frame: &[u8], version: i16, group: &str, asked: u64) {
+pub(crate) fn looked_up(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16, group: &str, asked: u64) {
     let answer = match decode::<OffsetFetchRequest<'_>>(frame, version) {
         Ok(answer) => answer,
         Err(what) => return cx.model.breach(what),
@@ -153,7 +153,7 @@ enum State {
 /// A member of the group.
 pub(crate) struct Member {
     rng: SeededRng,
-    wire: Wire<Sent>,
+    wire: InFlightRequests<Sent>,
     id: String,
     state: State,
     rests_until: Monotonic,
@@ -164,7 +164,7 @@ impl Member {
     pub(crate) fn new(number: usize, rng: SeededRng) -> Member {
         Member {
             rng,
-            wire: Wire::new(format!("member-{number}")),
+            wire: InFlightRequests::new(format!("member-{number}")),
             id: String::new(),
             state: State::Out,
             rests_until: Monotonic(0),
@@ -172,7 +172,7 @@ impl Member {
         }
     }
 
-    fn join(&mut self, cx: &mut Cx<'_>) {
+    fn join(&mut self, cx: &mut SimClientContext<'_>) {
         let request = JoinGroupRequest {
             group_id: Cow::Borrowed(GROUP),
             session_timeout_ms: 10_000,
@@ -190,7 +190,7 @@ impl Member {
         self.wire.send(cx, 7, &request, Sent::Join);
     }
 
-    fn sync(&mut self, cx: &mut Cx<'_>, generation: i32, deal: &[(String, Vec<i32>)]) {
+    fn sync(&mut self, cx: &mut SimClientContext<'_>, generation: i32, deal: &[(String, Vec<i32>)]) {
         let assignments = deal.iter().map(|(member, partitions)| SyncGroupRequestAssignment {
             member_id: Cow::Borrowed(member.as_str()),
             assignment: Cow::Owned(partitions.iter().flat_map(|partition| partition.to_be_bytes()).collect()),
@@ -209,7 +209,7 @@ impl Member {
         self.wire.send(cx, 5, &request, Sent::Sync(generation));
     }
 
-    fn act_within(&mut self, cx: &mut Cx<'_>, generation: i32, owned: &[i32]) {
+    fn act_within(&mut self, cx: &mut SimClientContext<'_>, generation: i32, owned: &[i32]) {
         if cx.now >= self.heartbeat_at {
             self.heartbeat_at = cx.now.plus_millis(2_000);
             let request = HeartbeatRequest {
@@ -245,7 +245,7 @@ impl Member {
         }
     }
 
-    fn joined(&mut self, cx: &mut Cx<'_>, answer: &JoinGroupResponse<'_>) {
+    fn joined(&mut self, cx: &mut SimClientContext<'_>, answer: &JoinGroupResponse<'_>) {
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) => {
                 self.id = answer.member_id.to_string();
@@ -268,7 +268,7 @@ impl Member {
     }
 
     /// Handles an error that requires rejoining: the member was removed, or the group is rebalancing.
-    fn lost(&mut self, cx: &mut Cx<'_>, code: Option<ErrorCode>, api: &str) {
+    fn lost(&mut self, cx: &mut SimClientContext<'_>, code: Option<ErrorCode>, api: &str) {
         match code {
             Some(ErrorCode::UnknownMemberId) => self.id.clear(),
             Some(ErrorCode::IllegalGeneration | ErrorCode::KafkaStorageError) => {}
@@ -279,7 +279,7 @@ impl Member {
         self.rests_until = cx.now.plus_millis(self.rng.below(200) as i64);
     }
 
-    fn synced(&mut self, cx: &mut Cx<'_>, generation: i32, assignment: &[u8]) {
+    fn synced(&mut self, cx: &mut SimClientContext<'_>, generation: i32, assignment: &[u8]) {
         let owned: Vec<i32> = assignment
             .chunks_exact(4)
             .filter_map(|four| four.first_chunk::<4>())
@@ -295,7 +295,7 @@ impl Member {
 }
 
 impl Client for Member {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.check_patience(cx);
         if cx.disconnect || self.wire.len() > 0 || cx.now < self.rests_until || partitions(cx) == 0 {
             return;
@@ -310,7 +310,7 @@ impl Client for Member {
         }
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]) {
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         let Some((version, sent)) = self.wire.next() else { return };
         let code = match sent {
             Sent::Join => match decode::<JoinGroupRequest<'_>>(frame, version) {
@@ -339,7 +339,7 @@ impl Client for Member {
         }
     }
 
-    fn disconnected(&mut self, cx: &mut Cx<'_>) {
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
         drop(self.wire.drain());
         self.state = State::Out;
         self.rests_until = cx.now.plus_millis(self.rng.below(500) as i64);
@@ -354,26 +354,26 @@ impl Client for Member {
 }
 
 /// A client that commits offsets for its own group without joining it.
-pub(crate) struct Committer {
+pub(crate) struct SimOffsetCommitter {
     rng: SeededRng,
     group: String,
-    wire: Wire<Sent>,
+    wire: InFlightRequests<Sent>,
     rests_until: Monotonic,
 }
 
-impl Committer {
-    pub(crate) fn new(number: usize, rng: SeededRng) -> Committer {
-        Committer {
+impl SimOffsetCommitter {
+    pub(crate) fn new(number: usize, rng: SeededRng) -> SimOffsetCommitter {
+        SimOffsetCommitter {
             rng,
             group: format!("solo-{number}"),
-            wire: Wire::new(format!("committer-{number}")),
+            wire: InFlightRequests::new(format!("committer-{number}")),
             rests_until: Monotonic(0),
         }
     }
 }
 
-impl Client for Committer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for SimOffsetCommitter {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.check_patience(cx);
         let count = partitions(cx);
         if cx.disconnect || cx.is_ending || self.wire.len() > 1 || cx.now < self.rests_until || count == 0 {
@@ -395,7 +395,7 @@ impl Client for Committer {
         );
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]) {
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         match self.wire.next() {
             Some((version, Sent::Commit(handle))) => drop(committed(cx, frame, version, &handle)),
             Some((version, Sent::Look(asked))) => looked_up(cx, frame, version, &self.group, asked),
@@ -403,7 +403,7 @@ impl Client for Committer {
         }
     }
 
-    fn disconnected(&mut self, cx: &mut Cx<'_>) {
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
         drop(self.wire.drain());
         self.rests_until = cx.now.plus_millis(self.rng.below(300) as i64);
     }

@@ -1,7 +1,7 @@
 //! A client that moves replicas between brokers (AlterPartitionReassignments) and between a broker's log directories
 //! (AlterReplicaLogDirs). The moves must not affect the clients that produce and consume concurrently.
 
-use super::{Client, Cx, Wire, decode, pick};
+use super::{Client, InFlightRequests, SimClientContext, decode, pick};
 use crate::model::Key;
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -31,7 +31,7 @@ enum Sent {
 /// The client that moves replicas.
 pub(crate) struct Mover {
     rng: SeededRng,
-    wire: Wire<Sent>,
+    wire: InFlightRequests<Sent>,
     nodes: i32,
     rests_until: Monotonic,
 }
@@ -39,10 +39,10 @@ pub(crate) struct Mover {
 impl Mover {
     pub(crate) fn new(nodes: usize, rng: SeededRng) -> Mover {
         let nodes = i32::try_from(nodes).expect("a run has few nodes");
-        Mover { rng, wire: Wire::new("mover".to_owned()), nodes, rests_until: Monotonic(0) }
+        Mover { rng, wire: InFlightRequests::new("mover".to_owned()), nodes, rests_until: Monotonic(0) }
     }
 
-    fn move_to_dir(&mut self, cx: &mut Cx<'_>, topic: String, partition: i32) {
+    fn move_to_dir(&mut self, cx: &mut SimClientContext<'_>, topic: String, partition: i32) {
         let topic = AlterReplicaLogDirTopic {
             name: Cow::Owned(topic),
             partitions: vec![partition],
@@ -54,7 +54,7 @@ impl Mover {
         self.wire.send(cx, 2, &request, Sent::Dir);
     }
 
-    fn answered_dir(cx: &mut Cx<'_>, frame: &[u8], version: i16) {
+    fn answered_dir(cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
         let answer = match decode::<AlterReplicaLogDirsRequest<'_>>(frame, version) {
             Ok(answer) => answer,
             Err(what) => return cx.model.breach(what),
@@ -87,7 +87,7 @@ impl Mover {
 }
 
 impl Client for Mover {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.check_patience(cx);
         if cx.is_ending || cx.disconnect || self.wire.len() > 0 || cx.now < self.rests_until {
             return;
@@ -116,7 +116,7 @@ impl Client for Mover {
         self.wire.send(cx, 1, &request, Sent::Nodes { key, replicas });
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]) {
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         let Some((version, sent)) = self.wire.next() else { return };
         let Sent::Nodes { key, replicas } = sent else { return Self::answered_dir(cx, frame, version) };
         let answer = match decode::<AlterPartitionReassignmentsRequest<'_>>(frame, version) {
@@ -151,7 +151,7 @@ impl Client for Mover {
         }
     }
 
-    fn disconnected(&mut self, cx: &mut Cx<'_>) {
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.drain();
         self.rests_until = cx.now.plus_millis(self.rng.below(300) as i64);
     }

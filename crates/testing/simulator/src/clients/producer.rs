@@ -1,7 +1,7 @@
 //! A producer. With idempotence, it keeps up to five batches in flight and, like Kafka's clients, retries them in order
 //! with the same sequence numbers until they are acknowledged. Without idempotence, it sends each batch once.
 
-use super::{Client, Cx, STATIC_TOPICS, Wire, decode, pick};
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, pick};
 use crate::controls::Control;
 use crate::model::Key;
 use crate::options::Options;
@@ -46,7 +46,7 @@ enum Sent {
 pub(crate) struct Producer {
     number: usize,
     rng: SeededRng,
-    wire: Wire<Sent>,
+    wire: InFlightRequests<Sent>,
     version: i16,
     idempotent: bool,
     acks: i16,
@@ -75,7 +75,7 @@ impl Producer {
         Producer {
             number,
             rng,
-            wire: Wire::new(format!("producer-{number}")),
+            wire: InFlightRequests::new(format!("producer-{number}")),
             version,
             idempotent,
             acks,
@@ -87,11 +87,11 @@ impl Producer {
         }
     }
 
-    fn rest(&mut self, cx: &Cx<'_>) {
+    fn rest(&mut self, cx: &SimClientContext<'_>) {
         self.rests_until = cx.now.plus_millis(10 + self.rng.below(200) as i64);
     }
 
-    fn new_batch(&mut self, cx: &mut Cx<'_>) -> Option<Batch> {
+    fn new_batch(&mut self, cx: &mut SimClientContext<'_>) -> Option<Batch> {
         let by_id = self.version >= 13;
         let topics = cx.model.topics.iter().filter(|(name, _)| by_id || STATIC_TOPICS.contains(name));
         let all: Vec<(String, Key)> = topics
@@ -135,7 +135,7 @@ impl Producer {
         })
     }
 
-    fn send(&mut self, cx: &mut Cx<'_>, mut batch: Batch) {
+    fn send(&mut self, cx: &mut SimClientContext<'_>, mut batch: Batch) {
         if cx.control == Some(Control::BufferReused) {
             batch.bytes = self.again.back().map_or(batch.bytes, |newest| newest.bytes.clone());
         }
@@ -166,7 +166,7 @@ impl Producer {
         }
     }
 
-    fn produced(&mut self, cx: &mut Cx<'_>, batch: Batch, answer: &PartitionProduceResponse<'_>) {
+    fn produced(&mut self, cx: &mut SimClientContext<'_>, batch: Batch, answer: &PartitionProduceResponse<'_>) {
         let code = ErrorCode::from_code(answer.error_code);
         match code {
             Some(ErrorCode::None) => self.confirmed(cx, &batch, answer.base_offset),
@@ -199,7 +199,7 @@ impl Producer {
         }
     }
 
-    fn confirmed(&mut self, cx: &mut Cx<'_>, batch: &Batch, base_offset: i64) {
+    fn confirmed(&mut self, cx: &mut SimClientContext<'_>, batch: &Batch, base_offset: i64) {
         let log = cx.model.log(batch.key);
         let floor = log.seen_end();
         let found = if batch.acks == -1 {
@@ -225,7 +225,7 @@ impl Producer {
     /// - The leader changed: the first of two batches was rejected by a broker that was not yet the leader, and the
     ///   second was accepted as the start of an unknown producer. A new tiered partition does the same while it looks
     ///   up its remote segments.
-    fn out_of_order(&mut self, cx: &mut Cx<'_>, batch: Batch, answer: &PartitionProduceResponse<'_>) {
+    fn out_of_order(&mut self, cx: &mut SimClientContext<'_>, batch: Batch, answer: &PartitionProduceResponse<'_>) {
         let earlier = self.again.iter().any(|before| before.key == batch.key && before.values[0] < batch.values[0]);
         // Batches for a topic that is being deleted are abandoned.
         let is_doomed = cx.model.log(batch.key).is_doomed;
@@ -253,7 +253,7 @@ impl Producer {
 }
 
 impl Client for Producer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.check_patience(cx);
         if cx.now < self.rests_until || cx.disconnect {
             return;
@@ -288,7 +288,7 @@ impl Client for Producer {
         }
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]) {
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         let Some((version, sent)) = self.wire.next() else { return };
         match sent {
             Sent::Init => match decode::<InitProducerIdRequest>(frame, version) {
@@ -309,7 +309,7 @@ impl Client for Producer {
         }
     }
 
-    fn disconnected(&mut self, cx: &mut Cx<'_>) {
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
         let mut lost: Vec<Batch> = self.again.drain(..).collect();
         lost.extend(self.wire.drain().into_iter().filter_map(|sent| match sent {
             Sent::Batch(batch) => Some(batch),

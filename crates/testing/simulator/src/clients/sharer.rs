@@ -1,6 +1,6 @@
 //! A share group member that acquires records and accepts, releases or rejects them.
 
-use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick, read};
+use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode, is_elsewhere, pick, read};
 use crate::controls::Control;
 use crate::model::{Asked, Key};
 use protocol::messages::share_acknowledge_request::{self as acknowledge, ShareAcknowledgeRequest};
@@ -28,10 +28,10 @@ enum Sent {
 }
 
 /// A share group member.
-pub(crate) struct Sharer {
+pub(crate) struct SimShareConsumer {
     number: usize,
     rng: SeededRng,
-    wire: Wire<Sent>,
+    wire: InFlightRequests<Sent>,
     id: String,
     epoch: i32,
     heartbeat_at: Monotonic,
@@ -52,13 +52,13 @@ pub(crate) struct Sharer {
     lacks: Option<String>,
 }
 
-impl Sharer {
-    pub(crate) fn new(number: usize, mut rng: SeededRng) -> Sharer {
-        Sharer {
+impl SimShareConsumer {
+    pub(crate) fn new(number: usize, mut rng: SeededRng) -> SimShareConsumer {
+        SimShareConsumer {
             number,
             id: Uuid::random(&mut rng).to_string(),
             rng,
-            wire: Wire::new(format!("sharer-{number}")),
+            wire: InFlightRequests::new(format!("sharer-{number}")),
             epoch: 0,
             heartbeat_at: Monotonic(0),
             tells_all: true,
@@ -72,7 +72,7 @@ impl Sharer {
         }
     }
 
-    fn heartbeat(&mut self, cx: &mut Cx<'_>) {
+    fn heartbeat(&mut self, cx: &mut SimClientContext<'_>) {
         self.heartbeat_at = cx.now.plus_millis(if self.assigned.is_empty() { 100 } else { HEARTBEAT_MS });
         let request = ShareGroupHeartbeatRequest {
             group_id: Cow::Borrowed(SHARE_GROUP),
@@ -84,7 +84,7 @@ impl Sharer {
         self.wire.send(cx, 1, &request, Sent::Heartbeat);
     }
 
-    fn beaten(&mut self, cx: &mut Cx<'_>, frame: &[u8], version: i16) {
+    fn beaten(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8], version: i16) {
         let answer = match decode::<ShareGroupHeartbeatRequest<'_>>(frame, version) {
             Ok(answer) => answer,
             Err(what) => return cx.model.breach(what),
@@ -114,7 +114,7 @@ impl Sharer {
     }
 
     /// Sends a ShareFetch for the current partition, or starts a session for another one.
-    fn fetch(&mut self, cx: &mut Cx<'_>) {
+    fn fetch(&mut self, cx: &mut SimClientContext<'_>) {
         if self.session.is_none() || self.rng.below(10) == 0 {
             let open = self.assigned.iter().filter(|key| !self.empty.contains(key)).copied().collect::<Vec<_>>();
             let Some(key) = pick(&mut self.rng, &open) else { return };
@@ -144,7 +144,7 @@ impl Sharer {
         self.wire.send(cx, 2, &request, Sent::Fetch(*key, asked));
     }
 
-    fn fetched(&mut self, cx: &mut Cx<'_>, key: Key, asked: Asked, frame: &[u8], version: i16) {
+    fn fetched(&mut self, cx: &mut SimClientContext<'_>, key: Key, asked: Asked, frame: &[u8], version: i16) {
         let answer = match decode::<ShareFetchRequest<'_>>(frame, version) {
             Ok(answer) => answer,
             Err(what) => return cx.model.breach(what),
@@ -167,7 +167,7 @@ impl Sharer {
         self.took(cx, key, asked, &data);
     }
 
-    fn took(&mut self, cx: &mut Cx<'_>, key: Key, asked: Asked, data: &PartitionData<'_>) {
+    fn took(&mut self, cx: &mut SimClientContext<'_>, key: Key, asked: Asked, data: &PartitionData<'_>) {
         let first = data.acquired_records.first().map_or(0, |acquired| acquired.first_offset);
         let records = match &data.records {
             Records::Bytes(bytes) => read(bytes, first),
@@ -203,7 +203,7 @@ impl Sharer {
     }
 
     /// Acknowledges one range of acquired records.
-    fn acknowledge(&mut self, cx: &mut Cx<'_>) {
+    fn acknowledge(&mut self, cx: &mut SimClientContext<'_>) {
         let Some((key, epoch)) = &mut self.session else { return self.holds.clear() };
         let Some((first, last)) = self.holds.pop() else { return };
         // Split some of the ranges.
@@ -241,7 +241,15 @@ impl Sharer {
         self.wire.send(cx, 2, &request, Sent::Acknowledge(*key, (first, middle), said));
     }
 
-    fn acknowledged(&mut self, cx: &mut Cx<'_>, key: Key, range: (i64, i64), said: i8, frame: &[u8], version: i16) {
+    fn acknowledged(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        key: Key,
+        range: (i64, i64),
+        said: i8,
+        frame: &[u8],
+        version: i16,
+    ) {
         let answer = match decode::<ShareAcknowledgeRequest<'_>>(frame, version) {
             Ok(answer) => answer,
             Err(what) => return cx.model.breach(what),
@@ -266,7 +274,7 @@ impl Sharer {
         }
     }
 
-    fn begin_anew(&mut self, cx: &mut Cx<'_>) {
+    fn begin_anew(&mut self, cx: &mut SimClientContext<'_>) {
         cx.model.shares.leave(self.number, false);
         self.session = None;
         self.holds.clear();
@@ -276,7 +284,7 @@ impl Sharer {
 }
 
 /// Returns whether an error from the partition leader is retriable.
-fn is_passing(cx: &Cx<'_>, code: Option<ErrorCode>) -> bool {
+fn is_passing(cx: &SimClientContext<'_>, code: Option<ErrorCode>) -> bool {
     let passes = matches!(
         code,
         Some(
@@ -289,8 +297,8 @@ fn is_passing(cx: &Cx<'_>, code: Option<ErrorCode>) -> bool {
     passes || is_elsewhere(cx, code)
 }
 
-impl Client for Sharer {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for SimShareConsumer {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.check_patience(cx);
         if cx.disconnect || self.wire.len() > 0 || cx.now < self.rests_until {
             return;
@@ -305,7 +313,7 @@ impl Client for Sharer {
         }
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]) {
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         let Some((version, sent)) = self.wire.next() else { return };
         match sent {
             Sent::Heartbeat => self.beaten(cx, frame, version),
@@ -314,7 +322,7 @@ impl Client for Sharer {
         }
     }
 
-    fn disconnected(&mut self, cx: &mut Cx<'_>) {
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
         let loses_answer = self.wire.drain().iter().any(|sent| matches!(sent, Sent::Fetch(..)));
         self.tells_all = true;
         self.begin_anew(cx);

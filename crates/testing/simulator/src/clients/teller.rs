@@ -4,7 +4,7 @@
 //! Its connection can break, so a request may arrive late, during the next transaction. Such a request must not affect
 //! that transaction.
 
-use super::{Client, Cx, Wire, decode};
+use super::{Client, InFlightRequests, SimClientContext, decode};
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -23,7 +23,7 @@ pub(crate) const NUMBER: &str = "number";
 
 /// The ongoing transaction.
 #[derive(Clone, Debug)]
-struct Current {
+struct CurrentTransaction {
     number: u64,
     /// The number of batches left to send.
     left: u64,
@@ -43,26 +43,26 @@ enum Sent {
 }
 
 /// A transactional producer.
-pub(crate) struct Teller {
+pub(crate) struct SimTxnProducer {
     number: u8,
     id: String,
     rng: SeededRng,
-    wire: Wire<Sent>,
+    wire: InFlightRequests<Sent>,
     /// The producer ID and epoch, once initialized.
     producer: Option<(i64, i16)>,
     sequences: BTreeMap<i32, i32>,
-    current: Option<Current>,
+    current: Option<CurrentTransaction>,
     /// Whether an InitProducerId from a closed connection may still arrive and fence this producer.
     has_lost_init: bool,
     rests_until: Monotonic,
 }
 
-impl Teller {
-    pub(crate) fn new(number: usize, rng: SeededRng) -> Teller {
+impl SimTxnProducer {
+    pub(crate) fn new(number: usize, rng: SeededRng) -> SimTxnProducer {
         let id = format!("teller-{number}");
-        Teller {
+        SimTxnProducer {
             number: u8::try_from(number).unwrap_or(u8::MAX),
-            wire: Wire::new(id.clone()),
+            wire: InFlightRequests::new(id.clone()),
             id,
             rng,
             producer: None,
@@ -73,11 +73,11 @@ impl Teller {
         }
     }
 
-    fn rest(&mut self, cx: &Cx<'_>) {
+    fn rest(&mut self, cx: &SimClientContext<'_>) {
         self.rests_until = cx.now.plus_millis(5 + self.rng.below(100) as i64);
     }
 
-    fn init(&mut self, cx: &mut Cx<'_>) {
+    fn init(&mut self, cx: &mut SimClientContext<'_>) {
         let request = InitProducerIdRequest {
             transactional_id: Some(Cow::Borrowed(&self.id)),
             transaction_timeout_ms: TIMEOUT_MS,
@@ -89,7 +89,7 @@ impl Teller {
     }
 
     /// Builds a batch of one to three records for a random partition.
-    fn new_batch(&mut self, cx: &mut Cx<'_>, transaction: u64, partitions: i32) -> (i32, Vec<u8>) {
+    fn new_batch(&mut self, cx: &mut SimClientContext<'_>, transaction: u64, partitions: i32) -> (i32, Vec<u8>) {
         let partition = self.rng.below(partitions.unsigned_abs().into()) as i32;
         let (id, epoch) = self.producer.unwrap_or((-1, -1));
         let sequence = self.sequences.entry(partition).or_insert(0);
@@ -119,7 +119,7 @@ impl Teller {
         (partition, builder.build())
     }
 
-    fn send_batch(&mut self, cx: &mut Cx<'_>, topic_id: Uuid, partition: i32, bytes: &[u8]) {
+    fn send_batch(&mut self, cx: &mut SimClientContext<'_>, topic_id: Uuid, partition: i32, bytes: &[u8]) {
         let request = ProduceRequest {
             transactional_id: Some(Cow::Borrowed(&self.id)),
             acks: -1,
@@ -138,7 +138,7 @@ impl Teller {
         self.wire.send(cx, 13, &request, Sent::Batch);
     }
 
-    fn end(&mut self, cx: &mut Cx<'_>, transaction: u64, committed: bool) {
+    fn end(&mut self, cx: &mut SimClientContext<'_>, transaction: u64, committed: bool) {
         let (producer_id, producer_epoch) = self.producer.unwrap_or((-1, -1));
         if committed {
             cx.model.ledger.ask_commit(transaction);
@@ -156,7 +156,7 @@ impl Teller {
     }
 
     /// Sends the next request of the ongoing transaction.
-    fn go_on(&mut self, cx: &mut Cx<'_>, mut current: Current) {
+    fn go_on(&mut self, cx: &mut SimClientContext<'_>, mut current: CurrentTransaction) {
         let Some((topic_id, partitions)) = cx.model.ledger.topic else { return };
         cx.model.ledger.epochs.insert(self.id.clone(), self.producer.map_or(-1, |(_, epoch)| epoch));
         if let Some(committed) = current.commits {
@@ -174,7 +174,7 @@ impl Teller {
         self.current = Some(current);
     }
 
-    fn initialised(&mut self, cx: &mut Cx<'_>, code: i16, producer: (i64, i16)) {
+    fn initialised(&mut self, cx: &mut SimClientContext<'_>, code: i16, producer: (i64, i16)) {
         if code == 0 {
             self.producer = Some(producer);
             self.sequences.clear();
@@ -185,7 +185,7 @@ impl Teller {
         }
     }
 
-    fn appended(&mut self, cx: &mut Cx<'_>, code: i16) {
+    fn appended(&mut self, cx: &mut SimClientContext<'_>, code: i16) {
         let Some(current) = &mut self.current else { return };
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None | ErrorCode::DuplicateSequenceNumber) => {
@@ -211,7 +211,7 @@ impl Teller {
         }
     }
 
-    fn ended(&mut self, cx: &mut Cx<'_>, code: i16, producer: (i64, i16)) {
+    fn ended(&mut self, cx: &mut SimClientContext<'_>, code: i16, producer: (i64, i16)) {
         let Some(current) = &self.current else { return };
         let (number, committed) = (current.number, current.commits == Some(true));
         match ErrorCode::from_code(code) {
@@ -238,7 +238,7 @@ impl Teller {
     }
 
     /// Checks that a transaction failure is justified: the transaction timed out, or the producer was fenced.
-    fn explain(&self, cx: &mut Cx<'_>, code: i16) {
+    fn explain(&self, cx: &mut SimClientContext<'_>, code: i16) {
         let Some(current) = &self.current else { return };
         // The coordinator uses the wall clock, which may have jumped forward and back.
         let latest = cx.now.plus_millis(cx.model.jumps.most_gained_ms(current.jumps_before));
@@ -249,7 +249,7 @@ impl Teller {
         }
     }
 
-    fn decided(&mut self, cx: &mut Cx<'_>, transaction: u64, committed: bool) {
+    fn decided(&mut self, cx: &mut SimClientContext<'_>, transaction: u64, committed: bool) {
         self.current = None;
         let found = cx.model.ledger.decided(transaction, committed);
         cx.model.check(found);
@@ -261,8 +261,8 @@ fn is_passing(code: i16) -> bool {
     ErrorCode::from_code(code).is_some_and(|code| code.is_retriable() || code == ErrorCode::KafkaStorageError)
 }
 
-impl Client for Teller {
-    fn act(&mut self, cx: &mut Cx<'_>) {
+impl Client for SimTxnProducer {
+    fn act(&mut self, cx: &mut SimClientContext<'_>) {
         self.wire.check_patience(cx);
         if cx.disconnect || self.wire.len() > 0 || cx.now < self.rests_until {
             return;
@@ -274,12 +274,12 @@ impl Client for Teller {
             _ => {
                 let (number, left) = (cx.model.ledger.begin(), 1 + self.rng.below(4));
                 let (began, jumps_before) = (cx.now, cx.model.jumps.count());
-                self.go_on(cx, Current { number, left, batch: None, commits: None, began, jumps_before });
+                self.go_on(cx, CurrentTransaction { number, left, batch: None, commits: None, began, jumps_before });
             }
         }
     }
 
-    fn answered(&mut self, cx: &mut Cx<'_>, frame: &[u8]) {
+    fn answered(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         let Some((version, sent)) = self.wire.next() else { return };
         let answered = match sent {
             Sent::Init => decode::<InitProducerIdRequest<'_>>(frame, version)
@@ -296,7 +296,7 @@ impl Client for Teller {
         cx.model.check(answered);
     }
 
-    fn disconnected(&mut self, cx: &mut Cx<'_>) {
+    fn disconnected(&mut self, cx: &mut SimClientContext<'_>) {
         self.has_lost_init |= self.wire.drain().iter().any(|sent| matches!(sent, Sent::Init));
         self.rest(cx);
     }

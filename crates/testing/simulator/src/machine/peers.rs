@@ -3,10 +3,10 @@
 //! node.
 
 use crate::controls::Control;
-use crate::link::Link;
+use crate::link::SimConnection;
 use crate::machine::Machine;
 use crate::trace::Trace;
-use network::{Address, Answered, Gone, Outbound, PeerError, Peers, Watch};
+use network::{Address, Answered, Gone, Outbound, PeerError, PeerTransport, Watch};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::wire::{Decode, Reader, Response};
 use protocol::{ApiKey, frame};
@@ -31,15 +31,15 @@ const WATCH_INTERVAL_MS: i64 = 200;
 
 /// The network of a standalone node, in which no peer is reachable.
 #[derive(Debug)]
-pub(crate) struct Alone;
+pub(crate) struct StandaloneNetwork;
 
-impl Alone {
+impl StandaloneNetwork {
     pub(crate) fn lanes() -> PeerConnections {
-        PeerConnections::shared(&(Arc::new(Alone) as Arc<dyn Peers>))
+        PeerConnections::shared(&(Arc::new(StandaloneNetwork) as Arc<dyn PeerTransport>))
     }
 }
 
-impl Peers for Alone {
+impl PeerTransport for StandaloneNetwork {
     fn ask(&self, _to: &Address, _request: Outbound, answered: Answered) {
         answered(Err(PeerError::Gone));
     }
@@ -51,12 +51,12 @@ impl Peers for Alone {
 
 /// The transport of one process. Requests fail once the process has exited.
 #[derive(Debug)]
-pub(crate) struct OfProcess {
-    pub(crate) way: Arc<dyn Peers>,
+pub(crate) struct ProcessTransport {
+    pub(crate) way: Arc<dyn PeerTransport>,
     pub(crate) process: Weak<()>,
 }
 
-impl Peers for OfProcess {
+impl PeerTransport for ProcessTransport {
     fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
         match self.process.strong_count() {
             0 => answered(Err(PeerError::Broken("the process has ended".to_owned()))),
@@ -70,7 +70,7 @@ impl Peers for OfProcess {
 }
 
 /// A request submitted by a node.
-struct Question {
+struct SimPeerRequest {
     from: usize,
     lane: usize,
     port: u16,
@@ -79,7 +79,7 @@ struct Question {
 }
 
 /// A liveness watch that one node holds on another.
-struct Watched {
+struct LivenessWatch {
     from: usize,
     port: u16,
     gone: Gone,
@@ -90,31 +90,31 @@ struct Watched {
 
 /// Requests and watches that nodes have submitted since the last poll.
 #[derive(Default)]
-struct Mail {
-    questions: Vec<Question>,
-    watched: Vec<Watched>,
+struct SubmittedTraffic {
+    questions: Vec<SimPeerRequest>,
+    watched: Vec<LivenessWatch>,
 }
 
-type Mailbox = Arc<Mutex<Mail>>;
+type Mailbox = Arc<Mutex<SubmittedTraffic>>;
 
-fn open(mailbox: &Mailbox) -> MutexGuard<'_, Mail> {
+fn open(mailbox: &Mailbox) -> MutexGuard<'_, SubmittedTraffic> {
     mailbox.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The connections of a node for one kind of request.
-struct Lane {
+struct SimPeerChannel {
     from: usize,
     lane: usize,
     mailbox: Mailbox,
 }
 
-impl std::fmt::Debug for Lane {
+impl std::fmt::Debug for SimPeerChannel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "lane {} of machine {}", self.lane, self.from)
     }
 }
 
-impl Peers for Lane {
+impl PeerTransport for SimPeerChannel {
     fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
         // A fetch may block waiting for records, so the tiered storage client uses a separate connection for it.
         let lane = match self.lane {
@@ -122,21 +122,21 @@ impl Peers for Lane {
             FOR_PROGRAMS => FOR_PROGRAMS + request.key as usize,
             lane => lane,
         };
-        let question = Question { from: self.from, lane, port: to.port, request, answered };
+        let question = SimPeerRequest { from: self.from, lane, port: to.port, request, answered };
         open(&self.mailbox).questions.push(question);
     }
 
     fn watch(&self, address: &Address, gone: Gone) -> Watch {
         let watch = Arc::new(());
         let (until_dropped, next) = (Arc::downgrade(&watch), Monotonic(0));
-        let watched = Watched { from: self.from, port: address.port, gone, until_dropped, next };
+        let watched = LivenessWatch { from: self.from, port: address.port, gone, until_dropped, next };
         open(&self.mailbox).watched.push(watched);
         Box::new(watch)
     }
 }
 
 /// Identifies a connection by source machine, channel and destination port.
-type Way = (usize, usize, u16);
+type PeerConnectionKey = (usize, usize, u16);
 
 /// An in-flight request.
 struct Asked {
@@ -146,18 +146,18 @@ struct Asked {
     answered: Answered,
 }
 
-struct Line {
+struct SimPeerConnection {
     to: usize,
     /// `None` if the destination is powered off and therefore never responds.
-    link: Option<Link>,
+    link: Option<SimConnection>,
     asked: VecDeque<Asked>,
     correlation: i32,
 }
 
-impl Line {
-    fn end(self, error: &PeerError) -> Option<(usize, Link)> {
+impl SimPeerConnection {
+    fn end(self, error: &PeerError) -> Option<(usize, SimConnection)> {
         self.asked.into_iter().for_each(|asked| (asked.answered)(Err(error.clone())));
-        self.link.filter(Link::has_frame).map(|link| (self.to, link))
+        self.link.filter(SimConnection::has_frame).map(|link| (self.to, link))
     }
 }
 
@@ -165,11 +165,11 @@ impl Line {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Hop {
     /// The next request reaches its node.
-    Deliver(Way),
+    Deliver(PeerConnectionKey),
     /// The first response in the queue makes progress.
-    Settle(Way),
+    Settle(PeerConnectionKey),
     /// The next response reaches the requester.
-    Receive(Way),
+    Receive(PeerConnectionKey),
     /// A frame from an already closed connection arrives.
     Late(usize),
 }
@@ -177,7 +177,7 @@ pub(crate) enum Hop {
 impl Hop {
     /// Encodes the step for the trace.
     pub(crate) fn numbers(self) -> [i64; 4] {
-        let of = |kind: i64, (from, lane, port): Way| [kind, from as i64, lane as i64, i64::from(port)];
+        let of = |kind: i64, (from, lane, port): PeerConnectionKey| [kind, from as i64, lane as i64, i64::from(port)];
         match self {
             Hop::Deliver(way) => of(1, way),
             Hop::Settle(way) => of(2, way),
@@ -189,7 +189,7 @@ impl Hop {
 
 /// A node whose Fetch responses to applications are delayed while it loses its leaderships.
 #[derive(Clone, Copy)]
-struct HeldFetches {
+struct DelayedFetchResponses {
     machine: usize,
     /// When the node loses its leaderships, or `None` if it already has.
     deposed_at: Option<Monotonic>,
@@ -198,34 +198,34 @@ struct HeldFetches {
 
 /// The simulated network: all traffic in flight between nodes.
 #[derive(Default)]
-pub(crate) struct Between {
+pub(crate) struct SimNetwork {
     mailbox: Mailbox,
-    lines: BTreeMap<Way, Line>,
-    late: Vec<(usize, Link)>,
+    lines: BTreeMap<PeerConnectionKey, SimPeerConnection>,
+    late: Vec<(usize, SimConnection)>,
     /// The partitioned directions, as (source, destination) machine pairs.
     cuts: BTreeSet<(usize, usize)>,
-    held: Option<HeldFetches>,
+    held: Option<DelayedFetchResponses>,
     control: Option<Control>,
     /// The number of AlterPartition requests from other nodes that the controller rejected.
     pub(crate) isr_refusals: u64,
 }
 
-impl Between {
-    pub(crate) fn new(control: Option<Control>) -> Between {
-        Between { control, ..Between::default() }
+impl SimNetwork {
+    pub(crate) fn new(control: Option<Control>) -> SimNetwork {
+        SimNetwork { control, ..SimNetwork::default() }
     }
 
-    fn lane(&self, from: usize, lane: usize) -> Arc<dyn Peers> {
-        Arc::new(Lane { from, lane, mailbox: Arc::clone(&self.mailbox) })
+    fn lane(&self, from: usize, lane: usize) -> Arc<dyn PeerTransport> {
+        Arc::new(SimPeerChannel { from, lane, mailbox: Arc::clone(&self.mailbox) })
     }
 
     /// Returns the transport for the internal client that a node uses for tiered storage metadata.
-    pub(crate) fn tiers(&self, from: usize) -> Arc<dyn Peers> {
+    pub(crate) fn tiers(&self, from: usize) -> Arc<dyn PeerTransport> {
         self.lane(from, FOR_TIERS)
     }
 
     /// Returns the transport for an application on a machine without a node.
-    pub(crate) fn program(&self, from: usize) -> Arc<dyn Peers> {
+    pub(crate) fn program(&self, from: usize) -> Arc<dyn PeerTransport> {
         self.lane(from, FOR_PROGRAMS)
     }
 
@@ -249,12 +249,12 @@ impl Between {
 
     /// Returns the steps that are currently possible.
     pub(crate) fn hops(&self) -> impl Iterator<Item = Hop> {
-        let of_line = |(way, line): (&Way, &Line)| {
+        let of_line = |(way, line): (&PeerConnectionKey, &SimPeerConnection)| {
             let (way, from, to) = (*way, way.0, line.to);
             let arrives = |from, to| !self.cuts.contains(&(from, to));
             let link = line.link.as_ref();
             let deliver = link.is_some_and(|link| link.has_frame() && arrives(from, to));
-            let settle = link.is_some_and(Link::can_settle);
+            let settle = link.is_some_and(SimConnection::can_settle);
             let is_held =
                 way.1 == FOR_PROGRAMS + ApiKey::Fetch as usize && self.held.is_some_and(|of| of.machine == to);
             let receive =
@@ -287,9 +287,9 @@ impl Between {
         }
     }
 
-    fn receive(&mut self, way: Way) {
+    fn receive(&mut self, way: PeerConnectionKey) {
         let Some(line) = self.lines.get_mut(&way) else { return };
-        let Some(frame) = line.link.as_mut().and_then(Link::receive) else {
+        let Some(frame) = line.link.as_mut().and_then(SimConnection::receive) else {
             return self.end(way, &PeerError::Broken("the connection ended".to_owned()));
         };
         let Asked { key, version, answered, .. } = line.asked.pop_front().expect("a reply has its request");
@@ -304,27 +304,28 @@ impl Between {
         answered(header.map(|_| body.into()).map_err(|error| PeerError::Broken(error.to_string())));
     }
 
-    fn end(&mut self, way: Way, error: &PeerError) {
+    fn end(&mut self, way: PeerConnectionKey, error: &PeerError) {
         let left = self.lines.remove(&way).and_then(|line| line.end(error));
         self.late.extend(left.filter(|_| self.may_be_late(way)));
     }
 
     /// Returns whether frames of a closed connection may still arrive. Forwarded metadata changes may not, because the
     /// model could then no longer determine the metadata state.
-    fn may_be_late(&self, way: Way) -> bool {
+    fn may_be_late(&self, way: PeerConnectionKey) -> bool {
         way.1 != FORWARDED && self.late.len() < LATE_MAX
     }
 
     /// Returns whether a request forwarded by a machine is still in flight to the controller.
     pub(crate) fn is_forwarding(&self, at: usize) -> bool {
         let mut lines = self.lines.iter().filter(|(way, _)| (way.0, way.1) == (at, FORWARDED));
-        lines.any(|(_, line)| line.link.as_ref().is_some_and(Link::has_frame))
+        lines.any(|(_, line)| line.link.as_ref().is_some_and(SimConnection::has_frame))
     }
 
     /// Times out expired requests, notifies watchers, and sends newly submitted requests.
     pub(crate) fn go_on(&mut self, now: Monotonic, machines: &mut [Machine]) {
-        let is_over = |line: &Line| line.asked.iter().any(|asked| asked.until <= now);
-        let over: Vec<Way> = self.lines.iter().filter(|(_, line)| is_over(line)).map(|(way, _)| *way).collect();
+        let is_over = |line: &SimPeerConnection| line.asked.iter().any(|asked| asked.until <= now);
+        let over: Vec<PeerConnectionKey> =
+            self.lines.iter().filter(|(_, line)| is_over(line)).map(|(way, _)| *way).collect();
         over.into_iter().for_each(|way| self.end(way, &PeerError::Silent));
         self.tell_watchers(now, machines);
         self.held.take_if(|held| held.released_at <= now);
@@ -343,8 +344,8 @@ impl Between {
         }
     }
 
-    fn ask(&mut self, now: Monotonic, question: Question, machines: &mut [Machine]) {
-        let Question { from, lane, port, mut request, answered } = question;
+    fn ask(&mut self, now: Monotonic, question: SimPeerRequest, machines: &mut [Machine]) {
+        let SimPeerRequest { from, lane, port, mut request, answered } = question;
         if let Some(control) = self.control.filter(|_| lane == FOR_REPLICAS) {
             request = control.distort(request);
         }
@@ -354,11 +355,11 @@ impl Between {
         let line = match self.lines.entry(way) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(none) => {
-                let link = machine.node.as_mut().and_then(|node| Link::between(node, port, from));
+                let link = machine.node.as_mut().and_then(|node| SimConnection::between(node, port, from));
                 if link.is_none() && !machine.is_dark {
                     return answered(Err(PeerError::Gone));
                 }
-                none.insert(Line { to, link, asked: VecDeque::new(), correlation: 0 })
+                none.insert(SimPeerConnection { to, link, asked: VecDeque::new(), correlation: 0 })
             }
         };
         line.correlation += 1;
@@ -391,7 +392,7 @@ impl Between {
     pub(crate) fn false_alarm(&mut self, at: usize) -> u64 {
         // Do not hold the mailbox lock: a notified node submits requests.
         let mut watched = std::mem::take(&mut open(&self.mailbox).watched);
-        let is_meant = |one: &&Watched| one.until_dropped.strong_count() > 0 && Machine::at_port(one.port) == at;
+        let is_meant = |one: &&LivenessWatch| one.until_dropped.strong_count() > 0 && Machine::at_port(one.port) == at;
         let mut told = 0;
         for one in watched.iter().filter(is_meant) {
             (one.gone)(true);
@@ -404,7 +405,7 @@ impl Between {
     /// Delays a node's Fetch responses to applications and moves its leaderships, so that the responses arrive from a
     /// former leader.
     pub(crate) fn hold_fetches(&mut self, machine: usize, deposed_at: Monotonic, released_at: Monotonic) {
-        self.held = Some(HeldFetches { machine, deposed_at: Some(deposed_at), released_at });
+        self.held = Some(DelayedFetchResponses { machine, deposed_at: Some(deposed_at), released_at });
     }
 
     /// Handles the exit of a machine's process. Its peers see their connections close, unless the machine is powered
@@ -412,26 +413,30 @@ impl Between {
     pub(crate) fn ended(&mut self, at: usize, is_dark: bool) {
         self.late.retain(|(to, _)| *to != at);
         open(&self.mailbox).questions.retain(|question| question.from != at);
-        let from_it: Vec<Way> = self.lines.keys().copied().filter(|way| way.0 == at).collect();
+        let from_it: Vec<PeerConnectionKey> = self.lines.keys().copied().filter(|way| way.0 == at).collect();
         for way in from_it {
             let Some(line) = self.lines.remove(&way) else { continue };
             // A node whose controller has just become the active one may have sent a request to itself.
             let left = line.link.filter(|link| line.to != at && link.has_frame()).map(|link| (line.to, link));
             self.late.extend(left.filter(|_| self.may_be_late(way)));
         }
-        let to_it: Vec<Way> = self.lines.iter().filter(|(_, line)| line.to == at).map(|(way, _)| *way).collect();
+        let to_it: Vec<PeerConnectionKey> =
+            self.lines.iter().filter(|(_, line)| line.to == at).map(|(way, _)| *way).collect();
         for way in to_it {
             match self.lines.get_mut(&way).filter(|_| is_dark) {
                 Some(line) => line.link = None,
-                None => drop(self.lines.remove(&way).map(|line| Line { link: None, ..line }.end(&PeerError::Gone))),
+                None => drop(
+                    self.lines.remove(&way).map(|line| SimPeerConnection { link: None, ..line }.end(&PeerError::Gone)),
+                ),
             }
         }
     }
 
     /// Handles a node restart by resetting the connections that predate it.
     pub(crate) fn started(&mut self, at: usize) {
-        let is_old = |line: &Line| line.to == at && line.link.is_none();
-        let old: Vec<Way> = self.lines.iter().filter(|(_, line)| is_old(line)).map(|(way, _)| *way).collect();
+        let is_old = |line: &SimPeerConnection| line.to == at && line.link.is_none();
+        let old: Vec<PeerConnectionKey> =
+            self.lines.iter().filter(|(_, line)| is_old(line)).map(|(way, _)| *way).collect();
         old.into_iter().for_each(|way| self.end(way, &PeerError::Broken("the connection was reset".to_owned())));
     }
 

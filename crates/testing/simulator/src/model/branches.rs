@@ -12,7 +12,7 @@ use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 /// A risky scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Branch {
+pub enum RiskyScenario {
     /// A replica with a stale high watermark is elected leader.
     StaleWatermarkLeads,
     /// A replica misses a leader epoch.
@@ -52,48 +52,48 @@ pub enum Branch {
 }
 
 /// All scenarios, in declaration order.
-pub const BRANCHES: [Branch; 18] = [
-    Branch::StaleWatermarkLeads,
-    Branch::EpochMissed,
-    Branch::EpochWithoutRecords,
-    Branch::DeposedLeads,
-    Branch::Cut,
-    Branch::Joined,
-    Branch::Left,
-    Branch::IsrRefused,
-    Branch::Eligible,
-    Branch::EligibleLeads,
-    Branch::TailLost,
-    Branch::BegunAnew,
-    Branch::MetadataCut,
-    Branch::ControllerRestarted,
-    Branch::ControllerResigned,
-    Branch::LeaderRemoved,
-    Branch::VoterJoined,
-    Branch::NotReady,
+pub const BRANCHES: [RiskyScenario; 18] = [
+    RiskyScenario::StaleWatermarkLeads,
+    RiskyScenario::EpochMissed,
+    RiskyScenario::EpochWithoutRecords,
+    RiskyScenario::DeposedLeads,
+    RiskyScenario::Cut,
+    RiskyScenario::Joined,
+    RiskyScenario::Left,
+    RiskyScenario::IsrRefused,
+    RiskyScenario::Eligible,
+    RiskyScenario::EligibleLeads,
+    RiskyScenario::TailLost,
+    RiskyScenario::BegunAnew,
+    RiskyScenario::MetadataCut,
+    RiskyScenario::ControllerRestarted,
+    RiskyScenario::ControllerResigned,
+    RiskyScenario::LeaderRemoved,
+    RiskyScenario::VoterJoined,
+    RiskyScenario::NotReady,
 ];
 
 /// The number of occurrences of each scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reached([u64; BRANCHES.len()]);
+pub struct ScenarioCounts([u64; BRANCHES.len()]);
 
-impl Reached {
+impl ScenarioCounts {
     /// Adds the counts of another run.
-    pub fn add(&mut self, other: &Reached) {
+    pub fn add(&mut self, other: &ScenarioCounts) {
         self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum += more);
     }
 
     /// Returns how often a scenario occurred.
     #[must_use]
-    pub fn count(&self, branch: Branch) -> u64 {
+    pub fn count(&self, branch: RiskyScenario) -> u64 {
         self.0[branch as usize]
     }
 
-    pub(crate) fn note(&mut self, branch: Branch) {
+    pub(crate) fn note(&mut self, branch: RiskyScenario) {
         self.0[branch as usize] += 1;
     }
 
-    pub(crate) fn note_if(&mut self, is_so: bool, branch: Branch) {
+    pub(crate) fn note_if(&mut self, is_so: bool, branch: RiskyScenario) {
         if is_so {
             self.note(branch);
         }
@@ -125,8 +125,8 @@ const TOLD_MAX: usize = 80;
 
 /// Detects scenarios by comparing each node's state with its previous state.
 #[derive(Debug, Default)]
-pub(crate) struct Branches {
-    pub(crate) reached: Reached,
+pub(crate) struct ScenarioDetector {
+    pub(crate) reached: ScenarioCounts,
     replicas: BTreeMap<(usize, Key), Replica>,
     /// The latest leader epoch of each partition, and the leader's log end offset when it was elected.
     elected: BTreeMap<Key, (LeaderEpoch, Offset)>,
@@ -140,7 +140,7 @@ pub(crate) struct Branches {
     last_told: BTreeMap<usize, (LeaderEpoch, NodeId, Offset)>,
 }
 
-impl Branches {
+impl ScenarioDetector {
     /// Returns whether a follower has fully truncated its log since the last check, to resume at the leader's log start
     /// offset.
     pub(crate) fn has_begun_anew(&self, at: usize, key: Key, view: &PartitionView) -> bool {
@@ -149,7 +149,7 @@ impl Branches {
     }
 
     pub(crate) fn look_at_replica(&mut self, at: usize, key: Key, view: &PartitionView) {
-        self.reached.note_if(self.has_begun_anew(at, key, view), Branch::BegunAnew);
+        self.reached.note_if(self.has_begun_anew(at, key, view), RiskyScenario::BegunAnew);
         let PartitionView { leads, leader_epoch: epoch, log_end, recovery_point, .. } = *view;
         let (newest, its_end) = *self.elected.entry(key).or_insert((epoch, Offset(-1)));
         let is_deposed = leads && epoch < newest;
@@ -158,17 +158,17 @@ impl Branches {
         let committed = std::mem::replace(known, (*known).max(view.high_watermark));
         let reached = &mut self.reached;
         if let Some(before) = before {
-            reached.note_if(epoch.0 > before.epoch.0 + 1 && before.epoch.0 >= 0, Branch::EpochMissed);
+            reached.note_if(epoch.0 > before.epoch.0 + 1 && before.epoch.0 >= 0, RiskyScenario::EpochMissed);
             let is_shorter = log_end < before.log_end;
-            reached.note_if(is_shorter && !leads, Branch::Cut);
+            reached.note_if(is_shorter && !leads, RiskyScenario::Cut);
         }
         let led_before = before.is_some_and(|before| before.leads && before.epoch == epoch);
         if leads && !led_before && epoch > newest {
             self.elected.insert(key, (epoch, log_end));
-            reached.note_if(view.high_watermark < committed, Branch::StaleWatermarkLeads);
-            reached.note_if(its_end == log_end, Branch::EpochWithoutRecords);
+            reached.note_if(view.high_watermark < committed, RiskyScenario::StaleWatermarkLeads);
+            reached.note_if(its_end == log_end, RiskyScenario::EpochWithoutRecords);
         }
-        reached.note_if(is_deposed && !before.is_some_and(|before| before.is_deposed), Branch::DeposedLeads);
+        reached.note_if(is_deposed && !before.is_some_and(|before| before.is_deposed), RiskyScenario::DeposedLeads);
     }
 
     /// Records that a machine's node has exited. If `is_dark`, it lost power and its page cache.
@@ -178,7 +178,7 @@ impl Branches {
         let of_node: Vec<Replica> =
             self.replicas.extract_if(.., |(node, _), _| *node == at).map(|(_, one)| one).collect();
         let has_tail = of_node.iter().any(|replica| replica.leads && replica.recovery_point < replica.log_end);
-        self.reached.note_if(is_dark && has_tail, Branch::TailLost);
+        self.reached.note_if(is_dark && has_tail, RiskyScenario::TailLost);
         if let Some(controller) = self.controllers.get_mut(&at) {
             controller.has_restarted = true;
         }
@@ -215,9 +215,9 @@ impl Branches {
             return;
         };
         if std::mem::take(&mut before.has_restarted) {
-            self.reached.note_if(before.leads && before.epoch == quorum.epoch, Branch::ControllerRestarted);
+            self.reached.note_if(before.leads && before.epoch == quorum.epoch, RiskyScenario::ControllerRestarted);
         } else {
-            self.reached.note_if(before.leads && !leads, Branch::ControllerResigned);
+            self.reached.note_if(before.leads && !leads, RiskyScenario::ControllerResigned);
         }
         (before.epoch, before.leads) = (quorum.epoch, leads);
         let is_same = before.voters.len() == quorum.voters.len()
@@ -231,8 +231,8 @@ impl Branches {
             let has_joined = voters.iter().any(|voter| !before.voters.contains(voter));
             let has_left =
                 before.voters.iter().any(|(voter, _)| *voter == node && !voters.iter().any(|new| new.0 == node));
-            self.reached.note_if(has_joined && leads, Branch::VoterJoined);
-            self.reached.note_if(has_left && leads, Branch::LeaderRemoved);
+            self.reached.note_if(has_joined && leads, RiskyScenario::VoterJoined);
+            self.reached.note_if(has_left && leads, RiskyScenario::LeaderRemoved);
             before.voters = voters;
         }
     }
@@ -253,11 +253,11 @@ impl Branches {
                 }
                 let reached = &mut self.reached;
                 let is_new = |nodes: &[NodeId], old: &[NodeId]| nodes.iter().any(|node| !old.contains(node));
-                reached.note_if(is_new(&partition.isr, &before.isr), Branch::Joined);
-                reached.note_if(is_new(&before.isr, &partition.isr), Branch::Left);
-                reached.note_if(is_new(&partition.elr, &before.elr), Branch::Eligible);
+                reached.note_if(is_new(&partition.isr, &before.isr), RiskyScenario::Joined);
+                reached.note_if(is_new(&before.isr, &partition.isr), RiskyScenario::Left);
+                reached.note_if(is_new(&partition.elr, &before.elr), RiskyScenario::Eligible);
                 let leads = partition.leader != before.leader && before.elr.contains(&partition.leader);
-                reached.note_if(leads, Branch::EligibleLeads);
+                reached.note_if(leads, RiskyScenario::EligibleLeads);
                 self.partitions.insert(key, partition.clone());
             }
         }

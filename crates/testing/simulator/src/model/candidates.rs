@@ -13,19 +13,19 @@ use types::{NodeId, Offset, Uuid};
 const IN_SYNC_MIN: usize = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct Candidates {
+pub(crate) struct ReplicationInvariants {
     /// The first image that any node has published at each offset of the metadata log.
     images: BTreeMap<Offset, Arc<MetadataImage>>,
     /// The latest image of each machine.
     last: BTreeMap<usize, Arc<MetadataImage>>,
     /// The highest high watermark of the metadata log on any node.
     committed: Offset,
-    partitions: BTreeMap<Key, Promised>,
+    partitions: BTreeMap<Key, AcknowledgedRecords>,
 }
 
 /// The acknowledged records of one partition.
 #[derive(Debug, Default)]
-struct Promised {
+struct AcknowledgedRecords {
     /// The leader candidates in the newest image must have all records before this offset.
     end: i64,
     /// Later acknowledged end offsets, each with the metadata high watermark at that time. An older image may list a
@@ -37,7 +37,7 @@ struct Promised {
     was_alone: bool,
 }
 
-impl Candidates {
+impl ReplicationInvariants {
     /// Checks the image that a node has published. `committed` is the node's metadata high watermark.
     pub(crate) fn look_at_metadata(
         &mut self,

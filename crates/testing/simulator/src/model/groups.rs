@@ -13,12 +13,12 @@ pub(crate) struct Commit {
     refused: bool,
 }
 
-type Register = (String, String, i32);
+type CommitKey = (String, String, i32);
 
 /// All groups.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
-    commits: BTreeMap<Register, Vec<Commit>>,
+    commits: BTreeMap<CommitKey, Vec<Commit>>,
     /// The highest acknowledged offset commit of any group, by topic and partition.
     highest: BTreeMap<String, BTreeMap<i32, i64>>,
     owners: BTreeMap<(String, i32, i32), String>,
@@ -28,7 +28,7 @@ pub(crate) struct Groups {
 /// A handle to an in-flight commit.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
-    register: Register,
+    register: CommitKey,
     at: usize,
 }
 

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 /// The range of clock skews after each jump, in milliseconds. Before the first jump, all skews are 0.
 #[derive(Debug, Default)]
-pub(crate) struct Jumps(Vec<RangeInclusive<i64>>);
+pub(crate) struct ClockJumps(Vec<RangeInclusive<i64>>);
 
-impl Jumps {
+impl ClockJumps {
     pub(crate) fn note(&mut self, skews_ms: RangeInclusive<i64>) {
         self.0.push(skews_ms);
     }

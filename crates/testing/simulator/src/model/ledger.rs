@@ -8,7 +8,7 @@ use types::Uuid;
 
 /// The state of a transaction, as far as its producer knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum ModelTxnState {
     Open,
     /// The commit was requested but not yet acknowledged.
     Asked,
@@ -38,23 +38,23 @@ pub(crate) struct Entry {
 
 /// The topic and its transactions.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct TransactionModel {
     /// The topic ID and partition count, once the topic is created.
     pub(crate) topic: Option<(Uuid, i32)>,
     /// The epoch of each transactional id in its last request.
     pub(crate) epochs: BTreeMap<String, i16>,
-    fates: BTreeMap<u64, Fate>,
+    fates: BTreeMap<u64, ModelTxnState>,
     written: BTreeMap<u64, Written>,
     /// Transactions with at least one record seen by a `read_committed` consumer.
     shown: BTreeSet<u64>,
     offsets: BTreeMap<(i32, i64), u64>,
 }
 
-impl Ledger {
+impl TransactionModel {
     /// Begins a transaction and returns its number.
     pub(crate) fn begin(&mut self) -> u64 {
         let number = self.fates.len() as u64;
-        self.fates.insert(number, Fate::Open);
+        self.fates.insert(number, ModelTxnState::Open);
         number
     }
 
@@ -65,12 +65,12 @@ impl Ledger {
 
     /// Records that a transaction's commit was requested.
     pub(crate) fn ask_commit(&mut self, transaction: u64) {
-        self.fates.insert(transaction, Fate::Asked);
+        self.fates.insert(transaction, ModelTxnState::Asked);
     }
 
     /// Records a transaction's outcome. Fails if it was aborted after being read as committed.
     pub(crate) fn decided(&mut self, transaction: u64, committed: bool) -> Result<(), String> {
-        self.fates.insert(transaction, if committed { Fate::Committed } else { Fate::Aborted });
+        self.fates.insert(transaction, if committed { ModelTxnState::Committed } else { ModelTxnState::Aborted });
         if !committed && self.shown.contains(&transaction) {
             return Err(format!("transaction {transaction} was read as committed and is aborted"));
         }
@@ -91,7 +91,7 @@ impl Ledger {
                 return Err(format!("offset {offset} held {known} and holds {number} now"));
             }
             match self.fates.get(&written.transaction) {
-                Some(Fate::Asked | Fate::Committed) => drop(self.shown.insert(written.transaction)),
+                Some(ModelTxnState::Asked | ModelTxnState::Committed) => drop(self.shown.insert(written.transaction)),
                 fate => {
                     let transaction = written.transaction;
                     return Err(format!("{entry:?} of transaction {transaction} is shown, which is {fate:?}"));
@@ -103,7 +103,7 @@ impl Ledger {
 
     /// Checks a complete read of a partition after all transactions have ended (I13, I15).
     pub(crate) fn read_whole(&self, partition: i32, entries: &[Entry]) -> Result<(), String> {
-        let is_committed = |written: &Written| self.fates.get(&written.transaction) == Some(&Fate::Committed);
+        let is_committed = |written: &Written| self.fates.get(&written.transaction) == Some(&ModelTxnState::Committed);
         let mut expected: BTreeMap<u8, u64> = BTreeMap::new();
         for (number, written) in self.written.iter().filter(|(_, written)| written.partition == partition) {
             if is_committed(written) {

@@ -1,6 +1,6 @@
 //! The model of one partition's log.
 
-use super::transcript::{Source, Transcript};
+use super::transcript::{HistoryRecorder, Source};
 use history_checker::Tick;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,7 @@ pub(crate) struct LogModel {
     /// Whether the partition is replicated, so that its leader can change.
     is_replicated: bool,
     /// The history for the history checker. Only kept in a cluster, where all producers use acks=all.
-    transcript: Option<Transcript>,
+    transcript: Option<HistoryRecorder>,
 }
 
 impl LogModel {
@@ -64,7 +64,7 @@ impl LogModel {
         LogModel {
             is_damaged,
             is_replicated,
-            transcript: is_replicated.then(Transcript::default),
+            transcript: is_replicated.then(HistoryRecorder::default),
             ..LogModel::default()
         }
     }
@@ -79,7 +79,7 @@ impl LogModel {
     }
 
     pub(crate) fn floor(&self) -> Floor {
-        let sent_at = self.transcript.as_ref().map_or(0, Transcript::now);
+        let sent_at = self.transcript.as_ref().map_or(0, HistoryRecorder::now);
         Floor { high_watermark: self.high_watermark, log_start: self.log_start, sent_at }
     }
 

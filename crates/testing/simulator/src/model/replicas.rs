@@ -9,7 +9,7 @@ use types::NodeId;
 
 /// The leaders observed so far.
 #[derive(Debug, Default)]
-pub(crate) struct Replicas {
+pub(crate) struct ObservedLeaders {
     /// The active controller of each quorum epoch.
     controllers: BTreeMap<i32, NodeId>,
     /// The epoch and machine of each partition's latest leader.
@@ -19,7 +19,7 @@ pub(crate) struct Replicas {
     pub(crate) moves: BTreeMap<Key, Vec<i32>>,
 }
 
-impl Replicas {
+impl ObservedLeaders {
     /// Returns the number of controller elections and partition leader elections so far.
     pub(crate) fn elections(&self) -> (u64, u64) {
         (self.controllers.len() as u64, self.elections)

@@ -23,7 +23,7 @@ pub(crate) struct Asked {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Hold {
+struct RecordAcquisition {
     member: usize,
     asked: Asked,
     told: u64,
@@ -31,7 +31,7 @@ struct Hold {
 
 #[derive(Debug, Default)]
 struct Record {
-    hold: Option<Hold>,
+    hold: Option<RecordAcquisition>,
     deliveries: i16,
     /// The step in which the broker confirmed that the record was accepted or rejected.
     done: Option<u64>,
@@ -41,7 +41,7 @@ struct Record {
 
 /// The records of the group, by partition and offset.
 #[derive(Debug, Default)]
-pub(crate) struct Shares {
+pub(crate) struct ShareGroupModel {
     records: BTreeMap<(Key, i64), Record>,
     /// The number of lost ShareFetch responses. Each may have used up a delivery attempt.
     lost: i16,
@@ -49,7 +49,7 @@ pub(crate) struct Shares {
     quiet_from: Monotonic,
 }
 
-impl Shares {
+impl ShareGroupModel {
     /// Checks and records that a member acquired offsets `first..=last` with delivery count `deliveries`.
     pub(crate) fn give(
         &mut self,
@@ -67,14 +67,14 @@ impl Shares {
             if record.done.is_some_and(|done| done < asked.step) {
                 return Err(format!("{offset} was done with, and is given again"));
             }
-            let is_held = |hold: &Hold| {
+            let is_held = |hold: &RecordAcquisition| {
                 let lasts = now < hold.asked.at.plus_millis(LOCK_MS) && hold.asked.epoch == asked.epoch;
                 hold.member != member && hold.told < asked.step && lasts
             };
             if let Some(hold) = record.hold.filter(is_held) {
                 return Err(format!("{offset} is held by members {} and {member}", hold.member));
             }
-            record.hold = Some(Hold { member, asked, told: step });
+            record.hold = Some(RecordAcquisition { member, asked, told: step });
             record.deliveries = record.deliveries.max(deliveries);
         }
         Ok(())

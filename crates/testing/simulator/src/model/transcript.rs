@@ -17,7 +17,7 @@ pub(super) enum Source {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Transcript {
+pub(super) struct HistoryRecorder {
     events: Vec<Event>,
     /// The identifier of each source's next record.
     next: BTreeMap<Source, Value>,
@@ -25,7 +25,7 @@ pub(super) struct Transcript {
     sent: BTreeMap<u64, (Value, Tick)>,
 }
 
-impl Transcript {
+impl HistoryRecorder {
     /// Returns a tick after all events so far and before the next one.
     pub(super) fn now(&self) -> Tick {
         2 * self.events.len() as Tick

@@ -1,12 +1,12 @@
 //! The actions that the scheduler chooses from, and their execution.
 
 use super::{ORPHANS_MAX, World};
-use crate::clients::{Client, Cx};
-use crate::link::Link;
-use crate::machine::Stage;
+use crate::clients::{Client, SimClientContext};
+use crate::link::SimConnection;
+use crate::machine::GroupCommitStage;
 use crate::machine::peers::Hop;
 use crate::options::MOVER;
-use crate::routes::Routes;
+use crate::routes::ClientConnections;
 use types::Clock;
 
 /// An action that a step can take. The numbers are indexes of machines, clients and log directories.
@@ -129,7 +129,7 @@ impl World {
         }
         for at in self.running() {
             for (dir, stage) in self.machines[at].stages.iter().enumerate() {
-                actions.push((if *stage == Stage::Idle { 3 } else { 5 }, Action::Commit { at, dir }));
+                actions.push((if *stage == GroupCommitStage::Idle { 3 } else { 5 }, Action::Commit { at, dir }));
             }
         }
     }
@@ -227,9 +227,9 @@ impl World {
     }
 
     /// Calls `does` with a client and its context, then sends the frames that it queued.
-    pub(super) fn with_client(&mut self, client: usize, does: impl FnOnce(&mut dyn Client, &mut Cx<'_>)) {
+    pub(super) fn with_client(&mut self, client: usize, does: impl FnOnce(&mut dyn Client, &mut SimClientContext<'_>)) {
         let mut outbox = Vec::new();
-        let mut cx = Cx {
+        let mut cx = SimClientContext {
             now: self.clock.monotonic(),
             wall: self.clock.wall(),
             step: self.trace.steps(),
@@ -264,7 +264,7 @@ impl World {
     fn send(&mut self, client: usize, frame: Vec<u8>, is_answered: bool) -> bool {
         let Some(at) = self.node_for(client, &frame) else { return false };
         let Some(node) = &mut self.machines[at].node else { return false };
-        self.routes[client].send(at, frame, is_answered, || Link::new(node, client));
+        self.routes[client].send(at, frame, is_answered, || SimConnection::new(node, client));
         true
     }
 
@@ -301,7 +301,7 @@ impl World {
     }
 
     /// Keeps abandoned connections whose frames may still arrive.
-    pub(super) fn leave_behind(&mut self, routes: Routes) {
+    pub(super) fn leave_behind(&mut self, routes: ClientConnections) {
         for (at, link) in routes.into_links() {
             if self.orphans.len() < ORPHANS_MAX && link.has_frame() {
                 self.orphans.push((at, link));

@@ -4,7 +4,7 @@
 use super::World;
 use crate::clients::ADMIN;
 use crate::machine::Machine;
-use crate::model::{Branch, Key};
+use crate::model::{Key, RiskyScenario};
 use crate::options::MOVER;
 use network::{Address, Outbound};
 use protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
@@ -160,7 +160,7 @@ impl World {
         if self.has_messages() {
             self.between.go_on(self.clock.monotonic(), &mut self.machines);
             let refusals = std::mem::take(&mut self.between.isr_refusals);
-            self.model.branches.reached.note_if(refusals > 0, Branch::IsrRefused);
+            self.model.branches.reached.note_if(refusals > 0, RiskyScenario::IsrRefused);
         }
     }
 

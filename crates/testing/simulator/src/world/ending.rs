@@ -4,7 +4,7 @@
 use super::{World, tiers};
 use crate::application::Application;
 use crate::clients::{STATIC_TOPICS, fetch_offsets, plain_fetch, read};
-use crate::link::Link;
+use crate::link::SimConnection;
 use crate::model::{Change, Key};
 use protocol::frame;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -108,7 +108,7 @@ impl World {
         }
         let node = at.and_then(|at| self.machines[at].node.as_mut());
         let Some(node) = node else { return Err("the node is down".to_owned()) };
-        let mut link = Link::new(node, ONLOOKER);
+        let mut link = SimConnection::new(node, ONLOOKER);
         link.send(frame);
         link.deliver(&mut self.trace);
         for _ in 0..ASK_TURNS {

@@ -1,8 +1,8 @@
 //! Fault injection (power, processes, disks and the inter-node network) and node restarts.
 
 use super::World;
-use crate::machine::Stage;
-use crate::routes::Routes;
+use crate::machine::GroupCommitStage;
+use crate::routes::ClientConnections;
 use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use std::path::{Path, PathBuf};
 use types::Clock;
@@ -252,13 +252,13 @@ impl World {
             self.leave_behind(routes);
             self.with_client(client, |client, cx| client.disconnected(cx));
         }
-        self.machines[at].stages.iter_mut().for_each(|stage| *stage = Stage::Idle);
+        self.machines[at].stages.iter_mut().for_each(|stage| *stage = GroupCommitStage::Idle);
         self.model.branches.ended(at, is_dark);
         self.model.committed.ended(types::NodeId(at as i32 + 1));
         self.between.ended(at, is_dark);
     }
 
-    fn take_some(&mut self, client: usize, at: usize, routes: &mut Routes) {
+    fn take_some(&mut self, client: usize, at: usize, routes: &mut ClientConnections) {
         while self.network.below(3) != 0 {
             if self.is_cluster() && routes.next() != Some(at) {
                 return;

@@ -10,12 +10,12 @@ use std::path::Path;
 
 /// A log of state changes of the replicas selected in the options, one per line.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct ReplicaChangeLog {
     last: BTreeMap<(usize, String), String>,
     pub(super) text: String,
 }
 
-impl Changes {
+impl ReplicaChangeLog {
     /// Records how a machine's replicas changed in a step. `named` is a prefix of the partition names to include.
     pub(super) fn look(&mut self, named: &str, step: u64, at: usize, views: &[PartitionView]) {
         for view in views {

@@ -13,7 +13,7 @@ use types::Offset;
 const ROUNDS: u8 = 2;
 
 /// The state of one node that the model reads.
-pub(super) struct Sight {
+pub(super) struct NodeObservation {
     pub(super) views: Vec<PartitionView>,
     pub(super) quorum: Status,
     pub(super) snapshot_end: Offset,
@@ -22,17 +22,17 @@ pub(super) struct Sight {
 }
 
 /// The observed state of all machines, with `None` where no node is running.
-pub(super) struct Sights {
-    all: Vec<Option<Sight>>,
+pub(super) struct NodeObservations {
+    all: Vec<Option<NodeObservation>>,
     rounds_due: u8,
 }
 
-impl Sights {
-    pub(super) fn new(machines: usize) -> Sights {
-        Sights { all: (0..machines).map(|_| None).collect(), rounds_due: 0 }
+impl NodeObservations {
+    pub(super) fn new(machines: usize) -> NodeObservations {
+        NodeObservations { all: (0..machines).map(|_| None).collect(), rounds_due: 0 }
     }
 
-    pub(super) fn of(&self, at: usize) -> Option<&Sight> {
+    pub(super) fn of(&self, at: usize) -> Option<&NodeObservation> {
         self.all[at].as_ref()
     }
 
@@ -45,7 +45,7 @@ impl Sights {
     pub(super) fn renew(&mut self, machines: &[Machine]) -> bool {
         for (at, machine) in machines.iter().enumerate() {
             let before = self.all[at].take();
-            self.all[at] = Sight::of(machine, before.as_ref());
+            self.all[at] = NodeObservation::of(machine, before.as_ref());
             if self.all[at] != before {
                 self.note_change();
             }
@@ -56,21 +56,21 @@ impl Sights {
     }
 }
 
-impl Sight {
-    fn of(machine: &Machine, before: Option<&Sight>) -> Option<Sight> {
+impl NodeObservation {
+    fn of(machine: &Machine, before: Option<&NodeObservation>) -> Option<NodeObservation> {
         let node = machine.node.as_ref()?;
         let (image, disk_operations) = (node.metadata(), machine.disk.operations());
         // The same image implies that the node has not restarted, and therefore the same disk.
         let same =
             before.filter(|before| Arc::ptr_eq(&before.image, &image) && before.disk_operations == disk_operations);
         let snapshot_end = same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);
-        Some(Sight { views: node.partitions(), quorum: node.quorum(), snapshot_end, image, disk_operations })
+        Some(NodeObservation { views: node.partitions(), quorum: node.quorum(), snapshot_end, image, disk_operations })
     }
 }
 
 /// Ignores timestamps, addresses and observers, because no check reads them.
-impl PartialEq for Sight {
-    fn eq(&self, other: &Sight) -> bool {
+impl PartialEq for NodeObservation {
+    fn eq(&self, other: &NodeObservation) -> bool {
         let own = |of: &Status| (of.leader, of.epoch, of.high_watermark, of.log_start, of.log_end);
         let voter = |of: &ReplicaStatus| (of.node, of.directory_id, of.log_end_offset);
         Arc::ptr_eq(&self.image, &other.image)

@@ -1,10 +1,10 @@
 //! S16: hand-built decompression bombs for each codec.
 
 use super::requests::{ALL, ask, count, create_topic, list_offset, list_offsets_body, produce, string, wall_ms};
-use super::siege::{GROWTH_KIB_MAX, Siege, resident_kib};
-use conformance::fault::{During, Fault, ensure};
-use conformance::made_batch::{MadeBatch, varint};
-use conformance::rig::Scene;
+use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack, resident_kib};
+use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::made_batch::{HandcraftedBatch, varint};
+use conformance::rig::ScenarioContext;
 use conformance::wire::{connect, frame};
 use std::io::Write;
 
@@ -49,11 +49,11 @@ fn bombs() -> Vec<(&'static str, i16, Vec<u8>)> {
 fn batch(codec: i16, payload: Vec<u8>) -> Vec<u8> {
     let time = wall_ms();
     let attributes = codec;
-    MadeBatch { attributes, count: 1, last_offset_delta: 0, payload, ..MadeBatch::of(time, &[]) }.bytes()
+    HandcraftedBatch { attributes, count: 1, last_offset_delta: 0, payload, ..HandcraftedBatch::of(time, &[]) }.bytes()
 }
 
-pub(in super::super) fn s16_bombs(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s16_bombs(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
     create_topic(&mut stream, "bounded", &[("max.decompressed.message.bytes", "1048576")])?;
     for (number, (what, codec, payload)) in bombs().into_iter().enumerate() {
@@ -81,8 +81,8 @@ pub(in super::super) fn s16_bombs(scene: &Scene<'_>) -> Result<(), Fault> {
     siege.lift(scene, "bombs of every codec", GROWTH_KIB_MAX)
 }
 
-pub(in super::super) fn s16_windows(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s16_windows(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let mut streams = [connect(&siege.node.address)?, connect(&siege.node.address)?];
     create_topic(&mut streams[0], "any", &[])?;
     let bytes = batch(ZSTD, zstd(300 * MIB, 27));
@@ -96,8 +96,8 @@ pub(in super::super) fn s16_windows(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Sends many bombs in one Produce request. Their total decompressed size is subject to the limit for a single batch.
-pub(in super::super) fn s16_bombs_of_one_request(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s16_bombs_of_one_request(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
     let bytes = batch(ZSTD, zstd(600 * MIB, 20));
     let mut body =
@@ -122,8 +122,8 @@ pub(in super::super) fn s16_bombs_of_one_request(scene: &Scene<'_>) -> Result<()
 
 /// Sends timestamp lookups into a bomb, both pipelined on a few connections and many per request. Each takes about 100
 /// ms, and the event loop must serve other connections between any two.
-pub(in super::super) fn s16_look_ups(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s16_look_ups(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
     let bytes = batch(ZSTD, zstd(600 * MIB, 20));
     let topics: Vec<String> = (0..LOOKED_UP).map(|number| format!("any{number}")).collect();
@@ -233,12 +233,12 @@ fn snappy(zeros: usize, claim: Option<u32>) -> Vec<u8> {
 
 /// A deflate bit writer, least significant bit first.
 #[derive(Default)]
-struct Bits {
+struct DeflateBitWriter {
     out: Vec<u8>,
     used: u32,
 }
 
-impl Bits {
+impl DeflateBitWriter {
     fn put(&mut self, value: u32, count: u32) {
         for bit in 0..count {
             if self.used == 0 {
@@ -268,7 +268,7 @@ impl Bits {
 /// Builds a gzip stream of one fixed-Huffman block, with 13 bits per 258 zeros. Its checksum is wrong, which is only
 /// detectable at the end.
 fn gzip(zeros: usize) -> Vec<u8> {
-    let mut bits = Bits::default();
+    let mut bits = DeflateBitWriter::default();
     bits.put(0b011, 3);
     head(zeros).into_iter().chain([0]).for_each(|byte| bits.literal(byte));
     for _ in 0..zeros / 258 {

@@ -1,11 +1,11 @@
 //! Attacks with slow connections (S03) and many connections (S13).
 
 use super::requests::{ALL, produce, wall_ms};
-use super::siege::{GROWTH_KIB_MAX, Siege, resident_kib};
-use conformance::fault::{During, Fault, ensure};
-use conformance::made_batch::{MadeBatch, record};
+use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack, resident_kib};
+use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::made_batch::{HandcraftedBatch, record};
 use conformance::process::{CLIENT_DEADLINE, now};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire::{api_versions, connect, expect_close};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::Write;
@@ -42,9 +42,9 @@ const LARGE_RECORD: usize = 900_000;
 /// Sends more partial frames than fit in memory. The node must stay within its stated bound
 /// (`queued.max.request.bytes`, plus one frame, plus 16 KiB per connection), and close stalled connections when another
 /// client needs the memory.
-pub(in super::super) fn s03_half_sent_giants(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(in super::super) fn s03_half_sent_giants(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?.with("queued.max.request.bytes", &MEMORY_BYTES.to_string());
-    let siege = Siege::lay(scene, plan)?;
+    let siege = NodeUnderAttack::lay(scene, plan)?;
     let announced = (99_i32 << 20).to_be_bytes();
     let (part, mut sent) = (vec![0; 64 << 10], 0);
     let mut giants = Vec::new();
@@ -63,7 +63,7 @@ pub(in super::super) fn s03_half_sent_giants(scene: &Scene<'_>) -> Result<(), Fa
     siege.honest_is_served()?;
     // This client's frame is too large for the connection's own buffer.
     let mut honest = connect(&siege.node.address)?;
-    let batch = MadeBatch::of(wall_ms(), &[record(0, None, Some(&vec![7; LARGE_RECORD]))]).bytes();
+    let batch = HandcraftedBatch::of(wall_ms(), &[record(0, None, Some(&vec![7; LARGE_RECORD]))]).bytes();
     let started = now();
     let (error, _) = produce(&mut honest, "honest", ALL, &batch).during("a large record among half-sent giants")?;
     ensure(error == 0, || format!("a large record is refused with error {error}"))?;
@@ -78,8 +78,8 @@ pub(in super::super) fn s03_half_sent_giants(scene: &Scene<'_>) -> Result<(), Fa
 
 /// Tests half-open clients, clients that stall mid-frame, and clients that send one byte at a time. Memory use must
 /// follow the bytes sent, not the declared frame size. Each connection must be closed after its timeout.
-pub(in super::super) fn s03_slow_clients(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?.with("connections.max.idle.ms", IDLE_MS))?;
+pub(in super::super) fn s03_slow_clients(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?.with("connections.max.idle.ms", IDLE_MS))?;
     let announced = (99_i32 << 20).to_be_bytes();
     let (mut silent, mut dripping) = (Vec::new(), Vec::new());
     for _ in 0..SLOW {
@@ -119,9 +119,9 @@ fn is_closed(stream: &mut TcpStream, wait: Duration) -> bool {
 }
 
 /// Opens 10,000 connections that each send one request and then stay idle.
-pub(in super::super) fn s13_ten_thousand_connections(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(in super::super) fn s13_ten_thousand_connections(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let connections = raise_files(scene, CONNECTIONS)?;
-    let siege = Siege::lay(scene, scene.plan()?)?;
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let before = resident_kib(&siege.node)?;
     let started = now();
     let mut open = Vec::new();
@@ -148,7 +148,7 @@ pub(in super::super) fn s13_ten_thousand_connections(scene: &Scene<'_>) -> Resul
 
 /// Raises the open file limit for this process and the nodes that it starts. Returns how many of the requested
 /// connections fit.
-pub(in super::super) fn raise_files(scene: &Scene<'_>, connections: u64) -> Result<u64, Fault> {
+pub(in super::super) fn raise_files(scene: &ScenarioContext<'_>, connections: u64) -> Result<u64, Fault> {
     let limit = getrlimit(Resource::Nofile);
     let most = limit.maximum.unwrap_or(u64::MAX);
     let wanted = (connections + OTHER_FILES).min(most);

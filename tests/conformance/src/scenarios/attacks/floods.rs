@@ -1,9 +1,9 @@
 //! Oversized requests and floods: S08, S12, S14, S48.
 
 use super::requests::{ask, count, create_topic, create_wide_topic, fetch_body, string};
-use super::siege::{GROWTH_KIB_MAX, Siege};
-use conformance::fault::{During, Fault, ensure};
-use conformance::rig::Scene;
+use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack};
+use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::rig::ScenarioContext;
 use conformance::wire::{connect, expect_close, frame, read_frame};
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
@@ -61,8 +61,8 @@ fn answered_or_closed(stream: &mut TcpStream, bytes: &[u8]) -> Result<(), Fault>
 }
 
 /// Sends requests that name a million topics or partitions, and one that asks to auto-create many topics.
-pub(in super::super) fn s08_giant_requests(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?.with("num.partitions", "1"))?;
+pub(in super::super) fn s08_giant_requests(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?.with("num.partitions", "1"))?;
     let names = (0..NAMED).flat_map(|number| string(format!("{number:x}").as_bytes()));
     let metadata = [&count(NAMED)[..], &names.collect::<Vec<u8>>(), &[0]].concat();
     answered_or_closed(&mut connect(&siege.node.address)?, &frame(3, 4, 1, &metadata)).during("Metadata")?;
@@ -89,8 +89,8 @@ pub(in super::super) fn s08_giant_requests(scene: &Scene<'_>) -> Result<(), Faul
 }
 
 /// Floods the node with requests without reading the responses. The node must stop reading.
-pub(in super::super) fn s12_floods_without_reading(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s12_floods_without_reading(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let all_topics = (-1_i32).to_be_bytes();
     let requests: Vec<u8> =
         (0..500).flat_map(|id| [frame(3, 1, id, &all_topics), frame(18, 0, id, &[])].concat()).collect();
@@ -128,8 +128,8 @@ pub(in super::super) fn s12_floods_without_reading(scene: &Scene<'_>) -> Result<
 
 /// Queues large responses behind one that is not ready. They must count toward the connection's memory limit, and
 /// arrive in order.
-pub(in super::super) fn s12_answers_behind_one_that_waits(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s12_answers_behind_one_that_waits(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
     create_wide_topic(&mut stream, "wide", WIDE)?;
     create_topic(&mut stream, "quiet", &[])?;
@@ -152,9 +152,9 @@ pub(in super::super) fn s12_answers_behind_one_that_waits(scene: &Scene<'_>) -> 
 }
 
 /// Leaves large responses unread on many connections. Their total size must be bounded.
-pub(in super::super) fn s12_answers_of_many_connections(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(in super::super) fn s12_answers_of_many_connections(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?.with("queued.max.request.bytes", &(ANSWERS_MIB << 20).to_string());
-    let siege = Siege::lay(scene, plan)?;
+    let siege = NodeUnderAttack::lay(scene, plan)?;
     create_wide_topic(&mut connect(&siege.node.address)?, "wide", WIDE)?;
     let asked: Vec<u8> = (0..ASKED).flat_map(|id| frame(3, 1, id, &(-1_i32).to_be_bytes())).collect();
     let mut deaf = Vec::new();
@@ -172,8 +172,8 @@ pub(in super::super) fn s12_answers_of_many_connections(scene: &Scene<'_>) -> Re
 }
 
 /// Sends HTTP, TLS and random bytes many times. The node must log only a few lines.
-pub(in super::super) fn s14_strangers(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s14_strangers(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let strangers = super::frames::strangers();
     for number in 0..STRANGERS {
         let (what, bytes) = &strangers[number % strangers.len()];
@@ -187,8 +187,8 @@ pub(in super::super) fn s14_strangers(scene: &Scene<'_>) -> Result<(), Fault> {
 }
 
 /// Creates fetch sessions that are never used again.
-pub(in super::super) fn s48_fetch_sessions(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s48_fetch_sessions(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
     create_topic(&mut stream, "there", &[])?;
     // Fetch v7: session ID 0 with epoch 0 requests a new session.

@@ -2,9 +2,9 @@
 //! S09, S10, S14). Also tests request pipelining.
 
 use super::requests::{count, string};
-use super::siege::{GROWTH_KIB_MAX, Siege};
-use conformance::fault::{During, Fault, ensure, fail};
-use conformance::rig::Scene;
+use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
+use conformance::rig::ScenarioContext;
 use conformance::wire::{api_versions, connect, expect_close, frame, parse_api_versions, read_frame};
 use std::io::Write;
 
@@ -65,8 +65,8 @@ fn malformed() -> Vec<(&'static str, Vec<u8>)> {
     frames
 }
 
-pub(in super::super) fn malformed_frames(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn malformed_frames(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     for (what, bytes) in malformed() {
         // Kafka replaces invalid UTF-8 and responds, and treats an empty topic name as an unknown topic. Rejecting
         // these is equally valid.
@@ -94,7 +94,7 @@ pub(in super::super) fn malformed_frames(scene: &Scene<'_>) -> Result<(), Fault>
 
 /// KIP-511: a client with an unsupported ApiVersions version gets the supported versions in a v0 response, which every
 /// client can read.
-pub(in super::super) fn api_versions_downgrade(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(in super::super) fn api_versions_downgrade(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     let mut stream = connect(&node.address)?;
     stream.write_all(&frame(18, 77, 5, &[0, 4, b'r', b'i', b'g', 2, b'1', 0])).during("ApiVersions 77")?;
@@ -121,7 +121,7 @@ pub(in super::super) fn api_versions_downgrade(scene: &Scene<'_>) -> Result<(), 
     node.stop()
 }
 
-pub(in super::super) fn pipelining(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(in super::super) fn pipelining(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let node = scene.plan()?.start(scene)?;
     let mut stream = connect(&node.address)?;
     // Alternate Metadata (slower) and ApiVersions (fast) requests, and split the stream in the middle of a frame.

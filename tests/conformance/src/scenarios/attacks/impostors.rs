@@ -3,11 +3,11 @@
 //! These tests use an unauthenticated listener.
 
 use super::requests::{ALL, ask, count, create_topic, fetch, list_offset, produce, produce_body, string, wall_ms};
-use super::siege::{GROWTH_KIB_MAX, Siege, resident_kib};
-use conformance::fault::{During, Fault, ensure};
-use conformance::made_batch::{MadeBatch, record};
+use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack, resident_kib};
+use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::made_batch::{HandcraftedBatch, record};
 use conformance::process::now;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire::{connect, frame, read_frame};
 use std::io::Write;
 use std::net::TcpStream;
@@ -33,11 +33,11 @@ const DONE: Duration = Duration::from_secs(300);
 
 /// Sends fetches with fake replica IDs. They must return no records, must not affect the high watermark, and must not
 /// add replicas to the partition.
-pub(in super::super) fn s24_fake_replicas(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s24_fake_replicas(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let mut stream = connect(&siege.node.address)?;
     create_topic(&mut stream, "followed", &[])?;
-    let batch = MadeBatch::of(wall_ms(), &[record(0, None, Some(b"not for replicas"))]).bytes();
+    let batch = HandcraftedBatch::of(wall_ms(), &[record(0, None, Some(b"not for replicas"))]).bytes();
     let (error, first) = produce(&mut stream, "followed", ALL, &batch)?;
     ensure(error == 0, || format!("producing answers error {error}"))?;
     for replica in REPLICAS {
@@ -78,14 +78,14 @@ fn fetch_as(stream: &mut TcpStream, replica: i32, offset: i64) -> Result<(i16, u
 
 /// Produces with 100,000 producer IDs and commits with 100,000 groups. Each must use little memory while its state is
 /// retained.
-pub(in super::super) fn s47_many_producers_and_groups(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?.with("offsets.topic.num.partitions", "1"))?;
+pub(in super::super) fn s47_many_producers_and_groups(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?.with("offsets.topic.num.partitions", "1"))?;
     let before = resident_kib(&siege.node)?;
     let until = now() + DONE;
     let mut stream = connect(&siege.node.address)?;
     create_topic(&mut stream, "written", &[])?;
     in_flight(&mut stream, until, "producers", |number| {
-        let mut batch = MadeBatch::of(wall_ms(), &[record(0, None, Some(b"v"))]);
+        let mut batch = HandcraftedBatch::of(wall_ms(), &[record(0, None, Some(b"v"))]);
         // The node assigns small producer IDs, so these are unassigned.
         batch.producer = (1_000_000 + number as i64, 0, 0);
         frame(0, 7, number as i32, &produce_body(b"written", 1, &batch.bytes()))

@@ -1,10 +1,10 @@
 //! Attacks with hostile names: in logs and metrics (S15), and on disk (S46).
 
 use super::requests::{ALL, ask, count, create_topic, produce_to, string, try_create_topic, wall_ms};
-use super::siege::{GROWTH_KIB_MAX, Siege};
-use conformance::fault::{During, Fault, ensure};
-use conformance::made_batch::{MadeBatch, record};
-use conformance::rig::Scene;
+use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack};
+use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::made_batch::{HandcraftedBatch, record};
+use conformance::rig::ScenarioContext;
 use conformance::wire::{connect, read_frame};
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -39,8 +39,8 @@ fn frame_of(client: &[u8], key: i16, version: i16, body: &[u8]) -> Vec<u8> {
 }
 
 /// Sends control characters in every client-supplied name: client ID, topic, group, member, config and client software.
-pub(in super::super) fn s15_names_in_logs(scene: &Scene<'_>) -> Result<(), Fault> {
-    let siege = Siege::lay(scene, scene.plan()?)?;
+pub(in super::super) fn s15_names_in_logs(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let siege = NodeUnderAttack::lay(scene, scene.plan()?)?;
     let address = siege.node.address.clone();
     let mut stream = connect(&address)?;
     for name in nasty() {
@@ -89,7 +89,7 @@ pub(in super::super) fn s15_names_in_logs(scene: &Scene<'_>) -> Result<(), Fault
 }
 
 fn good() -> Vec<u8> {
-    MadeBatch::of(wall_ms(), &[record(0, Some(b"k"), Some(b"v"))]).bytes()
+    HandcraftedBatch::of(wall_ms(), &[record(0, Some(b"k"), Some(b"v"))]).bytes()
 }
 
 /// Returns the names of a directory's entries.
@@ -99,10 +99,10 @@ fn listing(folder: &Path) -> Result<BTreeSet<String>, Fault> {
 }
 
 /// Sends topic names that would resolve to another path, another topic's directory, or the node's own files.
-pub(in super::super) fn s46_names_on_disk(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(in super::super) fn s46_names_on_disk(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = scene.plan()?;
     let data = plan.data.clone();
-    let siege = Siege::lay(scene, plan)?;
+    let siege = NodeUnderAttack::lay(scene, plan)?;
     let mut stream = connect(&siege.node.address)?;
     create_topic(&mut stream, "dots.and_lines", &[])?;
     let (outside, inside) = (listing(&scene.folder)?, listing(&data)?);

@@ -1,6 +1,6 @@
 //! Hand-encoded requests for the attacks and the well-behaved client.
 
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::wire::{frame, read_frame};
 use std::io::Write;
 use std::net::TcpStream;

@@ -2,11 +2,11 @@
 //! volume and liveness.
 
 use super::requests::{self, ALL};
-use conformance::fault::{During, Fault, ensure};
-use conformance::made_batch::{MadeBatch, record};
+use conformance::fault::{ErrorContext, Fault, ensure};
+use conformance::made_batch::{HandcraftedBatch, record};
 use conformance::node::{Kind, Node, Plan};
 use conformance::process::{CLIENT_DEADLINE, now};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire::connect;
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const TICKS: f64 = 100.0;
 const TOPIC: &str = "honest";
 
 /// A node under attack.
-pub(super) struct Siege {
+pub(super) struct NodeUnderAttack {
     /// The attacked node.
     pub(super) node: Node,
     before_kib: u64,
@@ -38,9 +38,9 @@ pub(super) struct Siege {
     honest: JoinHandle<Result<Duration, Fault>>,
 }
 
-impl Siege {
+impl NodeUnderAttack {
     /// Starts the node and the well-behaved client, and takes the memory baseline.
-    pub(super) fn lay(scene: &Scene<'_>, plan: Plan) -> Result<Siege, Fault> {
+    pub(super) fn lay(scene: &ScenarioContext<'_>, plan: Plan) -> Result<NodeUnderAttack, Fault> {
         let node = plan.start(scene)?;
         let mut stream = connect(&node.address)?;
         requests::create_topic(&mut stream, TOPIC, &[])?;
@@ -53,7 +53,7 @@ impl Siege {
         let honest = honest.spawn(move || serve_me(&mut stream, pid, &asked, &done)).during("starting a thread")?;
         let before_kib = reset_peak(node.running.pid())?;
         let lines_before = node.running.said().lines().count();
-        Ok(Siege { node, before_kib, lines_before, started: now(), stop, rounds, honest })
+        Ok(NodeUnderAttack { node, before_kib, lines_before, started: now(), stop, rounds, honest })
     }
 
     /// Waits until the well-behaved client has completed at least one more full round trip.
@@ -68,7 +68,7 @@ impl Siege {
     }
 
     /// Ends the attack and checks all limits. `growth_kib_max` is this attack's limit on memory growth.
-    pub(super) fn lift(self, scene: &Scene<'_>, what: &str, growth_kib_max: u64) -> Result<(), Fault> {
+    pub(super) fn lift(self, scene: &ScenarioContext<'_>, what: &str, growth_kib_max: u64) -> Result<(), Fault> {
         self.honest_is_served()?;
         self.stop.store(true, Ordering::Relaxed);
         let slowest = self.honest.join().map_err(|_| Fault::Failed("the honest client panicked".to_owned()))?;
@@ -126,7 +126,7 @@ fn cpu_seconds(pid: u32) -> Result<f64, Fault> {
 
 fn round(stream: &mut TcpStream, number: u64) -> Result<(), Fault> {
     let value = format!("honest record {number}");
-    let batch = MadeBatch::of(requests::wall_ms(), &[record(0, None, Some(value.as_bytes()))]).bytes();
+    let batch = HandcraftedBatch::of(requests::wall_ms(), &[record(0, None, Some(value.as_bytes()))]).bytes();
     let (error, offset) = requests::produce(stream, TOPIC, ALL, &batch)?;
     ensure(error == 0, || format!("an honest record is refused with error {error}"))?;
     let fetched = requests::fetch(stream, TOPIC, offset)?;

@@ -2,10 +2,10 @@
 //! hand-encoded ConsumerGroupHeartbeat requests.
 
 use super::{CONSUMER_GROUP_HEARTBEAT, Fields, MEMBERS, await_coordinator, string};
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node::Kind;
 use conformance::process::now;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire::{connect, frame, read_frame};
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -64,7 +64,7 @@ fn compact(text: &str) -> Vec<u8> {
 pub(super) type Owned = ([u8; 16], Vec<i32>);
 
 /// A heartbeat response.
-pub(super) struct Told {
+pub(super) struct HeartbeatReply {
     pub(super) epoch: i32,
     /// The member's new assignment, or `None` if the response has none.
     assignment: Option<Owned>,
@@ -92,7 +92,7 @@ pub(super) fn heartbeat(group: &str, member: &str, epoch: i32, topic: &str, owne
 }
 
 /// Parses the response to [`heartbeat`].
-pub(super) fn answer(mut reply: Fields<'_>) -> Result<Told, Fault> {
+pub(super) fn answer(mut reply: Fields<'_>) -> Result<HeartbeatReply, Fault> {
     reply.take(1)?;
     let (_throttle, code) = (reply.i32()?, reply.i16()?);
     ensure(code == 0, || format!("ConsumerGroupHeartbeat answered {code}"))?;
@@ -111,7 +111,7 @@ pub(super) fn answer(mut reply: Fields<'_>) -> Result<Told, Fault> {
         }
         assignment = Some(owned);
     }
-    Ok(Told { epoch, assignment })
+    Ok(HeartbeatReply { epoch, assignment })
 }
 
 /// A member that applies each new assignment immediately.
@@ -210,7 +210,7 @@ fn until_epoch_ends(members: &mut [Member]) -> Result<Duration, Fault> {
 
 /// A KIP-848 group converges in one round trip per member if no partition is revoked, and in a few if partitions move
 /// between members.
-pub(in super::super) fn many_modern_members(scene: &Scene<'_>) -> Result<(), Fault> {
+pub(in super::super) fn many_modern_members(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let plan = super::super::groups::plan(scene)?.with("socket.listen.backlog.size", "1024");
     // Use a session timeout that survives a slow machine, and compute target assignments without delay.
     let plan = plan.with("group.consumer.session.timeout.ms", "60000");

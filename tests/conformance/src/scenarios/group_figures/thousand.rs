@@ -5,10 +5,10 @@ use super::modern;
 use super::{
     API_VERSIONS, Fields, HEARTBEAT, JOIN_GROUP, SYNC_GROUP, TICK_US, await_coordinator, bytes, cpu_ticks, string,
 };
-use conformance::fault::{During, Fault, ensure};
+use conformance::fault::{ErrorContext, Fault, ensure};
 use conformance::node;
 use conformance::process::now;
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use conformance::wire::{connect, frame, read_frame};
 use std::io::Write;
 use std::net::TcpStream;
@@ -32,40 +32,40 @@ const TURNS: u32 = 5;
 
 /// How requests are sent.
 #[derive(Clone, Copy)]
-enum Pace {
+enum RequestSchedule {
     /// A fixed number of rounds, as fast as possible.
     Rounds(usize),
     /// For this duration, each member sends once per [`INTERVAL`] at its own offset, on its own connection.
     Real(Duration),
 }
 
-impl Pace {
+impl RequestSchedule {
     /// Returns the pace for each request kind: real time for `THALWEG_CONFORMANCE_HEARTBEAT_SECONDS` if set, or else a
     /// fixed number of rounds.
-    fn wanted() -> Pace {
+    fn wanted() -> RequestSchedule {
         let seconds = std::env::var("THALWEG_CONFORMANCE_HEARTBEAT_SECONDS").ok();
         let seconds = seconds.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
-        seconds.map_or(Pace::Rounds(GROUP_ROUNDS), Pace::Real)
+        seconds.map_or(RequestSchedule::Rounds(GROUP_ROUNDS), RequestSchedule::Real)
     }
 
     /// Returns the share of this pace for one alternation.
-    fn turn(self) -> Pace {
+    fn turn(self) -> RequestSchedule {
         match self {
-            Pace::Rounds(rounds) => Pace::Rounds(rounds / TURNS as usize),
-            Pace::Real(lasts) => Pace::Real(lasts / TURNS),
+            RequestSchedule::Rounds(rounds) => RequestSchedule::Rounds(rounds / TURNS as usize),
+            RequestSchedule::Real(lasts) => RequestSchedule::Real(lasts / TURNS),
         }
     }
 
     fn connections(self) -> usize {
         match self {
-            Pace::Rounds(_) => CONNECTIONS,
-            Pace::Real(_) => GROUPS * MEMBERS_OF_EACH,
+            RequestSchedule::Rounds(_) => CONNECTIONS,
+            RequestSchedule::Real(_) => GROUPS * MEMBERS_OF_EACH,
         }
     }
 }
 
 /// A member of one of many groups.
-struct OfMany {
+struct LoadTestMember {
     connection: usize,
     group: String,
     id: String,
@@ -73,9 +73,9 @@ struct OfMany {
 }
 
 /// Creates the members of all groups.
-fn members(prefix: &str, connections: usize) -> Vec<OfMany> {
+fn members(prefix: &str, connections: usize) -> Vec<LoadTestMember> {
     let all = GROUPS * MEMBERS_OF_EACH;
-    let member = |number| OfMany {
+    let member = |number| LoadTestMember {
         connection: number * connections / all,
         group: format!("{prefix}-{}", number / MEMBERS_OF_EACH),
         id: String::new(),
@@ -86,13 +86,13 @@ fn members(prefix: &str, connections: usize) -> Vec<OfMany> {
 
 /// A kind of request.
 struct Kind {
-    ask: Ask,
+    ask: MemberRequestEncoder,
     answer: Answer,
 }
 
 impl Kind {
     /// Sends one request for each member, then reads all responses.
-    fn round(&self, members: &mut [OfMany], connections: &mut [TcpStream]) -> Result<(), Fault> {
+    fn round(&self, members: &mut [LoadTestMember], connections: &mut [TcpStream]) -> Result<(), Fault> {
         let mut requests = vec![Vec::new(); connections.len()];
         for (number, member) in members.iter().enumerate() {
             requests[member.connection].extend((self.ask)(number, member));
@@ -110,7 +110,7 @@ impl Kind {
     /// Sends each member's request at its own offset in every interval. Returns the number of requests.
     fn in_real_time(
         &self,
-        members: &mut [OfMany],
+        members: &mut [LoadTestMember],
         connections: &mut [TcpStream],
         lasts: Duration,
     ) -> Result<usize, Fault> {
@@ -148,18 +148,18 @@ impl Cost {
     fn add(
         &mut self,
         pid: u32,
-        pace: Pace,
+        pace: RequestSchedule,
         kind: &Kind,
-        members: &mut [OfMany],
+        members: &mut [LoadTestMember],
         connections: &mut [TcpStream],
     ) -> Result<(), Fault> {
         let before = cpu_ticks(pid)?;
         self.requests += match pace {
-            Pace::Rounds(rounds) => {
+            RequestSchedule::Rounds(rounds) => {
                 (0..rounds).try_for_each(|_| kind.round(members, connections))?;
                 rounds * members.len()
             }
-            Pace::Real(lasts) => kind.in_real_time(members, connections, lasts)?,
+            RequestSchedule::Real(lasts) => kind.in_real_time(members, connections, lasts)?,
         };
         self.ticks += cpu_ticks(pid)? - before;
         Ok(())
@@ -178,25 +178,25 @@ const CLASSIC: Kind = Kind { ask: classic_heartbeat, answer: fine };
 const MODERN: Kind = Kind { ask: modern_heartbeat, answer: modern_answer };
 
 /// Encodes a request for the member with the given index.
-type Ask = fn(usize, &OfMany) -> Vec<u8>;
+type MemberRequestEncoder = fn(usize, &LoadTestMember) -> Vec<u8>;
 /// Handles a member's response.
-type Answer = fn(&mut OfMany, Fields<'_>) -> Result<(), Fault>;
+type Answer = fn(&mut LoadTestMember, Fields<'_>) -> Result<(), Fault>;
 
-fn modern_heartbeat(number: usize, member: &OfMany) -> Vec<u8> {
+fn modern_heartbeat(number: usize, member: &LoadTestMember) -> Vec<u8> {
     modern::heartbeat(&member.group, &format!("member-{number}"), member.epoch, "t", None)
 }
 
-fn modern_answer(member: &mut OfMany, reply: Fields<'_>) -> Result<(), Fault> {
+fn modern_answer(member: &mut LoadTestMember, reply: Fields<'_>) -> Result<(), Fault> {
     member.epoch = modern::answer(reply)?.epoch;
     Ok(())
 }
 
-fn api_versions(_: usize, _: &OfMany) -> Vec<u8> {
+fn api_versions(_: usize, _: &LoadTestMember) -> Vec<u8> {
     frame(API_VERSIONS, 0, 4, &[])
 }
 
 /// Encodes a classic JoinGroup in an old, non-flexible version.
-fn classic_join(_: usize, member: &OfMany) -> Vec<u8> {
+fn classic_join(_: usize, member: &LoadTestMember) -> Vec<u8> {
     let timeouts = [SESSION_MS.to_be_bytes(), 60_000_i32.to_be_bytes()].concat();
     let subscription = [&[0, 0, 0, 0, 0, 1][..], &string("t"), &bytes(&[])].concat();
     let protocol = [&1_i32.to_be_bytes()[..], &string("range"), &bytes(&subscription)].concat();
@@ -204,7 +204,7 @@ fn classic_join(_: usize, member: &OfMany) -> Vec<u8> {
     frame(JOIN_GROUP, 2, 1, &body)
 }
 
-fn classic_joined(member: &mut OfMany, mut reply: Fields<'_>) -> Result<(), Fault> {
+fn classic_joined(member: &mut LoadTestMember, mut reply: Fields<'_>) -> Result<(), Fault> {
     let (_throttle, code) = (reply.i32()?, reply.i16()?);
     ensure(code == 0, || format!("JoinGroup answered {code}"))?;
     member.epoch = reply.i32()?;
@@ -213,26 +213,26 @@ fn classic_joined(member: &mut OfMany, mut reply: Fields<'_>) -> Result<(), Faul
     Ok(())
 }
 
-fn classic_sync(_: usize, member: &OfMany) -> Vec<u8> {
+fn classic_sync(_: usize, member: &LoadTestMember) -> Vec<u8> {
     // The leader assigns no partitions.
     let none = 0_i32.to_be_bytes();
     let body = [&string(&member.group)[..], &member.epoch.to_be_bytes(), &string(&member.id), &none].concat();
     frame(SYNC_GROUP, 1, 2, &body)
 }
 
-fn classic_heartbeat(_: usize, member: &OfMany) -> Vec<u8> {
+fn classic_heartbeat(_: usize, member: &LoadTestMember) -> Vec<u8> {
     let body = [&string(&member.group)[..], &member.epoch.to_be_bytes(), &string(&member.id)].concat();
     frame(HEARTBEAT, 1, 3, &body)
 }
 
-fn fine(_: &mut OfMany, mut reply: Fields<'_>) -> Result<(), Fault> {
+fn fine(_: &mut LoadTestMember, mut reply: Fields<'_>) -> Result<(), Fault> {
     let (_throttle, code) = (reply.i32()?, reply.i16()?);
     ensure(code == 0, || format!("answered {code}"))
 }
 
 /// With 1,000 groups of ten members for each protocol, a heartbeat costs at most twice as much as the smallest request.
-pub(in super::super) fn many_groups(scene: &Scene<'_>) -> Result<(), Fault> {
-    let pace = Pace::wanted();
+pub(in super::super) fn many_groups(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
+    let pace = RequestSchedule::wanted();
     let plan = super::super::groups::plan(scene)?.with("socket.listen.backlog.size", "1024");
     // On separate connections, a group's joins do not arrive back to back, but all members must join the first
     // generation.
@@ -259,8 +259,8 @@ pub(in super::super) fn many_groups(scene: &Scene<'_>) -> Result<(), Fault> {
     }
     let [smallest, classics, moderns] = [smallest.us(), classics.us(), moderns.us()];
     let how = match pace {
-        Pace::Rounds(rounds) => format!("{rounds} rounds in {TURNS} turns over {CONNECTIONS} connections"),
-        Pace::Real(lasts) => {
+        RequestSchedule::Rounds(rounds) => format!("{rounds} rounds in {TURNS} turns over {CONNECTIONS} connections"),
+        RequestSchedule::Real(lasts) => {
             format!("{} s each in {TURNS} turns, every member at its own time on its own connection", lasts.as_secs())
         }
     };

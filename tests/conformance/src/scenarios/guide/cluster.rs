@@ -1,10 +1,10 @@
 //! Runs the guide's cluster page: three nodes with the page's config files, and all its commands.
 
 use super::{CLUSTER, Reader, SHOWN, strict_shell};
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{ErrorContext, Fault, ensure, fail};
 use conformance::guide::{Block, blocks};
 use conformance::process::{CLIENT_DEADLINE, Running, run};
-use conformance::rig::Scene;
+use conformance::rig::ScenarioContext;
 use std::path::PathBuf;
 
 /// The hosts in the page, in node ID order.
@@ -54,7 +54,7 @@ fn with_other_quorum(file: &str, line: &str) -> String {
 }
 
 impl Machines {
-    fn new(scene: &Scene<'_>, name: &str) -> Result<Machines, Fault> {
+    fn new(scene: &ScenarioContext<'_>, name: &str) -> Result<Machines, Fault> {
         let named = HOSTS.iter().flat_map(|host| PORTS.map(|port| format!("{host}:{port}")));
         let addresses = named.map(|named| (named, format!("127.0.0.1:{}", scene.port()))).collect();
         let folders: Vec<PathBuf> = HOSTS.iter().map(|host| scene.path(name).join(host)).collect();

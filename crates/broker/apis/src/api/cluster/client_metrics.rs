@@ -4,7 +4,7 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::pushed::{PushRefused, Subscription};
+use crate::request::pushed::{PushTelemetryError, Subscription};
 use metadata::MetadataImage;
 use network::{ClientSoftware, Reply};
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
@@ -98,11 +98,13 @@ fn take(
     let (id, now) = (request.client_instance_id, broker.context.clock.monotonic());
     let taken = broker.pushed.push(id, caller.client_id(), subscription, request.terminating, now, &metrics);
     taken.map_err(|why| match why {
-        PushRefused::TooEarly => Refusal::new(
+        PushTelemetryError::TooEarly => Refusal::new(
             ErrorCode::ThrottlingQuotaExceeded,
             "the client pushed metrics before its push interval elapsed",
         ),
-        PushRefused::Malformed => Refusal::new(ErrorCode::InvalidRecord, "the metrics are not in OpenTelemetry format"),
+        PushTelemetryError::Malformed => {
+            Refusal::new(ErrorCode::InvalidRecord, "the metrics are not in OpenTelemetry format")
+        }
     })
 }
 

@@ -4,7 +4,7 @@
 //! (S36).
 
 use crate::Broker;
-use crate::request::caller::{Caller, Proof};
+use crate::request::caller::{AuthenticationMethod, Caller};
 use authorizer::{Operation, Principal, Resource, ResourceType};
 use network::Reply;
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
@@ -31,8 +31,8 @@ const REQUESTER_SINCE: i16 = 3;
 
 fn check_proof(caller: &Caller) -> Result<(), Refusal> {
     match caller.identity().proof {
-        Proof::Own => Ok(()),
-        Proof::None | Proof::Token => Err(Refusal::new(
+        AuthenticationMethod::Own => Ok(()),
+        AuthenticationMethod::None | AuthenticationMethod::Token => Err(Refusal::new(
             ErrorCode::DelegationTokenRequestNotAllowed,
             "delegation token requests require authentication by a method other than a token",
         )),

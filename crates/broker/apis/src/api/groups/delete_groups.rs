@@ -5,7 +5,7 @@ use crate::Broker;
 use crate::api::shares::offsets::forget;
 use crate::request::caller::Caller;
 use authorizer::Operation;
-use group_coordinator::share::Places;
+use group_coordinator::share::PartitionsByTopicId;
 use network::Reply;
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
@@ -52,7 +52,7 @@ async fn forget_shares(
         |groups, cx, ids, effects| groups.doom_shares(cx, ids, effects),
         |reply| if let group_coordinator::Reply::ShareDoomed(doomed) = reply { Some(doomed) } else { None },
         // The deletion itself reports this error.
-        |id, _| (id.to_owned(), Places::new()),
+        |id, _| (id.to_owned(), PartitionsByTopicId::new()),
     );
     let mut kept = Vec::new();
     for (id, places) in doomed.await {

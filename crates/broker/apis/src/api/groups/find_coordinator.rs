@@ -5,7 +5,9 @@ use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::liveness::{has_others, once_settled};
 use authorizer::{Operation, Resource};
-use coordinator_runtime::coordinators::{GroupCoordinator, Hosted, ShareCoordinator, TransactionCoordinator};
+use coordinator_runtime::coordinators::{
+    GroupCoordinator, HostedStateMachine, ShareCoordinator, TransactionCoordinator,
+};
 use group_coordinator::Groups;
 use metadata::MetadataImage;
 use network::Reply;

@@ -6,10 +6,10 @@
 use super::{Outcome, mismatch, settled};
 use crate::request::caller::Caller;
 use crate::request::leadership;
-use crate::request::leadership::Leadership;
+use crate::request::leadership::LeaderEpochSnapshot;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::{Answer, GroupCoordinator, Hosted};
+use coordinator_runtime::coordinators::{Answer, GroupCoordinator, HostedStateMachine};
 use group_coordinator::Groups;
 use metadata::MetadataImage;
 use network::Reply;
@@ -38,7 +38,7 @@ struct Asked {
     unknown: Vec<OffsetFetchResponseTopics<'static>>,
     answer: Result<Answer<Groups>, Refusal>,
     /// The leadership that must be confirmed before responding.
-    leadership: Option<Leadership>,
+    leadership: Option<LeaderEpochSnapshot>,
 }
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: OffsetFetchRequest<'_>) -> Reply {
@@ -120,7 +120,7 @@ fn ask(
     let allowed = caller.check(Operation::Describe, Resource::group(&group_id));
     let shard = allowed.and_then(|()| GroupCoordinator::shard_of(&image, &group_id));
     let leadership = match shard {
-        Ok(index) if require_stable => Leadership::of(&image, Groups::TOPIC, index),
+        Ok(index) if require_stable => LeaderEpochSnapshot::of(&image, Groups::TOPIC, index),
         _ => None,
     };
     let answer = shard.and_then(|index| {

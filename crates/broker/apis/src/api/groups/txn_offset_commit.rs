@@ -2,12 +2,12 @@
 
 use super::offset_commit::{known_topics, merged, with_code};
 use super::{mismatch, settled};
-use crate::api::transactions::membership::{Joining, join};
+use crate::api::transactions::membership::{TxnPartitionsToAdd, join};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Transaction;
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::{GroupCoordinator, Hosted, is_moving};
+use coordinator_runtime::coordinators::{GroupCoordinator, HostedStateMachine, is_moving};
 use group_coordinator::Groups;
 use network::Reply;
 use protocol::messages::offset_commit_request::{
@@ -74,7 +74,7 @@ async fn committed(
     let new = partition.new_transaction(producer, adds).map_err(moved)?;
     if new.is_some() {
         let partitions = vec![(Groups::TOPIC.into(), index)];
-        let joining = Joining { id, producer, partitions, adds };
+        let joining = TxnPartitionsToAdd { id, producer, partitions, adds };
         let code = join(coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
         if code != ErrorCode::None {
             return Err(Refusal::new(

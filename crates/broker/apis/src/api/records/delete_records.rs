@@ -4,9 +4,9 @@
 
 use crate::request::caller::Caller;
 use crate::request::changes;
-use crate::request::commits::Commits;
+use crate::request::commits::AwaitedCommits;
 use authorizer::{Operation, Resource};
-use network::{Reply, Timers};
+use network::{Reply, TimerPool};
 use partition::ReplicaManager;
 use partition::partition::{Partition, Signal};
 use protocol::messages::delete_records_request::{DeleteRecordsRequest, DeleteRecordsTopic};
@@ -50,8 +50,8 @@ pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: De
 
 /// Returns the commits to wait for. Acknowledged records must be deletable, so the request waits until they are
 /// committed.
-fn commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> Commits {
-    let mut commits = Commits::default();
+fn commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> AwaitedCommits {
+    let mut commits = AwaitedCommits::default();
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     for (topic, one) in all {
         // A partition error is reported later, when its log start offset is to be advanced.
@@ -70,7 +70,7 @@ fn want_starts(
     manager: &ReplicaManager,
     caller: &Caller,
     request: &DeleteRecordsRequest<'_>,
-    commits: &Commits,
+    commits: &AwaitedCommits,
 ) -> (DeleteRecordsResponse<'static>, Vec<Wanted>) {
     let mut response = DeleteRecordsResponse::default();
     let mut wanted = Vec::new();
@@ -111,7 +111,7 @@ async fn keep_starts(
     manager: &ReplicaManager,
     wanted: Vec<Wanted>,
     response: &mut DeleteRecordsResponse<'static>,
-    timers: &Timers,
+    timers: &TimerPool,
     time: Duration,
 ) -> Vec<String> {
     let codes = keep_own_starts(manager, &wanted).await;
@@ -180,7 +180,7 @@ fn last_words(topic: &DeleteRecordsTopic<'_>) -> BTreeMap<i32, usize> {
 fn want_start(
     manager: &ReplicaManager,
     caller: &Caller,
-    commits: &Commits,
+    commits: &AwaitedCommits,
     topic: &str,
     index: i32,
     offset: i64,

@@ -5,7 +5,7 @@
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::commits::COMMIT_WAIT_MS_MAX;
-use network::{Reply, Timers};
+use network::{Reply, TimerPool};
 use partition::partition::{Event, Partition, ReadOutcome, ReadRequest, Signal};
 use protocol::messages::fetch_request::FetchRequest;
 use replica_fetcher::Side;
@@ -176,7 +176,7 @@ fn nearer(broker: &Broker, partition: &Partition, place: &Place, offset: Offset)
 
 async fn wait_for_bytes(
     broker: &Broker,
-    timers: &Timers,
+    timers: &TimerPool,
     plan: &mut Plan,
     signal: &Arc<Signal>,
     deadline: Monotonic,

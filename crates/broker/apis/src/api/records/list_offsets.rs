@@ -3,7 +3,7 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::commits::Commits;
+use crate::request::commits::AwaitedCommits;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::lag;
 use network::Reply;
@@ -62,8 +62,8 @@ fn response(mut topics: Vec<ListOffsetsTopicResponse<'_>>) -> ListOffsetsRespons
 
 /// Returns the commits that a consumer's request waits for. Acknowledged records must count for the latest offset and
 /// for timestamp lookups.
-fn commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> Commits {
-    let mut commits = Commits::default();
+fn commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> AwaitedCommits {
+    let mut commits = AwaitedCommits::default();
     if request.replica_id != CONSUMER {
         return commits;
     }
@@ -102,7 +102,7 @@ async fn in_turns<'a>(
     broker: &Broker,
     caller: &Caller,
     request: &'a ListOffsetsRequest<'_>,
-    commits: &'a Commits,
+    commits: &'a AwaitedCommits,
 ) -> ListOffsetsResponse<'a> {
     let (mut asked, mut pace) = (Asked::of(request, commits), YieldBudget::new(&broker.context.clock));
     let mut topics = Vec::new();
@@ -122,7 +122,7 @@ async fn in_turns<'a>(
 /// The request state shared by all of its partitions.
 struct Asked<'a> {
     isolation: Isolation,
-    commits: &'a Commits,
+    commits: &'a AwaitedCommits,
     /// The partitions listed more than once. The next field holds those already reported as duplicates.
     twice: BTreeSet<(&'a str, i32)>,
     told: BTreeSet<(&'a str, i32)>,
@@ -162,7 +162,7 @@ async fn find_in_tiers(
 }
 
 impl<'a> Asked<'a> {
-    fn of(request: &'a ListOffsetsRequest<'_>, commits: &'a Commits) -> Asked<'a> {
+    fn of(request: &'a ListOffsetsRequest<'_>, commits: &'a AwaitedCommits) -> Asked<'a> {
         let isolation = match (request.replica_id, request.isolation_level) {
             (CONSUMER, READ_COMMITTED) => Isolation::ReadCommitted,
             (CONSUMER, _) => Isolation::ReadUncommitted,

@@ -16,11 +16,11 @@ use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Transaction;
-use network::{Reply, Timers};
+use network::{Reply, TimerPool};
 use node_context::NodeContext;
 use partition::ReplicaManager;
 use partition::partition::{CommitGroup, Partition, Signal, Written};
-use partition_log::NewTransaction;
+use partition_log::TxnVerificationGuard;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
@@ -66,7 +66,7 @@ struct PendingAck {
 struct Target {
     partition: Arc<Partition>,
     /// Set if the batch is the first of its transaction in this partition.
-    new_transaction: Option<NewTransaction>,
+    new_transaction: Option<TxnVerificationGuard>,
     /// Set until the coordinator has confirmed that this transaction includes the partition.
     unverified: Option<Transaction>,
     /// Set if a record names a schema that is not registered for the topic.
@@ -74,7 +74,7 @@ struct Target {
 }
 
 /// A batch's target, or the reason why the batch is not appended. Slices of these are in request order.
-type Resolved = Result<Target, ProduceError>;
+type ProduceTargetResult = Result<Target, ProduceError>;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
     let manager = &broker.manager;
@@ -84,7 +84,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceReq
     if let Err(refusal) = transactions::authorize(caller, request) {
         return append_all(manager, caller, request, &mut batches(request).map(|_| Err(refusal.clone().into())));
     }
-    let mut targets: Vec<Resolved> = resolve(manager, caller, request).collect();
+    let mut targets: Vec<ProduceTargetResult> = resolve(manager, caller, request).collect();
     transactions::find_new(&broker.context, caller, request, &mut targets);
     schemas::check(broker, caller, request, &mut targets);
     if targets.iter().flatten().all(|target| target.unverified.is_none() && target.schema_error.is_none()) {
@@ -107,7 +107,7 @@ fn resolve<'r>(
     manager: &'r ReplicaManager,
     caller: &'r Caller,
     request: &'r ProduceRequest<'_>,
-) -> impl Iterator<Item = Resolved> + 'r {
+) -> impl Iterator<Item = ProduceTargetResult> + 'r {
     request.topic_data.iter().filter(|topic| !topic.partition_data.is_empty()).flat_map(move |topic| {
         let allowed = check_acks(request.acks).and_then(|()| authorize_topic(&manager.context, caller, topic));
         topic.partition_data.iter().map(move |data| {
@@ -123,7 +123,7 @@ fn append_all(
     manager: &Arc<ReplicaManager>,
     caller: &Caller,
     request: &ProduceRequest<'_>,
-    targets: &mut dyn Iterator<Item = Resolved>,
+    targets: &mut dyn Iterator<Item = ProduceTargetResult>,
 ) -> Reply {
     let (mut pending, mut unwritten, mut failed) = (Vec::new(), None, None);
     let mut response = ProduceResponse::default();
@@ -134,7 +134,7 @@ fn append_all(
         for (data, target) in topic.partition_data.iter().zip(&mut *targets) {
             let (context, left) = (&manager.context, &mut decompressed_left);
             match target.and_then(|target| append(context, caller, request, data, target, left)) {
-                Ok(Produced { partition, written }) => {
+                Ok(AppendedBatch { partition, written }) => {
                     if written.is_buffered && request.acks == 1 {
                         unwritten = Some(partition);
                     } else if let (Some(awaited), ACKS_ALL) = (written.awaited, request.acks) {
@@ -273,7 +273,7 @@ async fn until_polled_again(caller: &Caller) {
 /// Waits until every batch is committed or `deadline` passes. Adds the uncommitted batches to `refused`.
 async fn wait_for_acks(
     manager: &ReplicaManager,
-    timers: &Timers,
+    timers: &TimerPool,
     mut open: Vec<PendingAck>,
     signal: &Arc<Signal>,
     deadline: Monotonic,
@@ -373,7 +373,7 @@ impl From<record::Rejection> for ProduceError {
     }
 }
 
-struct Produced {
+struct AppendedBatch {
     partition: Arc<Partition>,
     written: Written,
 }
@@ -385,7 +385,7 @@ fn append(
     data: &PartitionProduceData<'_>,
     target: Target,
     decompressed_left: &mut usize,
-) -> Result<Produced, ProduceError> {
+) -> Result<AppendedBatch, ProduceError> {
     let Target { partition, new_transaction: new, unverified, schema_error } = target;
     debug_assert!(unverified.is_none(), "transactions are verified before the append");
     if let Some(rejection) = schema_error {
@@ -428,7 +428,7 @@ fn append(
             partition.traffic.produced_batches.add(1);
             partition.traffic.produced_bytes.add(len);
             partition.traffic.produced_records.add(records);
-            Ok(Produced { partition, written })
+            Ok(AppendedBatch { partition, written })
         }
         Err(refusal) => Err(ProduceError {
             leader: moved(&refusal).then(|| partition.leader()).map(|(leader, epoch)| (leader.0, epoch.0)),

@@ -1,6 +1,6 @@
 //! ShareAcknowledge: a member acknowledges records that it has acquired.
 
-use super::acknowledged::{Speaker, Told};
+use super::acknowledged::{AcknowledgeResults, AcknowledgingMember};
 use super::member;
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
@@ -36,7 +36,8 @@ pub(crate) fn handle(
     };
     let image = coordinators.context.image();
     let (is_renewal, is_last) = (request.is_renew_ack, request.share_session_epoch == FINAL);
-    let speaker = Speaker { coordinators, caller, image: &image, group: &group, member: &member, is_renewal };
+    let speaker =
+        AcknowledgingMember { coordinators, caller, image: &image, group: &group, member: &member, is_renewal };
     let settling = speaker.say(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             let batches = partition.acknowledgement_batches.iter().map(|batch| Acknowledgement {
@@ -61,7 +62,7 @@ fn response(
     coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
-    told: Told,
+    told: AcknowledgeResults,
 ) -> ShareAcknowledgeResponse<'static> {
     let mut topics: Vec<ShareAcknowledgeTopicResponse<'static>> = Vec::new();
     let mut leaders = BTreeSet::new();

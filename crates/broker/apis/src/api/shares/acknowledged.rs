@@ -20,16 +20,16 @@ const RENEW: i8 = 4;
 const RENEW_SINCE: i16 = 2;
 
 /// The outcome of the acknowledgements for each partition.
-pub(super) type Told = BTreeMap<Place, Result<(), Refusal>>;
+pub(super) type AcknowledgeResults = BTreeMap<Place, Result<(), Refusal>>;
 
 /// Acknowledgements, some of which are still being persisted.
-pub(super) struct Settling {
-    told: Told,
+pub(super) struct PendingShareAcks {
+    told: AcknowledgeResults,
     writes: Vec<(Place, oneshot::Receiver<Result<(), Refusal>>)>,
 }
 
 /// The acknowledging member and its request context.
-pub(super) struct Speaker<'a> {
+pub(super) struct AcknowledgingMember<'a> {
     pub(super) coordinators: &'a Arc<Coordinators>,
     pub(super) caller: &'a Caller,
     pub(super) image: &'a MetadataImage,
@@ -39,10 +39,10 @@ pub(super) struct Speaker<'a> {
     pub(super) is_renewal: bool,
 }
 
-impl Speaker<'_> {
+impl AcknowledgingMember<'_> {
     /// Applies the acknowledgements. They are persisted whether or not the client waits for the response.
-    pub(super) fn say(&self, said: impl Iterator<Item = (Place, Vec<Acknowledgement>)>) -> Settling {
-        let mut settling = Settling { told: Told::new(), writes: Vec::new() };
+    pub(super) fn say(&self, said: impl Iterator<Item = (Place, Vec<Acknowledgement>)>) -> PendingShareAcks {
+        let mut settling = PendingShareAcks { told: AcknowledgeResults::new(), writes: Vec::new() };
         let (mut silent, mut is_silent) = (Vec::new(), true);
         for (place, batches) in said {
             match self.say_of(place, &batches) {
@@ -117,9 +117,9 @@ impl Speaker<'_> {
     }
 }
 
-impl Settling {
+impl PendingShareAcks {
     /// Waits until all acknowledgements are persisted.
-    pub(super) async fn done(self) -> Told {
+    pub(super) async fn done(self) -> AcknowledgeResults {
         let mut told = self.told;
         for (place, write) in self.writes {
             let gone = || Err(Refusal::new(ErrorCode::UnknownServerError, "the node is shutting down"));

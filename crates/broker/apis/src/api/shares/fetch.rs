@@ -5,7 +5,7 @@ mod read;
 mod respond;
 mod tiered;
 
-use super::acknowledged::{Settling, Speaker, Told};
+use super::acknowledged::{AcknowledgeResults, AcknowledgingMember, PendingShareAcks};
 use super::{check_place, member};
 use crate::Broker;
 use crate::request::caller::Caller;
@@ -14,7 +14,7 @@ use coordinator_runtime::shares::{Held, Settings};
 use network::{ConnContext, Reply};
 use partition::partition::{Event, Signal};
 use protocol::messages::share_fetch_request::ShareFetchRequest;
-use read::{Attempt, Taker};
+use read::{Attempt, RecordAcquirer};
 use remote_log_runtime as tiers;
 use share_coordinator::Key;
 use share_coordinator::partition::{Acknowledgement, AcquireMode, Wish};
@@ -79,10 +79,10 @@ pub(crate) fn handle(
     }))
 }
 
-async fn settling_done(settling: Option<Settling>) -> Told {
+async fn settling_done(settling: Option<PendingShareAcks>) -> AcknowledgeResults {
     match settling {
         Some(settling) => settling.done().await,
-        None => Told::new(),
+        None => AcknowledgeResults::new(),
     }
 }
 
@@ -119,7 +119,7 @@ fn begin(
     caller: &Caller,
     cx: &mut ConnContext<Session>,
     request: &ShareFetchRequest<'_>,
-) -> Result<(Plan, Option<Settling>), Refusal> {
+) -> Result<(Plan, Option<PendingShareAcks>), Refusal> {
     let (group, member) = member(&broker.context, caller, request.group_id.as_deref(), request.member_id.as_deref())?;
     check_renewal(request)?;
     let (group, member): (Arc<str>, Arc<str>) = (group.into(), member.into());
@@ -130,7 +130,7 @@ fn begin(
     let image = broker.context.image();
     let settling = has_said.then(|| {
         let is_renewal = request.is_renew_ack;
-        let speaker = Speaker {
+        let speaker = AcknowledgingMember {
             coordinators: &broker.coordinators,
             caller,
             image: &image,
@@ -239,7 +239,7 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
         // Tiered storage is always read once. Another member may acquire those records first, so it is read again as
         // long as there is time and the store works.
         let may_bring = brought.is_empty() || (brought.len() < BRINGS_MAX && !is_over && !has_failed);
-        let attempt = Taker::new(&broker.coordinators, plan, &brought).take(is_over, may_bring);
+        let attempt = RecordAcquirer::new(&broker.coordinators, plan, &brought).take(is_over, may_bring);
         if let Some(lacks) = attempt.lacks {
             // Nothing has been acquired yet.
             brought.push(tiered::bring(broker, caller, plan, lacks).await);

@@ -13,7 +13,7 @@ use coordinator_core::Effects;
 use coordinator_runtime::coordinators::GroupCoordinator;
 use coordinator_runtime::shares::persister;
 use coordinator_runtime::shares::persister::Ask;
-use group_coordinator::share::Places;
+use group_coordinator::share::PartitionsByTopicId;
 use group_coordinator::{Groups, RequestContext};
 use network::Reply;
 use protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
@@ -91,7 +91,7 @@ async fn describe_one(
     share_protocol(&broker.context.image()).map_err(wordless)?;
     caller.check(Operation::Describe, Resource::group(&asked.group_id)).map_err(wordless)?;
     let image = broker.context.image();
-    let (mut places, mut others) = (Places::new(), Vec::new());
+    let (mut places, mut others) = (PartitionsByTopicId::new(), Vec::new());
     match asked.topics {
         None => {
             let said = ask(broker, caller, &asked.group_id, |groups, cx, effects| {
@@ -297,7 +297,7 @@ async fn delete_checked(
 pub(crate) async fn forget(
     broker: &Arc<Broker>,
     group: &Arc<str>,
-    places: &Places,
+    places: &PartitionsByTopicId,
 ) -> Vec<(Uuid, Result<(), Refusal>)> {
     let mut outcomes = Vec::with_capacity(places.len());
     for (topic, (_, partitions)) in places {

@@ -65,7 +65,7 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, 
         return caller.now(&answer);
     }
     let (broker, caller) = (Arc::clone(broker), caller.clone());
-    let wanted = Operations::from(request);
+    let wanted = IncludeAuthorizedOps::from(request);
     Reply::Later(Box::pin(async move {
         let created = super::create_topics::create_missing(&broker.context, &caller, &missing).await;
         let mut answer =
@@ -76,12 +76,12 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, 
 }
 
 /// Whether the client wants its authorized operations on the cluster and on each topic (KIP-430).
-struct Operations {
+struct IncludeAuthorizedOps {
     cluster: bool,
     topics: bool,
 }
 
-impl From<&MetadataRequest<'_>> for Operations {
+impl From<&MetadataRequest<'_>> for IncludeAuthorizedOps {
     fn from(request: &MetadataRequest<'_>) -> Self {
         Self {
             cluster: request.include_cluster_authorized_operations,
@@ -92,7 +92,7 @@ impl From<&MetadataRequest<'_>> for Operations {
 
 fn add_rights(
     caller: &Caller,
-    wanted: Operations,
+    wanted: IncludeAuthorizedOps,
     answer: &mut MetadataResponse<'static>,
     denied: Vec<MetadataResponseTopic<'static>>,
 ) {

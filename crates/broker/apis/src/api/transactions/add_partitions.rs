@@ -6,7 +6,7 @@ use crate::Broker;
 use crate::api::groups::find_coordinator::{Kind, ensure_topic};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_runtime::coordinators::{GroupCoordinator, Hosted};
+use coordinator_runtime::coordinators::{GroupCoordinator, HostedStateMachine};
 use group_coordinator::Groups;
 use network::Reply;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;

@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The partitions that a transaction is about to write to.
-pub(crate) struct Joining<'a> {
+pub(crate) struct TxnPartitionsToAdd<'a> {
     pub id: &'a str,
     pub(crate) producer: Transaction,
     pub partitions: Vec<(Box<str>, i32)>,
@@ -37,7 +37,7 @@ pub(crate) struct Joining<'a> {
 }
 
 /// Sends the request to the coordinator, local or remote, and returns its result for each partition.
-pub(crate) async fn join(coordinators: &Coordinators, joining: &Joining<'_>) -> Vec<ErrorCode> {
+pub(crate) async fn join(coordinators: &Coordinators, joining: &TxnPartitionsToAdd<'_>) -> Vec<ErrorCode> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let codes = match ask_once(coordinators, joining).await {
@@ -51,10 +51,10 @@ pub(crate) async fn join(coordinators: &Coordinators, joining: &Joining<'_>) -> 
     }
 }
 
-async fn ask_once(coordinators: &Coordinators, joining: &Joining<'_>) -> Result<Vec<ErrorCode>, Refusal> {
+async fn ask_once(coordinators: &Coordinators, joining: &TxnPartitionsToAdd<'_>) -> Result<Vec<ErrorCode>, Refusal> {
     let (image, topic) = (
         coordinators.context.image(),
-        <txn_coordinator::Transactions as coordinator_runtime::coordinators::Hosted>::TOPIC,
+        <txn_coordinator::Transactions as coordinator_runtime::coordinators::HostedStateMachine>::TOPIC,
     );
     let index = TransactionCoordinator::shard_of(&image, joining.id)?;
     let partition = image.topics().by_name(topic).and_then(|topic| topic.partition(index));
@@ -77,7 +77,7 @@ async fn ask_once(coordinators: &Coordinators, joining: &Joining<'_>) -> Result<
     said.await.map_err(|error: PeerError| Refusal::new(ErrorCode::NetworkException, error.to_string()))
 }
 
-async fn ask_here(coordinators: &Coordinators, joining: &Joining<'_>) -> Result<Vec<ErrorCode>, Refusal> {
+async fn ask_here(coordinators: &Coordinators, joining: &TxnPartitionsToAdd<'_>) -> Result<Vec<ErrorCode>, Refusal> {
     let add = Add {
         id: joining.id.into(),
         producer: joining.producer,
@@ -91,7 +91,7 @@ async fn ask_here(coordinators: &Coordinators, joining: &Joining<'_>) -> Result<
     }
 }
 
-fn request(joining: &Joining<'_>) -> AddPartitionsToTxnRequest<'static> {
+fn request(joining: &TxnPartitionsToAdd<'_>) -> AddPartitionsToTxnRequest<'static> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     joining.partitions.iter().for_each(|(topic, partition)| topics.entry(topic).or_default().push(*partition));
     let topics = topics.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic {
@@ -110,7 +110,7 @@ fn request(joining: &Joining<'_>) -> AddPartitionsToTxnRequest<'static> {
     AddPartitionsToTxnRequest { transactions: vec![transaction], ..AddPartitionsToTxnRequest::default() }
 }
 
-fn codes(joining: &Joining<'_>, response: &AddPartitionsToTxnResponse<'_>) -> Vec<ErrorCode> {
+fn codes(joining: &TxnPartitionsToAdd<'_>, response: &AddPartitionsToTxnResponse<'_>) -> Vec<ErrorCode> {
     let topics = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
     let said: BTreeMap<(&str, i32), i16> = topics
         .flat_map(|topic| {

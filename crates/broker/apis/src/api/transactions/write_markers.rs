@@ -4,7 +4,7 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::{Outcome, TransactionEnd};
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::markers::{Marker, Writing};
+use coordinator_runtime::coordinators::markers::{LocalMarkerWrites, Marker};
 use network::Reply;
 use partition::partition::{CommitGroup, Signal};
 use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WriteTxnMarkersRequest};
@@ -27,7 +27,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }
     let markers: Vec<Marker> = request.markers.iter().flat_map(markers_of).collect();
     let signal = Arc::new(Signal::default());
-    let mut writing = Writing::begin(coordinators, &markers, &signal);
+    let mut writing = LocalMarkerWrites::begin(coordinators, &markers, &signal);
     let request = request.clone().into_owned();
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Later(Box::pin(async move {

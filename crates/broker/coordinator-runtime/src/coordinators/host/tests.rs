@@ -1,6 +1,6 @@
 //! Tests for a hosted shard: requests during loading, log read and write failures, and metrics.
 
-use super::Host;
+use super::ShardRuntime;
 use crate::coordinators::{Answer, Driver, Outbox};
 use coordinator_core::{Effects, Now};
 use group_coordinator::{Groups, Reply, RequestContext, Settings};
@@ -26,15 +26,15 @@ fn groups(image: &MetadataImage) -> Groups {
 }
 
 /// A group coordinator shard whose partition is on an in-memory disk.
-struct Rig {
+struct ShardFixture {
     disk: FaultyMemDisk,
     committer: Arc<Committer>,
     partition: Arc<Partition>,
-    host: Arc<Host<Groups>>,
+    host: Arc<ShardRuntime<Groups>>,
     metrics: Arc<Metrics>,
 }
 
-impl Rig {
+impl ShardFixture {
     fn new() -> Self {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
@@ -44,7 +44,8 @@ impl Rig {
         let metrics = Arc::new(Metrics::default());
         let outbox = Arc::new(Outbox::new(Arc::new(Driver::default())));
         let image = MetadataImage::default();
-        let host = Host::new(Arc::clone(&partition), LeaderEpoch(0), clock, Arc::clone(&metrics), outbox, image);
+        let host =
+            ShardRuntime::new(Arc::clone(&partition), LeaderEpoch(0), clock, Arc::clone(&metrics), outbox, image);
         partition.observe(Arc::downgrade(&host) as Weak<dyn Observer>);
         Self { disk, committer, partition, host, metrics }
     }
@@ -92,11 +93,11 @@ impl Rig {
     }
 
     /// Returns a new shard loaded from the same log.
-    fn reopened(&self) -> Arc<Host<Groups>> {
+    fn reopened(&self) -> Arc<ShardRuntime<Groups>> {
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::default());
         let outbox = Arc::new(Outbox::new(Arc::new(Driver::default())));
         let (partition, metrics) = (Arc::clone(&self.partition), Arc::clone(&self.metrics));
-        let host = Host::new(partition, LeaderEpoch(1), clock, metrics, outbox, MetadataImage::default());
+        let host = ShardRuntime::new(partition, LeaderEpoch(1), clock, metrics, outbox, MetadataImage::default());
         host.load(groups, NOW);
         host
     }
@@ -112,7 +113,7 @@ impl Rig {
 
 #[test]
 fn requests_fail_with_load_in_progress_until_shard_is_loaded() {
-    let rig = Rig::new();
+    let rig = ShardFixture::new();
     assert_eq!(rig.asked(), ErrorCode::CoordinatorLoadInProgress);
     assert!(rig.host.wants_loading());
     assert_eq!(rig.host.look(|_| panic!("there is no machine yet")), ("loading", 0));
@@ -124,7 +125,7 @@ fn requests_fail_with_load_in_progress_until_shard_is_loaded() {
 
 #[test]
 fn unreadable_log_closes_shard_without_reload() {
-    let rig = Rig::new();
+    let rig = ShardFixture::new();
     let mut builder = BatchBuilder::new(BatchOptions::default());
     // An offset commit record with a truncated value.
     let key = [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 0];
@@ -140,7 +141,7 @@ fn unreadable_log_closes_shard_without_reload() {
 /// An operation's records form one batch, which here is larger than one log read.
 #[test]
 fn batch_larger_than_read_size_is_reloaded() {
-    let rig = Rig::new();
+    let rig = ShardFixture::new();
     rig.load();
     let mut answer = rig.ask_for(40_000).unwrap();
     rig.settle();
@@ -154,7 +155,7 @@ fn batch_larger_than_read_size_is_reloaded() {
 
 #[test]
 fn reply_is_sent_at_high_watermark_and_updates_metrics() {
-    let rig = Rig::new();
+    let rig = ShardFixture::new();
     rig.load();
     let mut answer = rig.ask().unwrap();
     assert!(answer.try_recv().is_err(), "its record is not on disk");
@@ -173,7 +174,7 @@ fn reply_is_sent_at_high_watermark_and_updates_metrics() {
 
 #[test]
 fn closing_shard_flushes_metrics_and_fails_pending_requests() {
-    let rig = Rig::new();
+    let rig = ShardFixture::new();
     rig.load();
     let mut waits = rig.ask().unwrap();
     rig.disk.fail_after(Some(0));
@@ -185,15 +186,15 @@ fn closing_shard_flushes_metrics_and_fails_pending_requests() {
 
 /// Simulates concurrent threads. A host reads its clock right after an append, and this clock replaces the log at that
 /// moment.
-struct Overtaking(Arc<Partition>);
+struct LogReplacingClock(Arc<Partition>);
 
-impl std::fmt::Debug for Overtaking {
+impl std::fmt::Debug for LogReplacingClock {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Overtaking")
     }
 }
 
-impl Clock for Overtaking {
+impl Clock for LogReplacingClock {
     fn wall(&self) -> Timestamp {
         NOW.wall
     }
@@ -207,10 +208,10 @@ impl Clock for Overtaking {
 
 #[test]
 fn i1_later_leaders_high_watermark_does_not_ack_commit() {
-    let mut rig = Rig::new();
-    let (clock, outbox) = (Overtaking(Arc::clone(&rig.partition)), Outbox::new(Arc::default()));
+    let mut rig = ShardFixture::new();
+    let (clock, outbox) = (LogReplacingClock(Arc::clone(&rig.partition)), Outbox::new(Arc::default()));
     let (partition, image) = (Arc::clone(&rig.partition), MetadataImage::default());
-    rig.host = Host::new(partition, LeaderEpoch(0), Arc::new(clock), Arc::default(), Arc::new(outbox), image);
+    rig.host = ShardRuntime::new(partition, LeaderEpoch(0), Arc::new(clock), Arc::default(), Arc::new(outbox), image);
     rig.load();
     let mut answer = rig.ask().unwrap();
     assert_eq!(rig.partition.high_watermark(), types::Offset(1));

@@ -7,20 +7,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use types::{BrokerEpoch, Clock, Refusal};
 
 /// A leader with one follower in sync.
-struct Pair {
+struct LeaderFollowerFixture {
     disk: FaultyMemDisk,
     clock: Arc<ManualClock>,
     committer: Arc<Committer>,
     partition: Arc<Partition>,
 }
 
-impl Pair {
+impl LeaderFollowerFixture {
     /// Returns a leader that has just completed two commits of three requests each, and delays the third for 2 ms.
-    fn gathering() -> Pair {
+    fn gathering() -> LeaderFollowerFixture {
         let (disk, clock) = (FaultyMemDisk::new(1), Arc::new(ManualClock::default()));
         disk.create_dir(Path::new("/d")).unwrap();
         let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn Clock>));
-        let pair = Pair { partition: partition(&disk, &committer, 0), disk, clock, committer };
+        let pair = LeaderFollowerFixture { partition: partition(&disk, &committer, 0), disk, clock, committer };
         elect(&pair.partition, 1, 0, (2, 2));
         for end in [3, 6] {
             (0..3).for_each(|_| pair.produce());
@@ -77,7 +77,7 @@ impl Pair {
 
 #[test]
 fn producer_requests_are_batched_for_disk_and_follower() {
-    let pair = Pair::gathering();
+    let pair = LeaderFollowerFixture::gathering();
     let woken = pair.wait();
     for _ in 0..2 {
         pair.produce();
@@ -92,7 +92,7 @@ fn producer_requests_are_batched_for_disk_and_follower() {
 
 #[test]
 fn batching_delay_expires_without_further_requests() {
-    let pair = Pair::gathering();
+    let pair = LeaderFollowerFixture::gathering();
     let woken = pair.wait();
     pair.produce();
     pair.clock.advance(1);
@@ -103,7 +103,7 @@ fn batching_delay_expires_without_further_requests() {
 
 #[test]
 fn buffered_records_are_written_before_pagecache_acks() {
-    let pair = Pair::gathering();
+    let pair = LeaderFollowerFixture::gathering();
     (0..2).for_each(|_| pair.produce());
     let written = || pair.disk.file_len(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
     assert!(written() < pair.partition.size_bytes());
@@ -113,7 +113,7 @@ fn buffered_records_are_written_before_pagecache_acks() {
 
 #[test]
 fn producer_requests_are_batched_for_follower_with_pagecache() {
-    let pair = Pair::gathering();
+    let pair = LeaderFollowerFixture::gathering();
     use_page_cache(&pair.partition);
     (0..3).for_each(|_| pair.produce());
     pair.clock.advance(1);
@@ -128,7 +128,7 @@ fn producer_requests_are_batched_for_follower_with_pagecache() {
 /// The committer may be stuck in a sync. That must not make followers fall out of the ISR.
 #[test]
 fn follower_fetch_ends_expired_batching_delay() {
-    let pair = Pair::gathering();
+    let pair = LeaderFollowerFixture::gathering();
     let woken = pair.wait();
     pair.produce();
     pair.clock.advance(2);
@@ -139,7 +139,7 @@ fn follower_fetch_ends_expired_batching_delay() {
 /// After an unclean election, an emptied follower may start beyond the leader's log end and has no epoch to compare.
 #[test]
 fn fetch_beyond_log_end_does_not_advance_high_watermark() {
-    let pair = Pair::gathering();
+    let pair = LeaderFollowerFixture::gathering();
     (0..3).for_each(|_| pair.produce());
     assert!(pair.round());
     assert_eq!(pair.read(1_000).unwrap_err().code, ErrorCode::OffsetOutOfRange);
@@ -150,7 +150,7 @@ fn fetch_beyond_log_end_does_not_advance_high_watermark() {
 /// commit instead of one.
 #[test]
 fn commit_notifies_oldest_request_last() {
-    let (pair, told) = (Pair::gathering(), Arc::new(parking_lot::Mutex::new(Vec::new())));
+    let (pair, told) = (LeaderFollowerFixture::gathering(), Arc::new(parking_lot::Mutex::new(Vec::new())));
     for request in 0..3 {
         let told = Arc::clone(&told);
         pair.produce_with(Signal::calling(move || told.lock().push(request)));

@@ -1,7 +1,7 @@
 //! Randomized test with three replicas, a controller and a network that delays messages. Nodes crash, lose unsynced
 //! records and restart, and acknowledged records must survive. With any safety check disabled, some run must fail.
 
-use super::super::{Decision, DisabledSafetyChecks, Follower, IsrWish, Replica};
+use super::super::{Decision, DisabledSafetyChecks, Follower, IsrProposal, Replica};
 use std::collections::BTreeMap;
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng};
 
@@ -13,7 +13,7 @@ const SEEDS: u64 = 300;
 
 /// Identifies a follower's fetch by follower, leader epoch and sequence number.
 #[derive(Clone, Copy, Debug)]
-struct Asking {
+struct FollowerFetchId {
     from: Follower,
     epoch: i32,
     number: u64,
@@ -38,22 +38,22 @@ struct Node {
 #[derive(Clone, Debug)]
 enum Message {
     Fetch {
-        asking: Asking,
+        asking: FollowerFetchId,
         offset: usize,
         last_epoch: i32,
     },
     /// The largest epoch that both logs may share, and its end offset on the leader.
     Diverging {
-        asking: Asking,
+        asking: FollowerFetchId,
         at: (i32, usize),
     },
     Records {
-        asking: Asking,
+        asking: FollowerFetchId,
         offset: usize,
         records: Vec<Record>,
         high_watermark: Offset,
     },
-    Wish(IsrWish),
+    Wish(IsrProposal),
     Refused {
         epoch: i32,
         partition_epoch: i32,
@@ -152,7 +152,7 @@ impl World {
         let from = Follower { node: id(at), broker_epoch: BrokerEpoch(node.broker_epoch) };
         let last_epoch = offset.checked_sub(1).map_or(-1, |last| node.log[last].0);
         node.fetches += 1;
-        let asking = Asking { from, epoch: replica.leader().1.0, number: node.fetches };
+        let asking = FollowerFetchId { from, epoch: replica.leader().1.0, number: node.fetches };
         self.network.push(Message::Fetch { asking, offset, last_epoch });
     }
 
@@ -191,7 +191,7 @@ impl World {
         })
     }
 
-    fn answer(&mut self, asking: Asking, offset: usize, last_epoch: i32) {
+    fn answer(&mut self, asking: FollowerFetchId, offset: usize, last_epoch: i32) {
         let Some(leader) = self.leader_in(asking.epoch) else { return };
         let Node { log, replica: Some(replica), .. } = &mut self.nodes[leader] else { return };
         let there = end_of(log, last_epoch);
@@ -206,14 +206,14 @@ impl World {
     }
 
     /// Returns the follower, if this is still its latest fetch and it follows in the same epoch.
-    fn asked(&mut self, asking: Asking) -> Option<&mut Node> {
+    fn asked(&mut self, asking: FollowerFetchId) -> Option<&mut Node> {
         let node = &mut self.nodes[asking.from.node.0 as usize];
         let replica = node.replica.as_ref()?;
         let same = !replica.leads() && replica.leader().1.0 == asking.epoch;
         (same && node.fetches == asking.number).then_some(node)
     }
 
-    fn cut(&mut self, asking: Asking, (shared, end): (i32, usize)) {
+    fn cut(&mut self, asking: FollowerFetchId, (shared, end): (i32, usize)) {
         let Some(node) = self.asked(asking) else { return };
         let end = end.min(end_of(&node.log, shared).1);
         node.log.truncate(end);
@@ -222,7 +222,7 @@ impl World {
         node.replica.as_mut().expect("it runs").on_truncated(offset(end));
     }
 
-    fn append(&mut self, asking: Asking, from: usize, records: &[Record], high_watermark: Offset) {
+    fn append(&mut self, asking: FollowerFetchId, from: usize, records: &[Record], high_watermark: Offset) {
         let Some(node) = self.asked(asking) else { return };
         if from > node.log.len() {
             return;
@@ -246,7 +246,7 @@ impl World {
     }
 
     /// Handles AlterPartition on the controller (KIP-497, KIP-841, KIP-903).
-    fn decide(&mut self, wish: &IsrWish) {
+    fn decide(&mut self, wish: &IsrProposal) {
         let (epoch, partition_epoch) = (wish.leader_epoch.0, wish.partition_epoch);
         let is_newest =
             self.decision.leader_epoch == wish.leader_epoch && self.decision.partition_epoch == partition_epoch;

@@ -4,7 +4,7 @@ use super::CoordinatorParts;
 use crate::node::environment::Environment;
 use apis::authentication::Authentication;
 use apis::request::authorization::Authorization;
-use apis::request::departed::Departed;
+use apis::request::departed::RecentlyFencedBrokers;
 use apis::request::throttle;
 use apis::request::throttle::Throttle;
 use config::NodeConfig;
@@ -28,7 +28,7 @@ pub(super) struct Policies {
     pub(super) quotas: Arc<ConnectionQuotas>,
     pub(super) rights: Arc<Authorization>,
     pub(super) throttle: Arc<Throttle>,
-    pub(super) departed: Arc<Departed>,
+    pub(super) departed: Arc<RecentlyFencedBrokers>,
     replicas: Arc<Replicas>,
     authentication: Arc<Authentication>,
 }
@@ -43,7 +43,8 @@ impl Policies {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
         let (rights, throttle) = (Arc::new(Authorization::new(config, clock)?), Arc::new(Throttle::new(config)));
         let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
-        let departed = Arc::new(Departed::new(Arc::clone(clock), config.number("broker.session.timeout.ms")));
+        let departed =
+            Arc::new(RecentlyFencedBrokers::new(Arc::clone(clock), config.number("broker.session.timeout.ms")));
         Ok(Policies { quotas, rights, throttle, departed, replicas, authentication })
     }
 

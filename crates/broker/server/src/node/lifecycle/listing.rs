@@ -2,7 +2,7 @@
 //! registration.
 
 use super::TIMEOUT;
-use crate::node::errands::Errands;
+use crate::node::errands::BackgroundRequests;
 use apis::Broker;
 use metadata::MetadataVersion;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
@@ -15,12 +15,12 @@ const CHECK_MS: i64 = 2_000;
 const CONTESTED_CHECK_MS: i64 = 30_000;
 
 #[derive(Default)]
-pub(super) struct Listing {
+pub(super) struct ControllerRegistrar {
     /// The time of the next check; `None` before the first call.
     next: Option<Monotonic>,
 }
 
-impl Listing {
+impl ControllerRegistrar {
     /// Registers the controller again if the metadata lacks this incarnation. A delayed request from a previous
     /// incarnation may have replaced it, or `metadata.version` did not support such records at the time.
     pub(super) fn keep(
@@ -28,7 +28,7 @@ impl Listing {
         now: Monotonic,
         broker: &Arc<Broker>,
         request: &ControllerRegistrationRequest<'static>,
-        errands: &mut Errands,
+        errands: &mut BackgroundRequests,
     ) {
         // The first check is delayed too, since the node may not have read its own registration yet.
         if now < *self.next.get_or_insert(now.plus_millis(CHECK_MS)) {

@@ -23,12 +23,12 @@ pub(super) enum Verdict {
 
 /// The deadlines for one run of consecutive registration failures.
 #[derive(Default)]
-pub(super) struct Patience {
+pub(super) struct RegistrationDeadlines {
     warns_at: Option<Monotonic>,
     refused_since: Option<Monotonic>,
 }
 
-impl Patience {
+impl RegistrationDeadlines {
     /// Decides what to do after registration failed with `code`. Never gives up if `limit_ms` is `None`.
     pub(super) fn judge(&mut self, now: Monotonic, code: ErrorCode, limit_ms: Option<i64>) -> Verdict {
         self.refused_since = FOR_GOOD.contains(&code).then(|| self.refused_since.unwrap_or(now));
@@ -47,7 +47,7 @@ impl Patience {
 mod tests {
     use super::ErrorCode;
     use super::Monotonic;
-    use super::Patience;
+    use super::RegistrationDeadlines;
     use super::Verdict::GiveUp;
     use super::Verdict::Wait;
     use super::Verdict::Warn;
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn warns_periodically_and_gives_up_only_on_persistent_rejection() {
         let (absent, taken) = (ErrorCode::NotController, ErrorCode::DuplicateBrokerRegistration);
-        let mut patience = Patience::default();
+        let mut patience = RegistrationDeadlines::default();
         for (seconds, code, limit_ms, verdict) in [
             (0, taken, Some(60_000), Wait),
             (5, absent, Some(60_000), Warn),

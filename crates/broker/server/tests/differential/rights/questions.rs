@@ -6,7 +6,7 @@ use super::{seen, shares, streams};
 use crate::batches;
 use crate::canon::tree;
 use crate::script::Script;
-use crate::wire::{Answer, Wire, body};
+use crate::wire::{Answer, ReconnectingConnection, body};
 use protocol::messages::add_partitions_to_txn_request as adding;
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion,
@@ -41,7 +41,7 @@ use std::fmt::Debug;
 use types::{ProducerEpoch, ProducerId, Uuid};
 
 /// Sends a request and returns the response in the table's notation.
-pub(super) type Question = fn(&mut Wire, &World) -> String;
+pub(super) type AuthorizationProbe = fn(&mut ReconnectingConnection, &World) -> String;
 
 /// Supported APIs that are not tested here. Delegation tokens need authenticated users (`tests/cluster/tokens.rs`).
 pub(super) const ELSEWHERE: [&str; 4] =
@@ -128,7 +128,7 @@ impl World {
 
     /// Sends a request and returns the response in the table's notation, or `Unwritable` if this version cannot encode
     /// it.
-    pub(super) fn ask<R>(&self, wire: &mut Wire, version: i16, request: &R) -> String
+    pub(super) fn ask<R>(&self, wire: &mut ReconnectingConnection, version: i16, request: &R) -> String
     where
         R: Request + Encode,
         for<'r> R::Response<'r>: Debug,
@@ -399,8 +399,8 @@ fn created(names: [&'static str; 4]) -> create::CreateTopicsRequest<'static> {
 
 /// Returns the request for a table line, or `None` if the API is not supported yet.
 #[rustfmt::skip] // a table reads better with one line a request
-pub(super) fn of((api, version, request): &(String, i16, String)) -> Option<Question> {
-    let question: Question = match (api.as_str(), version, request.as_str()) {
+pub(super) fn of((api, version, request): &(String, i16, String)) -> Option<AuthorizationProbe> {
+    let question: AuthorizationProbe = match (api.as_str(), version, request.as_str()) {
         ("Produce", _, "by id") => |w, o| o.ask(w, 13, &o.produce(&IDS, false)),
         ("Produce", _, "by name") => |w, o| o.ask(w, 12, &o.produce(&TOPICS, false)),
         ("Fetch", _, "by id") => |w, o| o.ask(w, 18, &o.fetch(&IDS, -1)),

@@ -1,7 +1,7 @@
 //! The share group rows of the table. `own.share` has a member subscribed to `own` and `other`, `own.share2` is used to
 //! acquire records, and `own.share3` has offsets but no members.
 
-use super::questions::{Question, World};
+use super::questions::{AuthorizationProbe, World};
 use crate::script::Script;
 use protocol::messages as m;
 use protocol::messages::alter_share_group_offsets_request as alter;
@@ -96,8 +96,8 @@ fn describing(
 
 /// Returns the request for a table line. Kafka fails on a fetch from an unknown topic, so that request is skipped.
 #[rustfmt::skip] // a table reads better with one line a request
-pub(super) fn of(api: &str, request: &str) -> Option<Question> {
-    let question: Question = match (api, request) {
+pub(super) fn of(api: &str, request: &str) -> Option<AuthorizationProbe> {
+    let question: AuthorizationProbe = match (api, request) {
         ("ShareGroupHeartbeat", _) => |w, o| o.ask(w, 1, &joining("own.share2", "taker", &["own"])),
         ("ShareGroupDescribe", _) => |w, o| {
             let group_ids = words(&["own.share", "own.missing", "other"]);

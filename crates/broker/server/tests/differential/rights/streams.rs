@@ -1,7 +1,7 @@
 //! The streams group rows of the table. `own.streams` has a member that reads `own` and `other`; the other groups get
 //! members only during their requests.
 
-use super::questions::Question;
+use super::questions::AuthorizationProbe;
 use crate::script::Script;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_heartbeat_request::{
@@ -62,8 +62,8 @@ pub(super) fn left(admin: &mut Script, member: String) {
 }
 
 /// Returns the request for a table line.
-pub(super) fn of(api: &str, request: &str) -> Option<Question> {
-    let question: Question = match (api, request) {
+pub(super) fn of(api: &str, request: &str) -> Option<AuthorizationProbe> {
+    let question: AuthorizationProbe = match (api, request) {
         ("StreamsGroupHeartbeat", "join, changelog topic is there") => {
             |w, o| o.ask(w, 1, &joining("own.streams2", o.member(), &["own"], &["own.log"]))
         }

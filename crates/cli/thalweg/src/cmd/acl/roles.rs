@@ -73,12 +73,12 @@ const ROLES: &[Role] = &[
 
 /// A permission argument: a single operation or a role.
 #[derive(Clone, Copy)]
-pub(crate) enum Rights {
+pub(crate) enum PermissionArg {
     One(Operation),
     Of(&'static str),
 }
 
-impl FromStr for Rights {
+impl FromStr for PermissionArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -86,8 +86,8 @@ impl FromStr for Rights {
         let operation = Operation::ALL.iter().find(|operation| operation.name().eq_ignore_ascii_case(&name));
         let role = ROLES.iter().find(|role| role.name.eq_ignore_ascii_case(&name));
         match (operation, role) {
-            (Some(operation), _) => Ok(Rights::One(*operation)),
-            (None, Some(role)) => Ok(Rights::Of(role.name)),
+            (Some(operation), _) => Ok(PermissionArg::One(*operation)),
+            (None, Some(role)) => Ok(PermissionArg::Of(role.name)),
             (None, None) => {
                 Err("expected an operation, such as read, write or describe, or a role from `thalweg acl roles`"
                     .to_owned())
@@ -96,15 +96,15 @@ impl FromStr for Rights {
     }
 }
 
-impl Rights {
+impl PermissionArg {
     /// Returns the operations that apply to resources of type `kind`, which may be none.
     pub(super) fn on(self, kind: ResourceType) -> Vec<Operation> {
         match self {
-            Rights::One(operation) => {
+            PermissionArg::One(operation) => {
                 let is_known = operation == Operation::All || kind.operations().contains(&operation);
                 if is_known { vec![operation] } else { Vec::new() }
             }
-            Rights::Of(role) => {
+            PermissionArg::Of(role) => {
                 let role = ROLES.iter().find(|one| one.name == role);
                 let rights = role.into_iter().flat_map(|role| role.rights);
                 rights.filter(|(of, _)| *of == kind).flat_map(|(_, operations)| operations.iter().copied()).collect()
@@ -116,7 +116,7 @@ impl Rights {
 /// Formats operations as a role name if they match a role exactly, and otherwise as a list.
 pub(super) fn named(kind: ResourceType, operations: &BTreeSet<Operation>) -> String {
     let is_role = |role: &&Role| {
-        let rights: BTreeSet<Operation> = Rights::Of(role.name).on(kind).into_iter().collect();
+        let rights: BTreeSet<Operation> = PermissionArg::Of(role.name).on(kind).into_iter().collect();
         rights.len() > 1 && rights == *operations
     };
     match ROLES.iter().find(is_role) {
@@ -144,7 +144,7 @@ pub(super) fn print(format: Format) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ROLES, Rights, named};
+    use super::{PermissionArg, ROLES, named};
     use authorizer::{Operation, ResourceType};
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn parses_operations_and_roles() {
-        let on = |word: &str, kind| word.parse::<Rights>().map(|rights| rights.on(kind));
+        let on = |word: &str, kind| word.parse::<PermissionArg>().map(|rights| rights.on(kind));
         assert_eq!(on("read", ResourceType::Topic), Ok(vec![Operation::Read]));
         assert_eq!(on("alter-configs", ResourceType::Group), Ok(vec![Operation::AlterConfigs]));
         assert_eq!(on("write", ResourceType::Group), Ok(Vec::new()), "nobody writes to a group");

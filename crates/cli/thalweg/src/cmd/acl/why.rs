@@ -1,7 +1,7 @@
 //! `thalweg acl why`: evaluates the cluster's ACLs locally to reproduce a broker's authorization decision.
 
-use super::roles::Rights;
-use super::{Named, needs_some};
+use super::roles::PermissionArg;
+use super::{AclResourcePattern, needs_some};
 use authorizer::{Action, Because, Principal, Resource};
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};
@@ -12,8 +12,8 @@ use std::net::{IpAddr, Ipv4Addr};
 pub(super) async fn explain(
     admin: &Admin,
     principal: &str,
-    what: Rights,
-    resources: &[Named],
+    what: PermissionArg,
+    resources: &[AclResourcePattern],
     host: Option<IpAddr>,
     format: Format,
 ) -> Result<(), Failure> {

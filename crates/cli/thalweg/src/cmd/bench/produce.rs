@@ -3,7 +3,7 @@
 use super::{Figures, Latencies};
 use cli_common::output::{Failure, Progress};
 use cli_common::time::now_millis;
-use client::{Client, Delivery, Producer, ProducerOptions, ToSend};
+use client::{Client, Delivery, Producer, ProducerOptions, ProducerRecord};
 use std::collections::VecDeque;
 use tokio::time::Instant;
 use types::SeededRng;
@@ -21,7 +21,7 @@ pub(super) struct Load<'a> {
 }
 
 /// The records of one batch, with the time each was handed to the producer.
-struct Sent {
+struct SentBatch {
     last: Delivery,
     at: Vec<Instant>,
 }
@@ -36,7 +36,7 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
     let turn_bytes = options.batch_bytes;
     let producer = Producer::new(client, options).await?;
     let text = letters(load.size);
-    let (mut under_way, mut latencies) = (VecDeque::<Sent>::new(), Latencies::new());
+    let (mut under_way, mut latencies) = (VecDeque::<SentBatch>::new(), Latencies::new());
     let mut progress = Progress::new("sent", true);
     let (begun, mut since_turn) = (Instant::now(), 0);
     for number in 0..load.records {
@@ -49,11 +49,11 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
         let at = Instant::now();
         let from = number as usize % TEXT_BYTES;
         let value = Some(&text[from..from + load.size]);
-        let record = ToSend { value, timestamp_ms: now_millis(), ..ToSend::default() };
+        let record = ProducerRecord { value, timestamp_ms: now_millis(), ..ProducerRecord::default() };
         let delivery = producer.send(load.topic, &record).await?;
         match under_way.back_mut().filter(|batch| batch.last.is_with(&delivery)) {
             Some(batch) => batch.at.push(at),
-            None => under_way.push_back(Sent { last: delivery, at: vec![at] }),
+            None => under_way.push_back(SentBatch { last: delivery, at: vec![at] }),
         }
         since_turn += load.size;
         if since_turn >= turn_bytes {
@@ -73,7 +73,7 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
 }
 
 /// Records the latencies of the oldest batches that have completed.
-fn take_known(under_way: &mut VecDeque<Sent>, latencies: &mut Latencies) -> Result<(), Failure> {
+fn take_known(under_way: &mut VecDeque<SentBatch>, latencies: &mut Latencies) -> Result<(), Failure> {
     while let Some((fate, since)) = under_way.front().and_then(|batch| batch.last.known()) {
         fate?;
         let batch = under_way.pop_front().expect("the front batch was just checked");

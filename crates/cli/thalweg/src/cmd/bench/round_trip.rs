@@ -4,7 +4,7 @@ use super::produce::letters;
 use super::{Figures, Latencies};
 use cli_common::output::Failure;
 use cli_common::time::now_millis;
-use client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Start, ToSend};
+use client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, ProducerRecord, Start};
 use tokio::time::{Duration, Instant};
 
 /// The partition used for the measurement.
@@ -24,7 +24,12 @@ pub(super) async fn run(client: Client, topic: &str, records: u64, size: usize) 
         let at = Instant::now();
         let from = number as usize % (text.len() - size);
         let value = Some(&text[from..from + size]);
-        let record = ToSend { partition: Some(PARTITION), value, timestamp_ms: now_millis(), ..ToSend::default() };
+        let record = ProducerRecord {
+            partition: Some(PARTITION),
+            value,
+            timestamp_ms: now_millis(),
+            ..ProducerRecord::default()
+        };
         let delivery = producer.send(topic, &record).await?;
         let read = async {
             while consumer.position(topic, PARTITION).is_some_and(|position| position <= next) {

@@ -13,7 +13,7 @@ use types::ErrorCode;
 
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     let health = if_told(admin.health().await)?;
-    let described = Described {
+    let described = ClusterOverview {
         cluster: admin.describe_cluster().await?,
         features: admin.features().await?,
         quorum: health.as_ref().and_then(|health| health.quorum.clone()),
@@ -34,7 +34,7 @@ fn if_told<T>(answer: Result<T, client::Error>) -> Result<Option<T>, client::Err
     }
 }
 
-struct Described {
+struct ClusterOverview {
     cluster: ClusterDescription,
     features: Vec<FeatureLevel>,
     quorum: Option<QuorumDescription>,
@@ -56,7 +56,7 @@ struct Node {
     is_active_controller: bool,
 }
 
-impl Described {
+impl ClusterOverview {
     /// Returns all nodes, sorted by ID.
     fn nodes(&self) -> Vec<Node> {
         let brokers = self.cluster.brokers.iter().map(|(node, _)| node.id);

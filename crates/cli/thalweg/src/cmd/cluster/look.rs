@@ -4,7 +4,7 @@ use crate::names;
 use cli_common::options::Format;
 use cli_common::output::{self, Failure, size};
 use cli_common::time::{format_millis, now_millis};
-use client::{Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, ServedApi};
+use client::{Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, SupportedApi};
 use metadata::{METADATA_VERSION, MetadataVersion};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -139,7 +139,7 @@ pub(super) fn lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> i64 {
 
 /// Runs `thalweg cluster api-versions`. Brokers that support the same versions are grouped.
 pub(super) async fn api_versions(admin: &Admin, format: Format) -> Result<(), Failure> {
-    let mut alike: BTreeMap<Vec<ServedApi>, Vec<i32>> = BTreeMap::new();
+    let mut alike: BTreeMap<Vec<SupportedApi>, Vec<i32>> = BTreeMap::new();
     for (node, is_fenced) in admin.describe_cluster().await?.brokers {
         if !is_fenced {
             alike.entry(admin.api_versions(node.id).await?).or_default().push(node.id);
@@ -147,13 +147,12 @@ pub(super) async fn api_versions(admin: &Admin, format: Format) -> Result<(), Fa
     }
     for (apis, brokers) in &alike {
         if format == Format::Json {
-            let api =
-                |api: &ServedApi| json!({"key": api.key, "name": api.name, "oldest": api.oldest, "newest": api.newest});
+            let api = |api: &SupportedApi| json!({"key": api.key, "name": api.name, "oldest": api.oldest, "newest": api.newest});
             output::json(&json!({"brokers": brokers, "apis": apis.iter().map(api).collect::<Vec<_>>()}))?;
             continue;
         }
         output::line(format_args!("broker {}", output::ranges(brokers)))?;
-        let row = |api: &ServedApi| {
+        let row = |api: &SupportedApi| {
             vec![api.name.to_owned(), api.key.to_string(), api.oldest.to_string(), api.newest.to_string()]
         };
         output::table(&["API", "KEY", "OLDEST", "NEWEST"], &apis.iter().map(row).collect::<Vec<_>>())?;

@@ -8,7 +8,7 @@ use client::{Admin, Refused};
 use serde_json::json;
 
 /// The goal of a reassignment plan.
-pub(super) enum Aim {
+pub(super) enum ReassignmentGoal {
     /// Move all replicas off this broker.
     Drain(i32),
     /// Spread replicas and leaders evenly across brokers.
@@ -18,20 +18,20 @@ pub(super) enum Aim {
 }
 
 /// Shows the plan, and executes it if `execute` is set.
-pub(super) async fn plan(admin: &Admin, aim: &Aim, execute: bool, format: Format) -> Result<(), Failure> {
+pub(super) async fn plan(admin: &Admin, aim: &ReassignmentGoal, execute: bool, format: Format) -> Result<(), Failure> {
     let (spots, brokers) = admin.places().await?;
     let named = match aim {
         // A broker that was unregistered may still have replicas.
-        Aim::Drain(node) if spots.iter().any(|spot| spot.replicas.contains(node)) => &[],
-        Aim::Drain(node) => std::slice::from_ref(node),
-        Aim::Balance => &[],
-        Aim::Place { to, .. } => to.as_slice(),
+        ReassignmentGoal::Drain(node) if spots.iter().any(|spot| spot.replicas.contains(node)) => &[],
+        ReassignmentGoal::Drain(node) => std::slice::from_ref(node),
+        ReassignmentGoal::Balance => &[],
+        ReassignmentGoal::Place { to, .. } => to.as_slice(),
     };
     names::brokers(&admin.describe_cluster().await?, named)?;
     let moves = match aim {
-        Aim::Drain(node) => drained(&spots, &brokers, *node).map_err(Failure::said)?,
-        Aim::Balance => balanced(&spots, &brokers),
-        Aim::Place { topic, partition, to } => placed(&spots, topic, *partition, to)?,
+        ReassignmentGoal::Drain(node) => drained(&spots, &brokers, *node).map_err(Failure::said)?,
+        ReassignmentGoal::Balance => balanced(&spots, &brokers),
+        ReassignmentGoal::Place { topic, partition, to } => placed(&spots, topic, *partition, to)?,
     };
     show(&moves, format)?;
     if moves.is_empty() || !execute {

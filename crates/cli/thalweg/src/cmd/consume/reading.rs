@@ -8,8 +8,8 @@ use crate::names;
 use crate::position::Position;
 use cli_common::output::{self, Failure, Progress};
 use client::{
-    Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, Isolation, OutOfRange, PartitionRecords,
-    Place, Polled, Start,
+    Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent, GroupOptions, Isolation, OutOfRange,
+    PartitionRecords, Place, Start,
 };
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -32,7 +32,7 @@ enum Source {
 }
 
 /// The partitions being consumed, and the progress in each.
-pub(super) struct Reading<'a> {
+pub(super) struct ConsumeProgress<'a> {
     client: &'a Client,
     command: &'a Consume,
     source: Source,
@@ -49,9 +49,9 @@ pub(super) struct Reading<'a> {
     out: Vec<u8>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> ConsumeProgress<'a> {
     /// Resolves the topics and the start positions.
-    pub(super) async fn begin(client: &'a Client, command: &'a Consume) -> Result<Reading<'a>, Failure> {
+    pub(super) async fn begin(client: &'a Client, command: &'a Consume) -> Result<ConsumeProgress<'a>, Failure> {
         let topics = names::topics(&Admin::new(client.clone()), &command.topic).await?;
         let isolation = command.isolation();
         let out_of_range = when_deleted(command.from, command.follow || command.group.is_some());
@@ -69,7 +69,7 @@ impl<'a> Reading<'a> {
                 Source::Member(Box::new(GroupConsumer::new(client.clone(), options)))
             }
         };
-        let mut reading = Reading {
+        let mut reading = ConsumeProgress {
             client,
             command,
             isolation,
@@ -190,9 +190,11 @@ impl<'a> Reading<'a> {
             };
             let (before, was_joining) = (self.progress.records, self.is_joining);
             match polled {
-                Polled::Records(polled) => polled.iter().try_for_each(|records| self.take(records, printer))?,
-                Polled::Assigned(places) => self.assigned(places).await?,
-                Polled::Revoked => {
+                GroupConsumerEvent::Records(polled) => {
+                    polled.iter().try_for_each(|records| self.take(records, printer))?
+                }
+                GroupConsumerEvent::Assigned(places) => self.assigned(places).await?,
+                GroupConsumerEvent::Revoked => {
                     self.commit().await?;
                     self.ends.clear();
                     self.is_joining = true;
@@ -281,9 +283,9 @@ impl<'a> Reading<'a> {
 }
 
 impl Source {
-    async fn poll(&mut self) -> Result<Polled, Failure> {
+    async fn poll(&mut self) -> Result<GroupConsumerEvent, Failure> {
         Ok(match self {
-            Source::Alone(consumer) => Polled::Records(consumer.poll().await?),
+            Source::Alone(consumer) => GroupConsumerEvent::Records(consumer.poll().await?),
             Source::Member(member) => member.poll().await?,
         })
     }

@@ -7,8 +7,8 @@ use super::rides::{Plan, make_topic};
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
 use client::{
-    Client, ClientOptions, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, Start, ToSend,
-    Transactional,
+    Client, ClientOptions, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, ProducerRecord, Start,
+    TransactionOptions,
 };
 use std::ops::ControlFlow;
 use tokio::time::Duration;
@@ -53,7 +53,7 @@ pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
 
 /// Runs the transfers and returns the number aborted.
 async fn transfer(client: &Client, topic: &str) -> Result<u64, Failure> {
-    let transactional = Transactional { id: format!("thalweg-demo-{topic}"), timeout: Duration::from_secs(60) };
+    let transactional = TransactionOptions { id: format!("thalweg-demo-{topic}"), timeout: Duration::from_secs(60) };
     let options =
         ProducerOptions { linger: Duration::ZERO, transactional: Some(transactional), ..ProducerOptions::default() };
     let producer = Producer::new(client.clone(), options).await?;
@@ -80,12 +80,12 @@ async fn transfer(client: &Client, topic: &str) -> Result<u64, Failure> {
 
 async fn change(producer: &Producer, topic: &str, account: u64, amount: i64) -> Result<(), Failure> {
     let (account, amount) = (account.to_string(), amount.to_string());
-    let record = ToSend {
+    let record = ProducerRecord {
         partition: Some(0),
         key: Some(account.as_bytes()),
         value: Some(amount.as_bytes()),
         timestamp_ms: cli_common::time::now_millis(),
-        ..ToSend::default()
+        ..ProducerRecord::default()
     };
     producer.send(topic, &record).await?;
     Ok(())

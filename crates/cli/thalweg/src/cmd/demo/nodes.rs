@@ -5,7 +5,7 @@ use super::rides::{self, Plan, Report};
 use crate::cmd::storage::{check_config, format_for};
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
-use client::{Admin, Client, ClientOptions, Producer, ProducerOptions, ToSend};
+use client::{Admin, Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
 use config::Properties;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
@@ -42,7 +42,7 @@ struct Member {
 }
 
 /// The effect of killing a node.
-pub(super) struct Killed {
+pub(super) struct NodeKillReport {
     pub(super) node: i32,
     /// Number of events sent before the kill.
     pub(super) after: u64,
@@ -91,8 +91,8 @@ impl Nodes {
     }
 
     /// Sends the events, kills a node halfway through, and restarts it after all events are verified.
-    pub(super) async fn survive(&mut self, plan: &Plan) -> Result<(Report, Killed), Failure> {
-        let timing = Arc::new(Timing::default());
+    pub(super) async fn survive(&mut self, plan: &Plan) -> Result<(Report, NodeKillReport), Failure> {
+        let timing = Arc::new(AckGapTracker::default());
         let timed = {
             let (timing, bootstrap) = (Arc::clone(&timing), plan.bootstrap.clone());
             aside("pulse", move || block_on(time_records(&bootstrap, &timing)))?
@@ -123,11 +123,11 @@ impl Nodes {
         let member = self.members.iter_mut().find(|member| member.id == node).ok_or_else(|| broken(()))?;
         member.run()?;
         member.wait_ready()?;
-        Ok((report, Killed { node, after, pause }))
+        Ok((report, NodeKillReport { node, after, pause }))
     }
 
     /// Sends SIGKILL to the leader of partition 0. Returns its node ID and the number of events sent so far.
-    async fn kill_a_leader(&mut self, plan: &Plan, timing: &Timing) -> Result<(i32, u64), Failure> {
+    async fn kill_a_leader(&mut self, plan: &Plan, timing: &AckGapTracker) -> Result<(i32, u64), Failure> {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let topic = Admin::new(client).describe_topic(&plan.topic).await?;
         let leader = topic.partitions.first().map(|partition| partition.leader);
@@ -200,13 +200,13 @@ fn free_addresses(count: i32, default: bool) -> Result<Vec<SocketAddr>, Failure>
 
 /// Tracks the longest gap between acknowledged records.
 #[derive(Default)]
-struct Timing {
+struct AckGapTracker {
     is_over: AtomicBool,
     longest_us: AtomicU64,
 }
 
 /// Sends records one at a time to each partition of the timing topic until told to stop.
-async fn time_records(bootstrap: &str, timing: &Arc<Timing>) -> Result<(), Failure> {
+async fn time_records(bootstrap: &str, timing: &Arc<AckGapTracker>) -> Result<(), Failure> {
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     rides::make_topic(&client, TIMED_TOPIC, TIMED_PARTITIONS, 3).await?;
     let options = ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() };
@@ -224,8 +224,8 @@ async fn time_records(bootstrap: &str, timing: &Arc<Timing>) -> Result<(), Failu
     tasks.run_until(run).await
 }
 
-async fn time_partition(producer: Rc<Producer>, partition: i32, timing: Arc<Timing>) -> Result<(), Failure> {
-    let record = ToSend { partition: Some(partition), value: Some(b"pulse"), ..ToSend::default() };
+async fn time_partition(producer: Rc<Producer>, partition: i32, timing: Arc<AckGapTracker>) -> Result<(), Failure> {
+    let record = ProducerRecord { partition: Some(partition), value: Some(b"pulse"), ..ProducerRecord::default() };
     let mut confirmed = Instant::now();
     loop {
         // Send one last record after the stop flag is set, so that a pause in progress is measured in full.

@@ -6,8 +6,8 @@
 use cli_common::output::Failure;
 use cli_common::runtime::block_on;
 use client::{
-    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start,
-    ToSend, partition_for_key,
+    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions,
+    ProducerRecord, Start, partition_for_key,
 };
 use record::{Codec, Compression};
 use std::collections::{BTreeMap, HashMap};
@@ -225,11 +225,11 @@ async fn write(plan: &Plan, index: usize) -> Result<u64, Failure> {
             }
             plan.write_event(&mut value, key, number);
             bytes += (name.len() + value.len()) as u64;
-            let record = ToSend {
+            let record = ProducerRecord {
                 key: Some(name.as_bytes()),
                 value: Some(value.as_bytes()),
                 timestamp_ms: plan.event_ms(number) as i64,
-                ..ToSend::default()
+                ..ProducerRecord::default()
             };
             producer.send(&plan.topic, &record).await?;
             plan.progress.inc(1);

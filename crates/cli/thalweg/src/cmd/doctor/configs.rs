@@ -109,7 +109,7 @@ fn of_brokers(configs: &Values, brokers: usize) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Weight;
+    use super::super::FindingSeverity;
     use super::{Values, of_brokers, of_topic};
 
     fn configs(set: &[(&str, &str)]) -> Values {
@@ -126,18 +126,18 @@ mod tests {
     #[test]
     fn conflicting_topic_configs_are_reported_with_a_fix() {
         for (set, weight, cure) in [
-            (&[("min.insync.replicas", "4")][..], Weight::Error, "min.insync.replicas=3"),
-            (&[("min.insync.replicas", "3")], Weight::Warning, "min.insync.replicas=2"),
-            (&[("cleanup.policy", "compact"), ("retention.ms", "1")], Weight::Warning, "compact,delete"),
-            (&[("retention.ms", "1000"), ("segment.ms", "5000")], Weight::Warning, "segment.ms=1000"),
+            (&[("min.insync.replicas", "4")][..], FindingSeverity::Error, "min.insync.replicas=3"),
+            (&[("min.insync.replicas", "3")], FindingSeverity::Warning, "min.insync.replicas=2"),
+            (&[("cleanup.policy", "compact"), ("retention.ms", "1")], FindingSeverity::Warning, "compact,delete"),
+            (&[("retention.ms", "1000"), ("segment.ms", "5000")], FindingSeverity::Warning, "segment.ms=1000"),
             (
                 &[("retention.bytes", "9000000"), ("segment.bytes", "10000000")],
-                Weight::Warning,
+                FindingSeverity::Warning,
                 "segment.bytes=4500000",
             ),
             (
                 &[("unclean.leader.election.enable", "true"), ("min.insync.replicas", "2")],
-                Weight::Warning,
+                FindingSeverity::Warning,
                 "election.enable=false",
             ),
         ] {

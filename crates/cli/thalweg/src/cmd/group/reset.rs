@@ -106,7 +106,7 @@ fn duration(text: &str) -> Result<i64, String> {
 }
 
 /// A partition whose offset is being reset.
-struct Moved {
+struct PartitionOffsetReset {
     place: Place,
     from: Option<i64>,
     to: i64,
@@ -185,11 +185,11 @@ pub(super) async fn partitions(admin: &Admin, topics: &[Topic]) -> Result<BTreeS
     Ok(places)
 }
 
-async fn target(admin: &Admin, to: &To, place: Place, from: Option<i64>) -> Result<Moved, Failure> {
+async fn target(admin: &Admin, to: &To, place: Place, from: Option<i64>) -> Result<PartitionOffsetReset, Failure> {
     let (topic, partition) = (place.0.as_str(), place.1);
     if let Some(to) = to.to {
         let to = to.offset(admin.client(), topic, partition).await?;
-        return Ok(Moved { place, from, to, bounded: None });
+        return Ok(PartitionOffsetReset { place, from, to, bounded: None });
     }
     let isolation = Isolation::ReadUncommitted;
     let (start, end) = admin.client().offset_range(topic, partition, isolation).await?;
@@ -214,10 +214,10 @@ async fn target(admin: &Admin, to: &To, place: Place, from: Option<i64>) -> Resu
         end
     };
     let bounded = wanted.clamp(start, end);
-    Ok(Moved { place, from, to: bounded, bounded: (bounded != wanted).then_some(wanted) })
+    Ok(PartitionOffsetReset { place, from, to: bounded, bounded: (bounded != wanted).then_some(wanted) })
 }
 
-fn print(moved: &[Moved], executed: bool, format: Format) -> Result<(), Failure> {
+fn print(moved: &[PartitionOffsetReset], executed: bool, format: Format) -> Result<(), Failure> {
     if format == Format::Json {
         return moved.iter().try_for_each(|one| {
             output::json(&json!({
@@ -225,7 +225,7 @@ fn print(moved: &[Moved], executed: bool, format: Format) -> Result<(), Failure>
             }))
         });
     }
-    let row = |one: &Moved| {
+    let row = |one: &PartitionOffsetReset| {
         let from = one.from.map_or("-".to_owned(), |from| from.to_string());
         vec![one.place.0.clone(), one.place.1.to_string(), from, one.to.to_string()]
     };

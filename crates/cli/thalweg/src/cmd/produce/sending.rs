@@ -7,7 +7,7 @@ use record::{Codec, Compression};
 use tokio::time::Duration;
 
 #[derive(Args, Clone)]
-pub(crate) struct Sending {
+pub(crate) struct ProducerArgs {
     /// Compression codec
     #[arg(long, short = 'z', default_value = "none", value_parser = codec, value_name = "none|gzip|snappy|lz4|zstd")]
     compression: Codec,
@@ -45,7 +45,7 @@ fn codec(name: &str) -> Result<Codec, String> {
     Codec::from_name(name).ok_or_else(|| format!("`{name}` is not one of none, gzip, snappy, lz4, zstd"))
 }
 
-impl Sending {
+impl ProducerArgs {
     /// Returns the producer options. `batch_bytes` is used if `--batch-size` is not given.
     pub(crate) fn options(&self, batch_bytes: usize, timeout: Duration) -> Result<ProducerOptions, Failure> {
         let compression = Compression { codec: self.compression, level: self.compression_level };

@@ -3,19 +3,24 @@
 use super::{files, said};
 use cli_common::output::{Failure, line};
 use schema_formats::Roles;
-use schema_formats::registry::{State, Version, WhichVersion};
+use schema_formats::registry::{State, Version, VersionSelector};
 
 /// Schemas longer than this are not diffed: all old lines are shown, then all new ones.
 const LINES_MAX: usize = 2000;
 
-pub(super) fn run(state: &State, subject: &str, old: Option<WhichVersion>, new: WhichVersion) -> Result<(), Failure> {
+pub(super) fn run(
+    state: &State,
+    subject: &str,
+    old: Option<VersionSelector>,
+    new: VersionSelector,
+) -> Result<(), Failure> {
     let new = state.version(subject, new, true).map_err(said)?;
     let before = || state.live(subject).rev().find(|version| version.version < new.version).map(|v| v.version);
     let old = match old {
         Some(old) => old,
         None => {
             let none = || Failure::said(format!("{subject} has one version: there is nothing to compare it with"));
-            WhichVersion::Number(before().ok_or_else(none)?)
+            VersionSelector::Number(before().ok_or_else(none)?)
         }
     };
     let old = state.version(subject, old, true).map_err(said)?;

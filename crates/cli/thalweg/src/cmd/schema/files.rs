@@ -4,7 +4,7 @@ use super::said;
 use clap::Args;
 use cli_common::output::{Failure, json};
 use schema_formats::SchemaType;
-use schema_formats::registry::{Change, NewSchema, Reference, Selection, State, Version};
+use schema_formats::registry::{Change, ListFilter, NewSchema, Reference, State, Version};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -86,7 +86,7 @@ pub(super) fn readable(version: &Version) -> String {
 
 /// Prints all schemas in dependency order, referenced schemas first.
 pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failure> {
-    let all = state.schemas_json(&Selection { prefix, ..Selection::default() });
+    let all = state.schemas_json(&ListFilter { prefix, ..ListFilter::default() });
     let mut left: Vec<&Value> = all.as_array().into_iter().flatten().collect();
     let place = |json: &Value| (json["subject"].to_string(), json["version"].to_string());
     let mut waiting: BTreeSet<_> = left.iter().map(|json| place(json)).collect();

@@ -7,7 +7,7 @@ use client::Client;
 use record::RecordView;
 use schema_formats::avro::Form;
 use schema_formats::data::Reader;
-use schema_formats::registry::{Change, State, WhichVersion};
+use schema_formats::registry::{Change, State, VersionSelector};
 use schema_formats::{Schema, wire};
 use serde_json::Value;
 use std::cell::RefCell;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Options for decoding keys and values to JSON.
 #[derive(Args, Clone, Default)]
-pub(crate) struct Decoding {
+pub(crate) struct DecodeArgs {
     /// Decode keys and values that have a schema ID to JSON, using the cluster's schemas
     #[arg(long, short = 'd')]
     decode: bool,
@@ -35,7 +35,7 @@ pub(crate) struct Decoder {
     value: Option<Schema>,
 }
 
-impl Decoding {
+impl DecodeArgs {
     /// Creates the decoder, or returns `None` if no decoding was requested.
     pub(crate) async fn begin(&self, client: &Client) -> Result<Option<Decoder>, Failure> {
         let read = |file: &Option<std::path::PathBuf>| file.as_deref().map(read_alone).transpose();
@@ -102,7 +102,7 @@ fn read_alone(file: &Path) -> Result<Schema, Failure> {
 
 /// Options for encoding keys and values with a schema.
 #[derive(Args, Clone, Default)]
-pub(crate) struct Encoding {
+pub(crate) struct EncodeArgs {
     /// Encode JSON values with this schema: SUBJECT[:VERSION], or a file to register for the topic
     #[arg(long, value_name = "SUBJECT|FILE")]
     value_schema: Option<String>,
@@ -118,7 +118,7 @@ pub(crate) struct Encoder {
     value: Option<(i32, Arc<Schema>)>,
 }
 
-impl Encoding {
+impl EncodeArgs {
     pub(crate) async fn begin(&self, client: &Client, topic: &str) -> Result<Encoder, Failure> {
         let mut encoder = Encoder::default();
         for (wanted, suffix) in [(&self.key_schema, "key"), (&self.value_schema, "value")] {
@@ -138,11 +138,11 @@ async fn find(client: &Client, wanted: &str, subject: &str) -> Result<(i32, Arc<
             let reply =
                 change(client, Change::Register { subject: subject.to_owned(), schema, normalize: false }).await?;
             let version = reply["version"].as_i64().and_then(|version| i32::try_from(version).ok());
-            (subject, version.map_or(WhichVersion::Latest, WhichVersion::Number))
+            (subject, version.map_or(VersionSelector::Latest, VersionSelector::Number))
         }
         false => match wanted.rsplit_once(':').map(|(name, version)| (name, version.parse())) {
-            Some((name, Ok(version))) => (name, WhichVersion::Number(version)),
-            _ => (wanted, WhichVersion::Latest),
+            Some((name, Ok(version))) => (name, VersionSelector::Number(version)),
+            _ => (wanted, VersionSelector::Latest),
         },
     };
     let state: State = schema_registry::load(client).await?;

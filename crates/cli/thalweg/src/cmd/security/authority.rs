@@ -20,7 +20,7 @@ const AUTHORITY_DAYS: u32 = 3650;
 const ISSUED_DAYS: u32 = 825;
 
 /// A certificate authority and its private key.
-pub(super) struct Authority {
+pub(super) struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
 }
@@ -29,16 +29,16 @@ fn failed(error: rcgen::Error) -> Failure {
     Failure::said(format!("a certificate cannot be made: {error}"))
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Generates a new certificate authority.
-    pub(super) fn new() -> Result<Authority, Failure> {
+    pub(super) fn new() -> Result<CertificateAuthority, Failure> {
         let (key, parameters) = (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?, Self::parameters()?);
         let certificate = parameters.self_signed(&key).map_err(failed)?.pem();
-        Ok(Authority { issuer: Issuer::new(parameters, key), certificate })
+        Ok(CertificateAuthority { issuer: Issuer::new(parameters, key), certificate })
     }
 
     /// Loads the certificate authority from `dir`.
-    pub(super) fn load(dir: &Path) -> Result<Authority, Failure> {
+    pub(super) fn load(dir: &Path) -> Result<CertificateAuthority, Failure> {
         let read = |name: &str| {
             let path = dir.join(name);
             let text = std::fs::read_to_string(&path);
@@ -47,7 +47,7 @@ impl Authority {
             })
         };
         let key = KeyPair::from_pem(&read(KEY)?).map_err(failed)?;
-        Ok(Authority { issuer: Issuer::new(Self::parameters()?, key), certificate: read(CERTIFICATE)? })
+        Ok(CertificateAuthority { issuer: Issuer::new(Self::parameters()?, key), certificate: read(CERTIFICATE)? })
     }
 
     fn parameters() -> Result<CertificateParams, Failure> {

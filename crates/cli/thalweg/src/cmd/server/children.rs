@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use supervisor::{
-    AnonymousAccess, ClusterAccess, Endpoint, Launch, LoginAccess, NodeApi, Port, ProcessSpec, Supervisor,
+    AnonymousAccess, ClusterAccess, Endpoint, LaunchConfig, LoginAccess, NodeApi, Port, ProcessSpec, Supervisor,
 };
 use telemetry::LogLevels;
 
@@ -87,7 +87,7 @@ pub(crate) fn start_demo_console(bootstrap: &str) -> Result<(Supervisor, String)
     let open = |address| Listener::open(address, &ListenerOptions::default());
     let listener = open("127.0.0.1:8080").or_else(|_| open("127.0.0.1:0"))?;
     let url = listener.to_string();
-    let launch = Launch {
+    let launch = LaunchConfig {
         access: ClusterAccess::open(bootstrap),
         settings: BTreeMap::new(),
         memory_bytes_max: 1 << 30,
@@ -137,7 +137,7 @@ impl Process {
     ) -> Result<ProcessSpec, Failure> {
         let config = host.config();
         let number = |name| usize::try_from(config.number(name)).unwrap_or(usize::MAX);
-        let launch = Launch {
+        let launch = LaunchConfig {
             access: cluster_access(host),
             settings,
             memory_bytes_max: number(self.memory_config),
@@ -152,7 +152,7 @@ impl Process {
             program,
             args: [OsString::from(self.subcommand)].into_iter().chain(log.to_args(&LogLevels::default())).collect(),
             listeners,
-            launch: Box::new(move || Launch { access: cluster_access(&host), ..launch.clone() }),
+            launch: Box::new(move || LaunchConfig { access: cluster_access(&host), ..launch.clone() }),
             node: Some(node),
         })
     }

@@ -68,7 +68,7 @@ pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     if empty.is_empty() {
         return say(args, "all log directories are already formatted", &[], &levels);
     }
-    Formatting { config: &config, cluster_id, levels: &levels, voters: voters.as_ref(), users: &users }
+    LogDirFormatSpec { config: &config, cluster_id, levels: &levels, voters: voters.as_ref(), users: &users }
         .write(&empty, &mut rng)?;
     say(args, "formatted", &empty, &levels)
 }
@@ -103,7 +103,8 @@ pub(crate) fn format_for(config: &NodeConfig, cluster_id: Uuid) -> Result<bool, 
     let mut rng = seeded_by_the_system()?;
     let voters = if config.quorum_voters.is_empty() { Some(standalone(config, &mut rng)?) } else { None };
     let levels = levels_of(MetadataVersion::LATEST, config);
-    Formatting { config, cluster_id, levels: &levels, voters: voters.as_ref(), users: &[] }.write(&dirs, &mut rng)?;
+    LogDirFormatSpec { config, cluster_id, levels: &levels, voters: voters.as_ref(), users: &[] }
+        .write(&dirs, &mut rng)?;
     Ok(true)
 }
 
@@ -116,7 +117,7 @@ fn all_dirs(config: &NodeConfig) -> Vec<PathBuf> {
 }
 
 /// The values written to each log directory.
-struct Formatting<'a> {
+struct LogDirFormatSpec<'a> {
     config: &'a NodeConfig,
     cluster_id: Uuid,
     levels: &'a BTreeMap<String, i16>,
@@ -124,7 +125,7 @@ struct Formatting<'a> {
     users: &'a [NewUser],
 }
 
-impl Formatting<'_> {
+impl LogDirFormatSpec<'_> {
     fn write(&self, dirs: &[PathBuf], rng: &mut SeededRng) -> Result<(), Failure> {
         let node_id = self.config.node_id;
         let own = self.voters.and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));

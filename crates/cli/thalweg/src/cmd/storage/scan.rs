@@ -10,7 +10,7 @@ const READ_BYTES: usize = 256 * 1024;
 
 /// The reason a scan stopped before the end of the file.
 #[derive(Debug)]
-pub(super) struct Broken {
+pub(super) struct ScanFailure {
     /// Byte position of the invalid batch.
     pub(super) position: u64,
     pub(super) reason: String,
@@ -21,7 +21,7 @@ pub(super) struct Broken {
 pub(super) fn batches<E>(
     path: &Path,
     mut visit: impl FnMut(u64, &BatchView<'_>) -> Result<(), E>,
-) -> io::Result<Result<Option<Broken>, E>> {
+) -> io::Result<Result<Option<ScanFailure>, E>> {
     let file = File::open(path)?;
     let len = file.metadata()?.len();
     let mut reader = BufReader::with_capacity(READ_BYTES, file);
@@ -31,17 +31,17 @@ pub(super) fn batches<E>(
         let left = len - position;
         if left < BATCH_OVERHEAD as u64 {
             let reason = format!("incomplete batch header: only {left} bytes remain");
-            return Ok(Ok(Some(Broken { position, reason })));
+            return Ok(Ok(Some(ScanFailure { position, reason })));
         }
         batch.resize(BATCH_OVERHEAD, 0);
         reader.read_exact(&mut batch)?;
         let header = match BatchHeader::parse(&batch) {
             Ok(header) => header,
-            Err(error) => return Ok(Ok(Some(Broken { position, reason: error.to_string() }))),
+            Err(error) => return Ok(Ok(Some(ScanFailure { position, reason: error.to_string() }))),
         };
         if header.size as u64 > left {
             let reason = format!("a batch of {} bytes is longer than the {left} bytes that are left", header.size);
-            return Ok(Ok(Some(Broken { position, reason })));
+            return Ok(Ok(Some(ScanFailure { position, reason })));
         }
         batch.resize(header.size, 0);
         reader.read_exact(&mut batch[BATCH_OVERHEAD..])?;
@@ -51,7 +51,7 @@ pub(super) fn batches<E>(
                     return Ok(Err(stop));
                 }
             }
-            Err(error) => return Ok(Ok(Some(Broken { position, reason: error.to_string() }))),
+            Err(error) => return Ok(Ok(Some(ScanFailure { position, reason: error.to_string() }))),
         }
         position += header.size as u64;
     }

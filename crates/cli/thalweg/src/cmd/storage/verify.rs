@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Default)]
-struct Found {
+struct VerifyReport {
     segments: u64,
     batches: u64,
     records: u64,
@@ -24,7 +24,7 @@ struct Found {
 }
 
 pub(super) fn run(path: &Path, format: Format) -> Result<(), Failure> {
-    let mut found = Found::default();
+    let mut found = VerifyReport::default();
     for folder in folders(path)? {
         verify_folder(&folder, &mut found)?;
     }
@@ -75,7 +75,7 @@ fn folders(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(folders)
 }
 
-fn verify_folder(folder: &Path, found: &mut Found) -> Result<(), Failure> {
+fn verify_folder(folder: &Path, found: &mut VerifyReport) -> Result<(), Failure> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(on(folder))? {
         files.push(entry.map_err(on(folder))?.path());
@@ -101,7 +101,7 @@ fn verify_folder(folder: &Path, found: &mut Found) -> Result<(), Failure> {
 }
 
 /// Checks a segment and its indexes. Returns the next offset after the segment.
-fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut Found) -> Result<Option<i64>, Failure> {
+fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut VerifyReport) -> Result<Option<i64>, Failure> {
     let metadata = content_of(path) == Content::Metadata;
     let snapshot = path.extension().is_some_and(|extension| extension == "checkpoint");
     let mut next = if snapshot { 0 } else { base_offset(path).max(previous_end.unwrap_or(0)) };
@@ -158,7 +158,7 @@ fn verify_batch(batch: &BatchView<'_>, metadata: bool, scratch: &mut Vec<u8>) ->
     Ok(records)
 }
 
-fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut Found) -> Result<(), Failure> {
+fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut VerifyReport) -> Result<(), Failure> {
     let base = base_offset(log);
     let read = |extension: &str| {
         let path = log.with_extension(extension);

@@ -15,25 +15,25 @@ const OF_THE_FILE: i8 = 4;
 
 /// The implementation that a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Program {
+pub(super) enum NodeImplementation {
     Kafka,
     Thalweg,
 }
 
-impl Program {
-    pub(super) fn other(self) -> Program {
+impl NodeImplementation {
+    pub(super) fn other(self) -> NodeImplementation {
         match self {
-            Program::Kafka => Program::Thalweg,
-            Program::Thalweg => Program::Kafka,
+            NodeImplementation::Kafka => NodeImplementation::Thalweg,
+            NodeImplementation::Thalweg => NodeImplementation::Kafka,
         }
     }
 }
 
-impl fmt::Display for Program {
+impl fmt::Display for NodeImplementation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Program::Kafka => "Apache Kafka",
-            Program::Thalweg => "Thalweg",
+            NodeImplementation::Kafka => "Apache Kafka",
+            NodeImplementation::Thalweg => "Thalweg",
         })
     }
 }
@@ -45,7 +45,7 @@ pub(super) struct Member {
     /// The node's address, for display.
     pub(super) address: String,
     /// The implementation that the node runs, or `None` if it does not respond.
-    pub(super) program: Option<Program>,
+    pub(super) program: Option<NodeImplementation>,
     /// Whether the node is a voter in the metadata quorum.
     pub(super) votes: bool,
     /// Whether the node is the active controller.
@@ -68,7 +68,7 @@ pub(super) struct Topic {
 
 /// A snapshot of the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Survey {
+pub(super) struct ClusterInventory {
     pub(super) members: Vec<Member>,
     pub(super) topics: Vec<Topic>,
     pub(super) faults: Vec<Fault>,
@@ -76,9 +76,9 @@ pub(super) struct Survey {
     pub(super) moves: usize,
 }
 
-impl Survey {
+impl ClusterInventory {
     /// Queries every node.
-    pub(super) async fn take(admin: &Admin) -> Result<Survey, Error> {
+    pub(super) async fn take(admin: &Admin) -> Result<ClusterInventory, Error> {
         let quorum = admin.describe_quorum().await?;
         let mut members = Vec::new();
         for (broker, _) in admin.describe_cluster().await?.brokers {
@@ -102,17 +102,17 @@ impl Survey {
             topics.push(Topic { name: topic.name, replicas, in_sync_min });
         }
         let (faults, moves) = (admin.health().await?.faults, admin.reassignments().await?.len());
-        Ok(Survey { members, topics, faults, moves })
+        Ok(ClusterInventory { members, topics, faults, moves })
     }
 
     /// Returns the node to replace next. The active controller comes last, so that only one election is needed.
-    pub(super) fn next(&self, wanted: Program) -> Option<&Member> {
+    pub(super) fn next(&self, wanted: NodeImplementation) -> Option<&Member> {
         let left = self.members.iter().filter(|member| member.program != Some(wanted));
         left.min_by_key(|member| (member.leads, member.votes, member.id))
     }
 
     /// Returns whether `node` runs `program`.
-    pub(super) fn has(&self, node: i32, program: Program) -> bool {
+    pub(super) fn has(&self, node: i32, program: NodeImplementation) -> bool {
         self.members.iter().any(|member| member.id == node && member.program == Some(program))
     }
 }
@@ -121,7 +121,7 @@ fn member(quorum: &QuorumDescription, id: i32, address: String, configs: Result<
     let configs = configs.inspect_err(|error| tracing::debug!(%error, node = id, "node did not respond")).ok();
     let program = configs.as_ref().map(|configs| {
         let is_ours = configs.iter().any(|entry| entry.name == OURS);
-        if is_ours { Program::Thalweg } else { Program::Kafka }
+        if is_ours { NodeImplementation::Thalweg } else { NodeImplementation::Kafka }
     });
     let set = configs.into_iter().flatten().filter_map(|entry| {
         let in_file = entry.synonyms.iter().find(|synonym| synonym.source.0 == OF_THE_FILE)?;

@@ -6,7 +6,7 @@ use cli_common::options::Format;
 use cli_common::output::{self, Failure, grouped, size};
 use cli_common::time::now_millis;
 use client::{Admin, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
-use schema_formats::registry::{State, Version, WhichVersion};
+use schema_formats::registry::{State, Version, VersionSelector};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,7 +64,7 @@ struct Figures<'t> {
 
 /// Statistics for one partition. Unknown values are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Numbers {
+struct PartitionStatistics {
     start: Option<i64>,
     end: Option<i64>,
     bytes: Option<i64>,
@@ -72,7 +72,7 @@ struct Numbers {
     recent: Option<i64>,
 }
 
-impl Numbers {
+impl PartitionStatistics {
     fn records(&self) -> Option<i64> {
         Some((self.end? - self.start?).max(0))
     }
@@ -114,11 +114,11 @@ impl<'t> Figures<'t> {
         Ok(figures)
     }
 
-    fn numbers(&self, topic: &'t str, partition: &PartitionMetadata) -> Numbers {
+    fn numbers(&self, topic: &'t str, partition: &PartitionMetadata) -> PartitionStatistics {
         let place = (topic, partition.partition);
         let end = self.ends.get(&place).copied();
         let recent = self.recent.get(&place).zip(end);
-        Numbers {
+        PartitionStatistics {
             start: self.starts.get(&place).copied(),
             end,
             bytes: self.sizes.get(&(place, partition.leader)).copied(),
@@ -201,7 +201,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: Prices, format:
 fn schemas_of<'s>(state: &'s State, topic: &str) -> impl Iterator<Item = (&'static str, &'s Arc<Version>)> {
     let newest = |purpose| {
         // The only possible error is that the schema does not exist.
-        let found = state.version(&state.subject_of(topic, purpose), WhichVersion::Latest, false).ok();
+        let found = state.version(&state.subject_of(topic, purpose), VersionSelector::Latest, false).ok();
         found.map(|version| (purpose, version))
     };
     ["key", "value"].map(newest).into_iter().flatten()
@@ -232,7 +232,7 @@ fn as_json<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], figures: 
 }
 
 fn print<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], figures: &Figures<'t>) -> Result<(), Failure> {
-    let numbers: Vec<Numbers> =
+    let numbers: Vec<PartitionStatistics> =
         topic.partitions.iter().map(|partition| figures.numbers(&topic.name, partition)).collect();
     let replicas = topic.partitions.first().map_or(0, |partition| partition.replicas.len());
     let count = topic.partitions.len();
@@ -274,10 +274,10 @@ fn print<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], figures: &F
 
 /// Formats the topic's summary line. The Kafka protocol exposes no byte rate, so it is estimated from the record rate
 /// and the mean record size.
-fn total(numbers: &[Numbers]) -> String {
-    let sum = |of: fn(&Numbers) -> Option<i64>| numbers.iter().filter_map(of).sum::<i64>();
-    let (records, bytes) = (sum(Numbers::records), sum(|numbers| numbers.bytes));
-    let per_second = numbers.iter().filter_map(Numbers::per_second).fold(0.0, |sum, rate| sum + rate);
+fn total(numbers: &[PartitionStatistics]) -> String {
+    let sum = |of: fn(&PartitionStatistics) -> Option<i64>| numbers.iter().filter_map(of).sum::<i64>();
+    let (records, bytes) = (sum(PartitionStatistics::records), sum(|numbers| numbers.bytes));
+    let per_second = numbers.iter().filter_map(PartitionStatistics::per_second).fold(0.0, |sum, rate| sum + rate);
     let mean = bytes as f64 / records.max(1) as f64;
     format!(
         "{} offsets, {}; {per_second:.1} records/s, about {}/s in the last minute",
@@ -291,7 +291,7 @@ fn list(ids: &[i32]) -> String {
     ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn row(partition: &PartitionMetadata, numbers: &Numbers) -> Vec<String> {
+fn row(partition: &PartitionMetadata, numbers: &PartitionStatistics) -> Vec<String> {
     let number = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
     vec![
         partition.partition.to_string(),
@@ -308,7 +308,7 @@ fn row(partition: &PartitionMetadata, numbers: &Numbers) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Numbers, Prices, price, total};
+    use super::{PartitionStatistics, Prices, price, total};
 
     #[test]
     fn cost_is_proportional_to_bytes() {
@@ -319,8 +319,8 @@ mod tests {
 
     #[test]
     fn total_sums_only_available_partitions() {
-        let known = Numbers { start: Some(100), end: Some(1_300), bytes: Some(120_000), recent: Some(600) };
-        let told = total(&[known, Numbers::default(), known]);
+        let known = PartitionStatistics { start: Some(100), end: Some(1_300), bytes: Some(120_000), recent: Some(600) };
+        let told = total(&[known, PartitionStatistics::default(), known]);
         assert_eq!(told, "2,400 offsets, 234.4 KiB; 20.0 records/s, about 2.0 KiB/s in the last minute");
         assert_eq!(total(&[]), "0 offsets, 0 B; 0.0 records/s, about 0 B/s in the last minute");
     }

@@ -2,7 +2,7 @@
 
 use cli_common::output::Failure;
 use client::{Client, Isolation, TopicMetadata, read_to_end};
-use remote_log::{Blueprint, METADATA_TOPIC, RemoteLog, RemoteSegment, SegmentState};
+use remote_log::{METADATA_TOPIC, RemoteLog, RemoteSegment, SegmentState, TopicDefinition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use types::Uuid;
@@ -49,25 +49,25 @@ async fn fold(
 
 /// The remote segments of a topic, which may have been deleted.
 #[derive(Default)]
-pub(super) struct Copies {
+pub(super) struct TopicRemoteSegments {
     /// The topic name.
     pub(super) topic: String,
     /// The remote log of each partition that has remote segments.
     pub(super) logs: BTreeMap<i32, RemoteLog>,
     /// The topic's partition count, replication factor and configs. `None` if only Apache Kafka has uploaded its
     /// segments.
-    pub(super) blueprint: Option<Blueprint>,
+    pub(super) blueprint: Option<TopicDefinition>,
 }
 
-impl Copies {
+impl TopicRemoteSegments {
     pub(super) fn segments(&self) -> impl Iterator<Item = &RemoteSegment> {
         self.logs.values().flat_map(RemoteLog::segments)
     }
 }
 
 /// Returns all topics that have remote segments, by topic ID.
-pub(super) async fn all(client: &Client) -> Result<BTreeMap<Uuid, Copies>, Failure> {
-    let mut topics: BTreeMap<Uuid, Copies> = BTreeMap::new();
+pub(super) async fn all(client: &Client) -> Result<BTreeMap<Uuid, TopicRemoteSegments>, Failure> {
+    let mut topics: BTreeMap<Uuid, TopicRemoteSegments> = BTreeMap::new();
     for partition in 0..metadata_partitions(client).await? {
         read_to_end(client, (METADATA_TOPIC, partition), Isolation::ReadUncommitted, &mut |records| {
             records.for_each(&mut |record| {
@@ -75,8 +75,8 @@ pub(super) async fn all(client: &Client) -> Result<BTreeMap<Uuid, Copies>, Failu
                     let copies = topics.entry(place.topic_id).or_default();
                     copies.topic = place.topic;
                     copies.logs.entry(place.partition).or_default().apply(event);
-                    let blueprint = record.headers().find(|(name, _)| name == Blueprint::HEADER);
-                    let blueprint = blueprint.and_then(|(_, text)| Blueprint::from_json(text?));
+                    let blueprint = record.headers().find(|(name, _)| name == TopicDefinition::HEADER);
+                    let blueprint = blueprint.and_then(|(_, text)| TopicDefinition::from_json(text?));
                     copies.blueprint = blueprint.or_else(|| copies.blueprint.take());
                 }
                 ControlFlow::Continue(())

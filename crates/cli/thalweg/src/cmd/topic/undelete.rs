@@ -4,13 +4,13 @@
 //! A topic is restored as a new topic with a config that references the old one. The brokers do the rest, so this
 //! command can safely be interrupted and run again.
 
-use super::remote::{self, Copies};
+use super::remote::{self, TopicRemoteSegments};
 use cli_common::options::Format;
 use cli_common::output::{self, Failure, size};
 use cli_common::time::{format_millis, now_millis};
 use client::{Admin, ConfigResource, Isolation, NewTopic};
 use config::Origin;
-use remote_log::{Blueprint, SegmentState};
+use remote_log::{SegmentState, TopicDefinition};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, LeaderEpoch, Uuid};
@@ -21,7 +21,7 @@ const KEPT: &str = "thalweg.tiers.deleted.retention.ms";
 /// A deleted topic that still has records in tiered storage.
 struct Deleted {
     id: Uuid,
-    copies: Copies,
+    copies: TopicRemoteSegments,
     /// When the deletion was detected, in milliseconds since the Unix epoch. The topic can be restored up to `until`.
     at: i64,
     until: i64,
@@ -151,9 +151,9 @@ async fn make(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure
     })?;
     let origin = Origin { topic_id: topic.id, leader_epoch: topic.next_epoch() };
     let brokers = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
-    let Blueprint { replicas, mut configs, .. } = topic.copies.blueprint.clone().unwrap_or_else(|| {
+    let TopicDefinition { replicas, mut configs, .. } = topic.copies.blueprint.clone().unwrap_or_else(|| {
         tracing::warn!("the configs of {name} are unknown because Apache Kafka uploaded its records; set them again");
-        Blueprint { partitions: 0, replicas: -1, configs: BTreeMap::new() }
+        TopicDefinition { partitions: 0, replicas: -1, configs: BTreeMap::new() }
     });
     configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
     configs.insert(Origin::CONFIG.to_owned(), origin.to_string());

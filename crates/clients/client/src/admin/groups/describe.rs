@@ -88,7 +88,7 @@ impl Admin {
         let what = format!("cannot describe group {group}");
         let attempt = async || {
             let (channel, node) = self.coordinator(group).await?;
-            let question = Question { channel: &channel, node, what: &what, group, extras };
+            let question = DescribeGroupQuery { channel: &channel, node, what: &what, group, extras };
             if channel.broker_versions(ApiKey::ConsumerGroupDescribe).is_some()
                 && let Some(found) = describe_modern(&question).await?
             {
@@ -111,7 +111,7 @@ impl Admin {
 }
 
 /// A describe request for one group, tried against each group API in turn.
-struct Question<'a> {
+struct DescribeGroupQuery<'a> {
     channel: &'a Channel,
     /// The coordinator's node ID.
     node: i32,
@@ -121,7 +121,7 @@ struct Question<'a> {
     extras: &'a GroupExtras,
 }
 
-impl Question<'_> {
+impl DescribeGroupQuery<'_> {
     fn tags(&self) -> UnknownTags {
         let mut tags = UnknownTags::default();
         if self.extras.journal {
@@ -172,7 +172,7 @@ fn by_id(members: impl Iterator<Item = GroupMember>) -> Vec<GroupMember> {
 }
 
 /// Describes a KIP-848 consumer group. Returns `None` if the group has another type.
-async fn describe_modern(question: &Question<'_>) -> Result<Option<GroupDescription>, Error> {
+async fn describe_modern(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
         unknown_tags: question.tags(),
@@ -205,7 +205,7 @@ fn modern_member(member: modern::Member<'_>) -> GroupMember {
     }
 }
 
-async fn describe_classic(question: &Question<'_>) -> Result<GroupDescription, Error> {
+async fn describe_classic(question: &DescribeGroupQuery<'_>) -> Result<GroupDescription, Error> {
     let version = question.channel.negotiate::<DescribeGroupsRequest<'_>>(0..=i16::MAX)?;
     let request = DescribeGroupsRequest {
         groups: vec![Cow::Borrowed(question.group)],

@@ -37,7 +37,7 @@ pub enum NextRecord {
 
 /// The availability of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
+enum PartitionAvailability {
     Led,
     Leaderless,
     Gone,
@@ -89,9 +89,9 @@ impl Admin {
         let (mut known, mut leaderless): (Vec<(&str, i32)>, BTreeSet<&Place>) = Default::default();
         for place in committed.keys() {
             match self.find(place).await? {
-                Found::Led => known.push((&place.0, place.1)),
-                Found::Leaderless => drop(leaderless.insert(place)),
-                Found::Gone => {}
+                PartitionAvailability::Led => known.push((&place.0, place.1)),
+                PartitionAvailability::Leaderless => drop(leaderless.insert(place)),
+                PartitionAvailability::Gone => {}
             }
         }
         let starts = self.client.list_offsets(&known, EARLIEST, Isolation::ReadUncommitted).await?;
@@ -124,17 +124,17 @@ impl Admin {
 
     /// Looks up a partition without waiting for a leader, so that offline partitions do not hide a group's other
     /// partitions.
-    async fn find(&self, place: &Place) -> Result<Found, Error> {
+    async fn find(&self, place: &Place) -> Result<PartitionAvailability, Error> {
         if self.client.metadata().partition(&place.0, place.1).is_some_and(|known| known.leader >= 0) {
-            return Ok(Found::Led);
+            return Ok(PartitionAvailability::Led);
         }
         match self.client.refresh_topic(&place.0, false).await {
             Ok(topic) => Ok(match topic.partitions.iter().find(|known| known.partition == place.1) {
-                Some(known) if known.leader >= 0 => Found::Led,
-                Some(_) => Found::Leaderless,
-                None => Found::Gone,
+                Some(known) if known.leader >= 0 => PartitionAvailability::Led,
+                Some(_) => PartitionAvailability::Leaderless,
+                None => PartitionAvailability::Gone,
             }),
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(Found::Gone),
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(PartitionAvailability::Gone),
             Err(error) => Err(error),
         }
     }

@@ -2,11 +2,11 @@
 //! batches.
 
 use super::*;
-use crate::{CommittedOffset, GroupMetadata, Transactional};
+use crate::{CommittedOffset, GroupMetadata, TransactionOptions};
 use record::Batches;
 
 fn transactional() -> ProducerOptions {
-    let transactional = Transactional { id: "mover".to_owned(), timeout: Duration::from_secs(60) };
+    let transactional = TransactionOptions { id: "mover".to_owned(), timeout: Duration::from_secs(60) };
     ProducerOptions { transactional: Some(transactional), ..one_record_batches() }
 }
 
@@ -98,7 +98,7 @@ async fn send_outside_transaction_is_rejected() {
         |state| state.transaction_version = 2,
         async |client, broker| {
             let producer = Producer::new(client.clone(), transactional()).await.expect("a producer");
-            let record = ToSend { value: Some(b"x"), ..ToSend::default() };
+            let record = ProducerRecord { value: Some(b"x"), ..ProducerRecord::default() };
             assert!(producer.send(TOPIC, &record).await.is_err());
             assert!(producer.commit().await.is_err() && producer.abort().await.is_err());
             producer.begin().expect("nothing is open");

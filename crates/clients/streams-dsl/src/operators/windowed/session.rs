@@ -2,29 +2,29 @@
 //! merged session.
 
 use crate::datum::{Datum, Key, Value};
-use crate::operators::windowed::Parts;
+use crate::operators::windowed::WindowAggregateParts;
 use crate::record::{Change, Headers, Record};
-use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
+use crate::runtime::context::{ChangeForwarder, Context, OnRecord, ProcessResult};
 use crate::runtime::state::{parts, unreadable};
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
 
 /// Merges a session's aggregate into the result so far.
-pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Option<A> + Send + Sync>;
+pub(crate) type SessionMerger<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Option<A> + Send + Sync>;
 
 pub(crate) fn merge<K, A: Datum, R: Value<Some = A>>(
     start: Arc<dyn Fn() -> Option<A> + Send + Sync>,
     join: impl Fn(&K, A, A) -> R + Send + Sync + 'static,
-) -> Merge<K, A> {
+) -> SessionMerger<K, A> {
     Arc::new(move |key: &K, so_far: Option<A>, session: A| join(key, so_far.or_else(|| start())?, session).into_some())
 }
 
 pub(crate) struct Sessions<K, V, A> {
     pub(crate) windows: SessionWindows,
-    pub(crate) merge: Merge<K, A>,
-    pub(crate) parts: Parts<K, V, A>,
-    pub(crate) next: Arc<NextChange<Windowed<K>, A>>,
+    pub(crate) merge: SessionMerger<K, A>,
+    pub(crate) parts: WindowAggregateParts<K, V, A>,
+    pub(crate) next: Arc<ChangeForwarder<Windowed<K>, A>>,
 }
 
 /// An existing session that a record falls into or extends.
@@ -35,7 +35,7 @@ struct Session<A> {
 }
 
 impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Sessions<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Some(key) = record.key else {
             context.drop_record();
             return Ok(());
@@ -93,7 +93,7 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
         (start, end): (i64, i64),
         (new, old): (Option<&A>, Option<&A>),
         logged_at: Timestamp,
-    ) -> Outcome {
+    ) -> ProcessResult {
         let old = old.filter(|_| self.parts.tells_old);
         let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };
         let (timestamp, headers) = (key.end, Headers::NONE);
@@ -102,8 +102,8 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
     }
 
     /// Emits the closed sessions if results are emitted on close, and removes expired rows.
-    fn close(&self, context: &mut Context<'_>, closed: i64) -> Outcome {
-        let Parts { rows, emit, told, .. } = &self.parts;
+    fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
+        let WindowAggregateParts { rows, emit, told, .. } = &self.parts;
         if *emit == EmitStrategy::OnWindowUpdate {
             rows.forget(context, i64::MAX);
             return Ok(());

@@ -6,9 +6,9 @@
 
 use crate::datum::{Datum, Key, Value};
 use crate::fault::Fault;
-use crate::operators::windowed::{NUMBER, Parts, Update};
+use crate::operators::windowed::{NUMBER, WindowAggregateParts, WindowUpdate};
 use crate::record::{Change, Record};
-use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
+use crate::runtime::context::{ChangeForwarder, Context, OnRecord, ProcessResult};
 use crate::runtime::state::{parts, timed};
 use crate::window::{EmitStrategy, SlidingWindows, Windowed};
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use types::Timestamp;
 
 pub(crate) struct Sliding<K, V, A> {
     pub(crate) windows: SlidingWindows,
-    pub(crate) parts: Parts<K, V, A>,
-    pub(crate) next: Arc<NextChange<Windowed<K>, A>>,
+    pub(crate) parts: WindowAggregateParts<K, V, A>,
+    pub(crate) next: Arc<ChangeForwarder<Windowed<K>, A>>,
 }
 
 /// An aggregate and the timestamp of its latest record.
@@ -33,7 +33,7 @@ struct Event<'a, K, V> {
 }
 
 impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Sliding<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let (Some(key), Some(_)) = (record.key, record.value.some()) else {
             context.drop_record();
             return Ok(());
@@ -62,7 +62,7 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
         rows.iter().map(|(row, value)| Ok((parts(row).1, timed(value)?))).collect()
     }
 
-    fn put(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> Outcome {
+    fn put(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> ProcessResult {
         let (at, size) = (event.record.timestamp.0, self.windows.difference_ms);
         let windows = self.windows_of(context, event.row, at + 1)?;
         let (mut before, mut after, mut previous) = (None, None, None);
@@ -101,7 +101,7 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
         self.begin_after(context, event, after.filter(|_| !has_after))
     }
 
-    fn put_early(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> Outcome {
+    fn put_early(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> ProcessResult {
         let at = event.record.timestamp.0;
         let windows = self.windows_of(context, event.row, at + 1)?;
         let (mut first, mut after, mut previous) = (None, None, None);
@@ -127,7 +127,12 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
     }
 
     /// Creates the window that starts just after the event if there are later events, using their aggregate.
-    fn begin_after(&self, context: &mut Context<'_>, event: &Event<'_, K, V>, later: Option<&Timed<A>>) -> Outcome {
+    fn begin_after(
+        &self,
+        context: &mut Context<'_>,
+        event: &Event<'_, K, V>,
+        later: Option<&Timed<A>>,
+    ) -> ProcessResult {
         let start = event.record.timestamp.0 + 1;
         let Some((value, last)) = later.filter(|(_, last)| last.0 >= start) else { return Ok(()) };
         self.parts.put(context, event.row, start, Some(value), *last);
@@ -138,18 +143,24 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
         self.parts.tell(context, &self.next, (event.row, start, NUMBER), timestamp, change)
     }
 
-    fn update(&self, context: &mut Context<'_>, event: &Event<'_, K, V>, start: i64, was: Option<Timed<A>>) -> Outcome {
+    fn update(
+        &self,
+        context: &mut Context<'_>,
+        event: &Event<'_, K, V>,
+        start: i64,
+        was: Option<Timed<A>>,
+    ) -> ProcessResult {
         let end = start + self.windows.difference_ms;
         if end < event.closed {
             context.drop_record();
             return Ok(());
         }
-        let update = Update { start, end, was };
+        let update = WindowUpdate { start, end, was };
         self.parts.update(context, event.record, event.key, event.row, &self.next, update)
     }
 
     /// Emits the closed windows if results are emitted on close, and removes expired rows.
-    fn close(&self, context: &mut Context<'_>, closed: i64) -> Outcome {
+    fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
         let (parts, size) = (&self.parts, self.windows.difference_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {
             parts.rows.forget(context, i64::MAX);

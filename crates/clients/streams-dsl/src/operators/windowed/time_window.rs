@@ -1,22 +1,22 @@
 //! Tumbling and hopping windows, which start at fixed times.
 
 use crate::datum::{Datum, Key, Value};
-use crate::operators::windowed::{NUMBER, Parts, Update};
+use crate::operators::windowed::{NUMBER, WindowAggregateParts, WindowUpdate};
 use crate::record::Record;
-use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
+use crate::runtime::context::{ChangeForwarder, Context, OnRecord, ProcessResult};
 use crate::runtime::state::timed;
 use crate::window::{EmitStrategy, TimeWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
 
-pub(crate) struct Aligned<K, V, A> {
+pub(crate) struct TimeWindowAggregate<K, V, A> {
     pub(crate) windows: TimeWindows,
-    pub(crate) parts: Parts<K, V, A>,
-    pub(crate) next: Arc<NextChange<Windowed<K>, A>>,
+    pub(crate) parts: WindowAggregateParts<K, V, A>,
+    pub(crate) next: Arc<ChangeForwarder<Windowed<K>, A>>,
 }
 
-impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Aligned<K, V, A> {
-    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for TimeWindowAggregate<K, V, A> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let Some(key) = record.key else {
             context.drop_record();
             return Ok(());
@@ -30,16 +30,16 @@ impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Aligned<K, V, A> {
                 continue;
             }
             let was = parts.rows.get(context, &row, start, NUMBER).map(|row| timed(&row)).transpose()?;
-            let update = Update { start, end: start + size_ms, was };
+            let update = WindowUpdate { start, end: start + size_ms, was };
             parts.update(context, record, key, &row, &self.next, update)?;
         }
         self.close(context, closed)
     }
 }
 
-impl<K: Key, V: Value, A: Datum> Aligned<K, V, A> {
+impl<K: Key, V: Value, A: Datum> TimeWindowAggregate<K, V, A> {
     /// Emits the closed windows if results are emitted on close, and removes expired rows.
-    fn close(&self, context: &mut Context<'_>, closed: i64) -> Outcome {
+    fn close(&self, context: &mut Context<'_>, closed: i64) -> ProcessResult {
         let (parts, size_ms) = (&self.parts, self.windows.size_ms);
         if parts.emit == EmitStrategy::OnWindowUpdate {
             parts.rows.forget(context, i64::MAX);

@@ -5,15 +5,15 @@ use crate::stores::shared::WeakShared;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-pub(super) struct Budget {
+pub(super) struct StoreMemoryBudget {
     bytes_max: usize,
     bytes: AtomicUsize,
     stores: Mutex<Vec<WeakShared<DiskStore>>>,
 }
 
-impl Budget {
-    pub(super) fn new(bytes_max: usize) -> Budget {
-        Budget { bytes_max, bytes: AtomicUsize::new(0), stores: Mutex::default() }
+impl StoreMemoryBudget {
+    pub(super) fn new(bytes_max: usize) -> StoreMemoryBudget {
+        StoreMemoryBudget { bytes_max, bytes: AtomicUsize::new(0), stores: Mutex::default() }
     }
 
     /// Registers a store and drops the closed ones.

@@ -3,7 +3,7 @@
 //! Changes are flushed as sorted files, which fjall ingests atomically. This bypasses fjall's journal, which would have
 //! to be replayed at startup. The offsets that the rows correspond to are stored among them in a dedicated row.
 
-use super::budget::Budget;
+use super::budget::StoreMemoryBudget;
 use crate::stores::Fault;
 use fjall::{Keyspace, Slice};
 use std::borrow::Cow;
@@ -74,12 +74,12 @@ pub(super) struct DiskStore {
     known: RowMap,
     /// The memory use last reported to the budget, in bytes.
     memory_bytes: usize,
-    budget: Arc<Budget>,
+    budget: Arc<StoreMemoryBudget>,
     fault: Fault,
 }
 
 impl DiskStore {
-    pub(super) fn new(rows: Keyspace, progress: Progress, budget: Arc<Budget>, fault: Fault) -> DiskStore {
+    pub(super) fn new(rows: Keyspace, progress: Progress, budget: Arc<StoreMemoryBudget>, fault: Fault) -> DiskStore {
         DiskStore {
             rows,
             written: progress.clone(),

@@ -11,14 +11,14 @@ async fn pair() -> (TcpStream, Transport) {
     (near.expect("connects"), Transport::Plain(far.expect("accepts").0))
 }
 
-async fn receive(input: &mut Input<Rc<BufferPool>>, stream: &mut Transport) -> Received {
+async fn receive(input: &mut ReceiveBuffer<Rc<BufferPool>>, stream: &mut Transport) -> ReceiveOutcome {
     std::future::poll_fn(|cx| Poll::Ready(input.receive(stream, cx))).await.expect("reads")
 }
 
 #[tokio::test]
 async fn s01_s03_memory_grows_only_with_bytes_received() {
     let (mut near, mut far) = pair().await;
-    let mut input = Input::new(Rc::new(BufferPool::default()), Share::default(), 100 << 20);
+    let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 100 << 20);
     near.write_all(&(100_i32 << 20).to_be_bytes()).await.expect("writes");
     let mut sent = 4;
     let mut received = 0;
@@ -27,9 +27,9 @@ async fn s01_s03_memory_grows_only_with_bytes_received() {
         sent += 10_000;
         while received < sent {
             match receive(&mut input, &mut far).await {
-                Received::Bytes(bytes) => received += bytes,
+                ReceiveOutcome::Bytes(bytes) => received += bytes,
                 other => {
-                    assert_eq!(other, Received::Nothing);
+                    assert_eq!(other, ReceiveOutcome::Nothing);
                     tokio::task::yield_now().await;
                 }
             }
@@ -43,7 +43,7 @@ async fn s01_s03_memory_grows_only_with_bytes_received() {
 /// Receives a response of `size` bytes that is sent in chunks. Returns the successive capacities of its buffer.
 async fn response(size: usize) -> Vec<usize> {
     let (mut near, mut far) = pair().await;
-    let mut input = Input::new(crate::pool::NoPool, Share::default(), 100 << 20);
+    let mut input = ReceiveBuffer::new(crate::pool::NoPool, RequestReservation::default(), 100 << 20);
     let sent = [&i32::try_from(size).expect("small").to_be_bytes(), &vec![7; size][..]].concat();
     let (mut received, mut capacities) = (0, Vec::new());
     for piece in sent.chunks(10_000) {
@@ -51,7 +51,7 @@ async fn response(size: usize) -> Vec<usize> {
         let until = received + piece.len();
         while received < until {
             match std::future::poll_fn(|cx| Poll::Ready(input.receive(&mut far, cx))).await.expect("reads") {
-                Received::Bytes(bytes) => received += bytes,
+                ReceiveOutcome::Bytes(bytes) => received += bytes,
                 _ => tokio::task::yield_now().await,
             }
             capacities.extend(Some(input.buffer.capacity()).filter(|capacity| *capacity > 0));
@@ -75,31 +75,31 @@ async fn s01_response_buffer_is_preallocated_up_to_a_limit() {
 async fn s13_idle_connection_holds_no_buffer() {
     let (mut near, mut far) = pair().await;
     let pool = Rc::new(BufferPool::default());
-    let mut input = Input::new(Rc::clone(&pool), Share::default(), 1 << 20);
+    let mut input = ReceiveBuffer::new(Rc::clone(&pool), RequestReservation::default(), 1 << 20);
     near.write_all(&[0, 0, 0, 2, 1, 2, 0]).await.expect("writes");
-    while receive(&mut input, &mut far).await == Received::Nothing {
+    while receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
         tokio::task::yield_now().await;
     }
     let frame = input.next_frame().expect("valid").expect("complete");
     assert_eq!(input.bytes(frame), [1, 2]);
     assert_eq!(input.next_frame(), Ok(None));
     input.rest();
-    assert_eq!(receive(&mut input, &mut far).await, Received::Nothing);
+    assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::Nothing);
     assert!(input.buffer.capacity() > 0, "half a size is held");
     near.write_all(&[0, 0, 1, 9]).await.expect("writes");
-    while receive(&mut input, &mut far).await == Received::Nothing {
+    while receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
         tokio::task::yield_now().await;
     }
     assert!(input.next_frame().expect("valid").is_some());
     input.rest();
-    assert_eq!(receive(&mut input, &mut far).await, Received::Nothing);
+    assert_eq!(receive(&mut input, &mut far).await, ReceiveOutcome::Nothing);
     assert_eq!(input.buffer.capacity(), 0);
 }
 
 #[tokio::test]
 async fn read_size_adapts_to_frame_arrival_rate() {
     let (mut near, mut far) = pair().await;
-    let mut input = Input::new(Rc::new(BufferPool::default()), Share::default(), 1 << 20);
+    let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 1 << 20);
     let frame = [&4_000_i32.to_be_bytes()[..], &[7; 4_000]].concat();
     let mut largest = 0;
     for _ in 0..6 {
@@ -107,9 +107,9 @@ async fn read_size_adapts_to_frame_arrival_rate() {
         let mut frames = 0;
         while frames < 64 {
             match receive(&mut input, &mut far).await {
-                Received::Bytes(bytes) => largest = largest.max(bytes),
+                ReceiveOutcome::Bytes(bytes) => largest = largest.max(bytes),
                 other => {
-                    assert_eq!(other, Received::Nothing);
+                    assert_eq!(other, ReceiveOutcome::Nothing);
                     tokio::task::yield_now().await;
                 }
             }
@@ -124,7 +124,7 @@ async fn read_size_adapts_to_frame_arrival_rate() {
     // Once traffic drops, the connection soon stops using a large buffer.
     for _ in 0..8 {
         near.write_all(&frame[..]).await.expect("writes");
-        while receive(&mut input, &mut far).await == Received::Nothing {
+        while receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
             tokio::task::yield_now().await;
         }
         while input.next_frame().expect("valid").is_some() {}
@@ -137,20 +137,20 @@ async fn read_size_adapts_to_frame_arrival_rate() {
 #[tokio::test]
 async fn s03_partial_frame_after_large_frame_releases_large_buffer() {
     let (mut near, mut far) = pair().await;
-    let mut input = Input::new(Rc::new(BufferPool::default()), Share::default(), 100 << 20);
+    let mut input = ReceiveBuffer::new(Rc::new(BufferPool::default()), RequestReservation::default(), 100 << 20);
     let bytes = [&3_000_000_i32.to_be_bytes()[..], &vec![1; 3_000_000], &[0, 0, 0, 9, 7]].concat();
     let sender = tokio::spawn(async move {
         near.write_all(&bytes).await.expect("writes");
         near
     });
     while input.next_frame().expect("valid").is_none() {
-        if receive(&mut input, &mut far).await == Received::Nothing {
+        if receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
             tokio::task::yield_now().await;
         }
     }
     while input.buffer.len() - input.start < 5 {
         input.rest();
-        if receive(&mut input, &mut far).await == Received::Nothing {
+        if receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
             tokio::task::yield_now().await;
         }
     }
@@ -160,7 +160,7 @@ async fn s03_partial_frame_after_large_frame_releases_large_buffer() {
     let mut near = sender.await.expect("no panic");
     near.write_all(&[7; 8]).await.expect("writes");
     while input.next_frame().expect("valid").is_none() {
-        if receive(&mut input, &mut far).await == Received::Nothing {
+        if receive(&mut input, &mut far).await == ReceiveOutcome::Nothing {
             tokio::task::yield_now().await;
         }
     }

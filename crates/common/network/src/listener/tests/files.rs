@@ -75,7 +75,7 @@ pub(super) fn os_file(content: &[u8]) -> Arc<dyn SendFile> {
 
 /// Sets up a response: `gaps[i]` header bytes, then file range `i`. The last gap is the tail.
 pub(super) fn answer(
-    service: &Script,
+    service: &ScriptedService,
     gaps: &[usize],
     pieces: &[(Arc<dyn SendFile>, u64, usize)],
     content: &[u8],
@@ -100,8 +100,8 @@ pub(super) fn answer(
 #[tokio::test]
 async fn file_ranges_are_sent_at_correct_positions() {
     let content = content(3_000_000);
-    let service = Rc::new(Script::default());
-    serving(options(), Rc::clone(&service), async |running: Running| {
+    let service = Rc::new(ScriptedService::default());
+    serving(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         service.aside_gate.open();
         for file in [os_file(&content), Arc::new(MemFile(content.clone())), held(&content)] {
@@ -136,10 +136,10 @@ async fn truncated_file_closes_connection() {
     let content = content(400_000);
     let short = &content[..300_000];
     for file in [os_file(short), Arc::new(MemFile(short.to_vec())), held(short)] {
-        let service = Rc::new(Script::default());
+        let service = Rc::new(ScriptedService::default());
         service.aside_gate.open();
         answer(&service, &[4, 0], &[(file, 0, 400_000)], &content);
-        serving(options(), Rc::clone(&service), async |running: Running| {
+        serving(options(), Rc::clone(&service), async |running: RunningListener| {
             let mut stream = running.connect().await;
             stream.write_all(&[framed(b"f"), framed(b"e")].concat()).await.expect("writes");
             let mut received = Vec::new();
@@ -154,9 +154,9 @@ async fn truncated_file_closes_connection() {
 async fn kafka_7504_cold_file_read_does_not_block_other_connections() {
     let content = content(2_300_000);
     let gate = Rc::new(Gate::default());
-    let service = Rc::new(Script { warming_gate: Some(Rc::clone(&gate)), ..Script::default() });
+    let service = Rc::new(ScriptedService { warming_gate: Some(Rc::clone(&gate)), ..ScriptedService::default() });
     let expected = answer(&service, &[4, 0], &[(os_file(&content), 0, 2_300_000)], &content);
-    serving(options(), Rc::clone(&service), async |running: Running| {
+    serving(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut cold = running.connect().await;
         let mut hot = running.connect().await;
         cold.write_all(&framed(b"f")).await.expect("writes");
@@ -175,9 +175,9 @@ async fn kafka_7504_cold_file_read_does_not_block_other_connections() {
 #[tokio::test]
 async fn offloaded_send_blocks_only_its_own_connection() {
     let content = content(300_000);
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let expected = answer(&service, &[4, 4], &[(held(&content), 0, content.len())], &content);
-    serving(options(), Rc::clone(&service), async |running: Running| {
+    serving(options(), Rc::clone(&service), async |running: RunningListener| {
         let (mut cold, mut hot) = (running.connect().await, running.connect().await);
         cold.write_all(&framed(b"f")).await.expect("writes");
         while service.asides.get() == 0 {
@@ -199,9 +199,9 @@ async fn offloaded_send_blocks_only_its_own_connection() {
 
 /// Records the sizes of all sends, in order.
 #[derive(Default)]
-struct Sends(std::sync::Mutex<Vec<usize>>);
+struct SendSizeRecorder(std::sync::Mutex<Vec<usize>>);
 
-impl Observer for Sends {
+impl Observer for SendSizeRecorder {
     fn bytes_out(&self, bytes: usize) {
         self.0.lock().expect("no test panics with it").push(bytes);
     }
@@ -209,11 +209,11 @@ impl Observer for Sends {
 
 /// Returns the send sizes for concurrent responses to two connections, with `gaps` around file ranges of 10,000 bytes.
 async fn sends_to_two_readers(gaps: &[usize]) -> Vec<usize> {
-    let (content, gate, sends) = (content(10_000), Rc::new(Gate::default()), Arc::new(Sends::default()));
-    let service = Rc::new(Script { warming_gate: Some(Rc::clone(&gate)), ..Script::default() });
+    let (content, gate, sends) = (content(10_000), Rc::new(Gate::default()), Arc::new(SendSizeRecorder::default()));
+    let service = Rc::new(ScriptedService { warming_gate: Some(Rc::clone(&gate)), ..ScriptedService::default() });
     let expected = answer(&service, gaps, &vec![(os_file(&content), 0, content.len()); gaps.len() - 1], &content);
     let options = ListenerOptions { observer: Arc::clone(&sends) as Arc<dyn Observer>, ..options() };
-    serving(options, Rc::clone(&service), async |running: Running| {
+    serving(options, Rc::clone(&service), async |running: RunningListener| {
         let mut readers = [running.connect().await, running.connect().await];
         for reader in &mut readers {
             reader.write_all(&framed(b"f")).await.expect("writes");

@@ -3,15 +3,15 @@
 
 use super::memory::Counts;
 use super::*;
-use crate::reply_memory::ReplyMemory;
+use crate::reply_memory::ResponseMemory;
 use std::collections::BTreeMap;
 
 #[tokio::test(start_paused = true)]
 async fn idle_connection_is_closed_unless_response_is_pending() {
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
     let options = ListenerOptions { idle_max: Some(Duration::from_secs(600)), ..options() };
-    serving(options, Rc::clone(&service), async |running: Running| {
+    serving(options, Rc::clone(&service), async |running: RunningListener| {
         let mut idle = running.connect().await;
         let mut waiting = running.connect().await;
         waiting.write_all(&framed(b"l")).await.expect("writes");
@@ -26,7 +26,7 @@ async fn idle_connection_is_closed_unless_response_is_pending() {
 
 #[tokio::test(start_paused = true)]
 async fn activity_extends_idle_deadline() {
-    serving(options(), Rc::new(Script::default()), async |running: Running| {
+    serving(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let begun = tokio::time::Instant::now();
         tokio::time::advance(Duration::from_secs(400)).await;
@@ -40,7 +40,7 @@ async fn activity_extends_idle_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn s03_trickling_frame_times_out() {
-    serving(options(), Rc::new(Script::default()), async |running: Running| {
+    serving(options(), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let begun = tokio::time::Instant::now();
         stream.write_all(&(100 * 1024 * 1024_i32).to_be_bytes()).await.expect("writes");
@@ -61,9 +61,9 @@ async fn s03_trickling_frame_times_out() {
 
 #[tokio::test]
 async fn s12_peer_that_never_reads_gets_backpressure() {
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let options = ListenerOptions { reply_bytes_max: 200_000, ..options() };
-    serving(options, Rc::clone(&service), async |running: Running| {
+    serving(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         let flood: Vec<u8> = framed(b"b").repeat(1000);
         stream.write_all(&flood).await.expect("small enough for the socket buffers");
@@ -83,10 +83,10 @@ async fn s12_peer_that_never_reads_gets_backpressure() {
 
 #[tokio::test]
 async fn s12_pending_response_count_is_bounded() {
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
     let options = ListenerOptions { pipeline_max: 10, ..options() };
-    serving(options, Rc::clone(&service), async |running: Running| {
+    serving(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&framed(b"l").repeat(1000)).await.expect("writes");
         let mut other = running.connect().await;
@@ -106,10 +106,10 @@ async fn s12_pending_response_count_is_bounded() {
 /// Ready responses count toward the byte limit even while they are blocked behind one that is not ready.
 #[tokio::test]
 async fn s12_responses_behind_pending_one_are_bounded_in_bytes() {
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
     let options = ListenerOptions { reply_bytes_max: 250_000, ..options() };
-    serving(options, Rc::clone(&service), async |running: Running| {
+    serving(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&[framed(b"l"), framed(b"b").repeat(200)].concat()).await.expect("writes");
         let mut other = running.connect().await;
@@ -128,8 +128,8 @@ async fn s12_responses_behind_pending_one_are_bounded_in_bytes() {
 }
 
 /// Returns options with memory for 30 large responses across all connections, and small socket buffers.
-fn little_reply_memory() -> (ListenerOptions, Arc<ReplyMemory>) {
-    let memory = ReplyMemory::new(30 * LARGE);
+fn little_reply_memory() -> (ListenerOptions, Arc<ResponseMemory>) {
+    let memory = ResponseMemory::new(30 * LARGE);
     let reply_memory = Arc::clone(&memory);
     (ListenerOptions { reply_memory, send_buffer_bytes: Some(4096), ..options() }, memory)
 }
@@ -140,7 +140,7 @@ const LARGE: usize = 100_000;
 const DEAF: usize = 60;
 const ASKED: usize = 20;
 
-async fn deaf(running: &Running) -> Vec<TcpStream> {
+async fn deaf(running: &RunningListener) -> Vec<TcpStream> {
     let mut streams = Vec::new();
     for _ in 0..DEAF {
         let mut stream = running.connect().await;
@@ -154,7 +154,7 @@ async fn deaf(running: &Running) -> Vec<TcpStream> {
 #[tokio::test]
 async fn s12_unread_responses_are_bounded_across_connections() {
     let (options, memory) = little_reply_memory();
-    serving(options, Rc::new(Script::default()), async |running: Running| {
+    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut streams = deaf(&running).await;
         let mut other = running.connect().await;
         for _ in 0..50 {
@@ -183,7 +183,7 @@ async fn s12_non_reading_peer_is_closed_when_memory_is_exhausted() {
     let (options, memory) = little_reply_memory();
     let closed = Arc::new(Counts::default());
     let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
-    serving(options, Rc::new(Script::default()), async |running: Running| {
+    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut one = running.connect().await;
         one.write_all(&framed(b"b").repeat(ASKED)).await.expect("writes");
         while memory.used() == 0 {
@@ -211,9 +211,9 @@ async fn s12_peer_is_not_closed_for_responses_behind_pending_one() {
     let (options, _) = little_reply_memory();
     let closed = Arc::new(Counts::default());
     let options = ListenerOptions { observer: Arc::clone(&closed) as Arc<dyn Observer>, ..options };
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options, Rc::clone(&service), async |running: Running| {
+    serving(options, Rc::clone(&service), async |running: RunningListener| {
         let mut waiting = running.connect().await;
         waiting.write_all(&[framed(b"l"), framed(b"b")].concat()).await.expect("writes");
         while service.calls.get() < 2 {
@@ -234,8 +234,8 @@ async fn s12_peer_is_not_closed_for_responses_behind_pending_one() {
 #[tokio::test]
 async fn s16_pipelined_work_yields_to_other_connections() {
     const PIPELINED: usize = 200;
-    let service = Rc::new(Script::default());
-    serving(options(), Rc::clone(&service), async |running: Running| {
+    let service = Rc::new(ScriptedService::default());
+    serving(options(), Rc::clone(&service), async |running: RunningListener| {
         let mut other = running.connect().await;
         let mut busy = [running.connect().await, running.connect().await];
         for stream in &mut busy {
@@ -262,7 +262,7 @@ async fn s13_per_ip_connection_limit_is_enforced() {
     let limits = QuotaLimits { connections_per_ip_max: 2, per_ip_overrides: BTreeMap::new(), ..QuotaLimits::default() };
     let quotas = ConnectionQuotas::new(limits);
     let options = ListenerOptions::new("TEST", Arc::clone(&quotas));
-    serving(options, Rc::new(Script::default()), async |running: Running| {
+    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let first = running.connect().await;
         let mut second = running.connect().await;
         second.write_all(&framed(b"e")).await.expect("writes");
@@ -282,9 +282,9 @@ async fn s13_per_ip_connection_limit_is_enforced() {
 /// An idle connection's memory is its task's future, which holds everything that lives across an await.
 #[test]
 fn s13_connection_future_is_small() {
-    fn bytes<F>(_: impl Fn(Transport, Peer, Wiring<Script>) -> F) -> usize {
+    fn bytes<F>(_: impl Fn(Transport, Peer, ConnectionResources<ScriptedService>) -> F) -> usize {
         size_of::<F>()
     }
-    let bytes = bytes(connection::run::<Script>);
+    let bytes = bytes(connection::run::<ScriptedService>);
     assert!(bytes <= 2048, "{bytes} bytes");
 }

@@ -60,7 +60,7 @@ async fn echo(stream: &mut TcpStream, bytes: usize) {
 #[tokio::test(start_paused = true)]
 async fn s03_partial_frames_do_not_starve_other_connections() {
     let (options, memory, counts) = tight();
-    serving(options, Rc::new(Script::default()), async |running: Running| {
+    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut silent = Vec::new();
         for _ in 0..30 {
             let mut stream = running.connect().await;
@@ -91,7 +91,7 @@ async fn s03_partial_frames_do_not_starve_other_connections() {
 #[tokio::test(start_paused = true)]
 async fn s03_slow_sender_is_closed_only_while_others_wait() {
     let (options, memory, counts) = tight();
-    serving(options, Rc::new(Script::default()), async |running: Running| {
+    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut slow = running.connect().await;
         half_send(&mut slow, 600_000).await;
         for _ in 0..60 {
@@ -116,7 +116,7 @@ async fn s03_slow_sender_is_closed_only_while_others_wait() {
 #[tokio::test]
 async fn s03_concurrent_large_frames_all_complete() {
     let (options, memory, counts) = tight();
-    serving(options, Rc::new(Script::default()), async |running: Running| {
+    serving(options, Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let mut streams = Vec::new();
         for _ in 0..HALVES {
             let mut stream = running.connect().await;
@@ -158,9 +158,9 @@ async fn s03_concurrent_large_frames_all_complete() {
 async fn backpressured_connection_releases_empty_buffer() {
     let (options, memory, _) = tight();
     let options = ListenerOptions { pipeline_max: 1, ..options };
-    let service = Rc::new(Script::default());
+    let service = Rc::new(ScriptedService::default());
     let gate = Rc::clone(&service.gate);
-    serving(options, Rc::clone(&service), async |running: Running| {
+    serving(options, Rc::clone(&service), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&framed(&[b'l'; 300_000])).await.expect("writes");
         while service.calls.get() == 0 || memory.used() > 0 {

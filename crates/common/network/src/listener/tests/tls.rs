@@ -4,7 +4,7 @@ mod kernel;
 
 use super::files::{answer, content, os_file};
 use super::*;
-use crate::transport::tls::{Below, TlsClient, TlsSettings};
+use crate::transport::tls::{ReadAheadSocket, TlsClient, TlsSettings};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
@@ -16,7 +16,7 @@ use test_util::Scratch;
 use tokio_rustls::TlsStream;
 
 /// A test CA that writes certificates to a directory.
-struct Authority(Issuer<'static, KeyPair>, String);
+struct TestCa(Issuer<'static, KeyPair>, String);
 
 fn named(name: &str, hosts: &[&str]) -> CertificateParams {
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
@@ -26,12 +26,12 @@ fn named(name: &str, hosts: &[&str]) -> CertificateParams {
     parameters
 }
 
-impl Authority {
-    fn new() -> Authority {
+impl TestCa {
+    fn new() -> TestCa {
         let (key, mut parameters) = (KeyPair::generate().expect("a key"), named("Test CA", &[]));
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let certificate = parameters.self_signed(&key).expect("a certificate").pem();
-        Authority(Issuer::new(parameters, key), certificate)
+        TestCa(Issuer::new(parameters, key), certificate)
     }
 
     /// Writes `ca.pem`, `node.pem` for `localhost`, and `alice.pem`.
@@ -69,13 +69,13 @@ fn client(folder: &Path, own: Option<&str>) -> TlsClient {
 
 /// Sends an `e` frame and returns the response. With TLS 1.3, a client learns only on its first read that its
 /// certificate was rejected.
-async fn ask(running: &Running, client: &TlsClient, host: &str) -> io::Result<Vec<u8>> {
+async fn ask(running: &RunningListener, client: &TlsClient, host: &str) -> io::Result<Vec<u8>> {
     let mut stream = client.connect(host, running.connect().await).await?;
     stream.write_all(&framed(b"e!")).await?;
     read(&mut stream).await
 }
 
-async fn read(stream: &mut TlsStream<Below>) -> io::Result<Vec<u8>> {
+async fn read(stream: &mut TlsStream<ReadAheadSocket>) -> io::Result<Vec<u8>> {
     let len = stream.read_i32().await?;
     let mut body = vec![0; usize::try_from(len).expect("a valid size")];
     stream.read_exact(&mut body).await?;
@@ -87,8 +87,8 @@ async fn read(stream: &mut TlsStream<Below>) -> io::Result<Vec<u8>> {
 #[tokio::test]
 async fn handshake_uses_x25519_without_hello_retry() {
     let folder = Scratch::new("tls-curve");
-    Authority::new().write(&folder);
-    serving(secured(&folder, &[]), Rc::new(Script::default()), async |running: Running| {
+    TestCa::new().write(&folder);
+    serving(secured(&folder, &[]), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         let stream = client(&folder, None).connect("localhost", running.connect().await).await.expect("TLS begins");
         let connection = stream.get_ref().1;
         assert_eq!(connection.handshake_kind(), Some(rustls::HandshakeKind::Full));
@@ -102,11 +102,11 @@ async fn handshake_uses_x25519_without_hello_retry() {
 #[tokio::test]
 async fn server_cipher_preference_wins() {
     let folder = Scratch::new("tls-cipher");
-    Authority::new().write(&folder);
+    TestCa::new().write(&folder);
     let both = ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,TLS_AES_128_GCM_SHA256");
     let client = TlsClient::new(settings(&folder, None, &[both])).expect("the files are in order");
     for (named, chosen) in [(&[][..], "TLS13_AES_128_GCM_SHA256"), (&[both], "TLS13_AES_256_GCM_SHA384")] {
-        serving(secured(&folder, named), Rc::new(Script::default()), async |running: Running| {
+        serving(secured(&folder, named), Rc::new(ScriptedService::default()), async |running: RunningListener| {
             let stream = client.connect("localhost", running.connect().await).await.expect("TLS begins");
             let suite = stream.get_ref().1.negotiated_cipher_suite().expect("they agreed on one").suite();
             assert_eq!(format!("{suite:?}"), chosen);
@@ -128,8 +128,8 @@ fn with_one_curve(folder: &Path, version: &'static SupportedProtocolVersion) -> 
 #[tokio::test]
 async fn client_with_only_p_384_can_connect() {
     let folder = Scratch::new("tls-p-384");
-    Authority::new().write(&folder);
-    serving(secured(&folder, &[]), Rc::new(Script::default()), async |running: Running| {
+    TestCa::new().write(&folder);
+    serving(secured(&folder, &[]), Rc::new(ScriptedService::default()), async |running: RunningListener| {
         for version in [&TLS13, &TLS12] {
             let connector = tokio_rustls::TlsConnector::from(with_one_curve(&folder, version));
             let name = "localhost".try_into().expect("a name");
@@ -146,12 +146,12 @@ async fn client_with_only_p_384_can_connect() {
 #[tokio::test]
 async fn tls_carries_frames_and_files() {
     let folder = Scratch::new("tls-frames");
-    Authority::new().write(&folder);
+    TestCa::new().write(&folder);
     let content = content(3_000_000);
     for version in ["TLSv1.3", "TLSv1.2"] {
-        let service = Rc::new(Script::default());
+        let service = Rc::new(ScriptedService::default());
         let options = secured(&folder, &[("ssl.enabled.protocols", version), ("ssl.client.auth", "requested")]);
-        serving(options, Rc::clone(&service), async |running: Running| {
+        serving(options, Rc::clone(&service), async |running: RunningListener| {
             let stream = running.connect().await;
             let mut stream = client(&folder, Some("alice.pem")).connect("localhost", stream).await.expect("TLS begins");
             stream.write_all(&framed(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
@@ -171,11 +171,11 @@ async fn tls_carries_frames_and_files() {
 #[tokio::test]
 async fn s34_invalid_certificates_are_rejected() {
     let (folder, foreign) = (Scratch::new("tls-own"), Scratch::new("tls-foreign"));
-    Authority::new().write(&folder);
-    Authority::new().write(&foreign);
-    let service = Rc::new(Script::default());
+    TestCa::new().write(&folder);
+    TestCa::new().write(&foreign);
+    let service = Rc::new(ScriptedService::default());
     let options = secured(&folder, &[("ssl.client.auth", "required")]);
-    serving(options, Rc::clone(&service), async |running: Running| {
+    serving(options, Rc::clone(&service), async |running: RunningListener| {
         let alice = client(&folder, Some("alice.pem"));
         assert_eq!(ask(&running, &alice, "localhost").await.expect("she is known"), b"e!");
         assert!(ask(&running, &alice, "other.example").await.is_err(), "the certificate is for localhost");
@@ -208,7 +208,7 @@ async fn self_signed_certificate_in_truststore_is_accepted() {
     std::fs::write(folder.join("ca.pem"), &certificate).expect("writes");
     std::fs::write(folder.join("node.pem"), key.serialize_pem() + &certificate).expect("writes");
     let options = secured(&folder, &[("ssl.client.auth", "required")]);
-    serving(options, Rc::default(), async |running: Running| {
+    serving(options, Rc::default(), async |running: RunningListener| {
         let both = client(&folder, Some("node.pem"));
         assert_eq!(ask(&running, &both, "localhost").await.expect("it is known"), b"e!");
         assert!(ask(&running, &both, "other.example").await.is_err(), "it is for localhost all the same");
@@ -219,13 +219,13 @@ async fn self_signed_certificate_in_truststore_is_accepted() {
 #[tokio::test]
 async fn replaced_certificate_files_apply_to_new_connections() {
     let folder = Scratch::new("tls-replaced");
-    Authority::new().write(&folder);
+    TestCa::new().write(&folder);
     let options = secured(&folder, &[]);
     let tls = options.tls.clone().expect("it has TLS");
-    serving(options, Rc::default(), async |running: Running| {
+    serving(options, Rc::default(), async |running: RunningListener| {
         let before = client(&folder, None);
         let mut open = before.connect("localhost", running.connect().await).await.expect("TLS begins");
-        Authority::new().write(&folder);
+        TestCa::new().write(&folder);
         let after = client(&folder, None);
         assert!(ask(&running, &after, "localhost").await.is_err(), "nobody has looked yet");
         tls.refresh();
@@ -245,8 +245,8 @@ async fn replaced_certificate_files_apply_to_new_connections() {
 #[tokio::test(start_paused = true)]
 async fn s13_stalled_handshake_times_out() {
     let folder = Scratch::new("tls-silent");
-    Authority::new().write(&folder);
-    serving(secured(&folder, &[]), Rc::default(), async |running: Running| {
+    TestCa::new().write(&folder);
+    serving(secured(&folder, &[]), Rc::default(), async |running: RunningListener| {
         let mut stream = running.connect().await;
         stream.write_all(&[22, 3, 1]).await.expect("writes");
         assert!(is_closed(&mut stream).await);

@@ -1,8 +1,8 @@
-//! A channel that sends through [`Peers`] instead of a socket, so that a client can run in the simulator.
+//! A channel that sends through [`PeerTransport`] instead of a socket, so that a client can run in the simulator.
 
 use super::task::{Command, Notify, SIZE_BYTES, State};
-use crate::outbound::channel::Encoded;
-use crate::outbound::peers::{Address, Outbound, PeerError, Peers};
+use crate::outbound::channel::EncodedBody;
+use crate::outbound::peers::{Address, Outbound, PeerError, PeerTransport};
 use protocol::wire::{Reader, Writer};
 use protocol::{ApiKey, frame};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::time::Duration;
 /// Relays requests until the last clone of the channel is dropped.
 pub(super) async fn run(
     mut commands: mpsc::Receiver<Command>,
-    peers: Arc<dyn Peers>,
+    peers: Arc<dyn PeerTransport>,
     to: Address,
     state: Arc<State>,
     timeout: Duration,
@@ -28,7 +28,7 @@ pub(super) async fn run(
         let answered = move |answer: Result<crate::ResponseBody, PeerError>| match (answer, notify) {
             (Ok(body), Notify::Answered(reply)) => {
                 let mut writer = Writer::default();
-                let written = frame::encode_response(correlation_id, key, version, &Encoded(&body), &mut writer);
+                let written = frame::encode_response(correlation_id, key, version, &EncodedBody(&body), &mut writer);
                 written.expect("a received response fits in a frame");
                 // The caller may have timed out.
                 let _ = reply.send(writer.buf);

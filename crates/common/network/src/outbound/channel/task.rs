@@ -1,10 +1,10 @@
 //! The task that owns a channel's socket.
 
 use super::ChannelOptions;
-use crate::connection::input::{Input, Received};
+use crate::connection::input::{ReceiveBuffer, ReceiveOutcome};
 use crate::error::ProtocolError;
 use crate::pool::NoPool;
-use crate::request_memory::Share;
+use crate::request_memory::RequestReservation;
 use crate::transport::Transport;
 use std::collections::VecDeque;
 use std::future::Future;
@@ -81,7 +81,7 @@ pub(super) struct Task {
     commands: mpsc::Receiver<Command>,
     state: Arc<State>,
     in_flight_max: usize,
-    input: Input<NoPool>,
+    input: ReceiveBuffer<NoPool>,
     out: VecDeque<Outbound>,
     /// Bytes of the front frame that have been sent.
     out_sent: usize,
@@ -105,7 +105,7 @@ impl Task {
             commands,
             state,
             in_flight_max: options.in_flight_max,
-            input: Input::new(NoPool, Share::default(), options.response_bytes_max),
+            input: ReceiveBuffer::new(NoPool, RequestReservation::default(), options.response_bytes_max),
             out: VecDeque::new(),
             out_sent: 0,
             out_bytes: 0,
@@ -232,9 +232,9 @@ impl Task {
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, ProtocolError> {
         match self.input.receive(&mut self.transport, cx) {
             // Client connections have no shared memory budget, so they are never starved.
-            Ok(Received::Nothing | Received::Starved) => return Ok(false),
-            Ok(Received::Bytes(_)) => {}
-            Ok(Received::End) => return Err("the broker closed it".into()),
+            Ok(ReceiveOutcome::Nothing | ReceiveOutcome::Starved) => return Ok(false),
+            Ok(ReceiveOutcome::Bytes(_)) => {}
+            Ok(ReceiveOutcome::End) => return Err("the broker closed it".into()),
             Err(error) => return Err(error.to_string().into()),
         }
         while let Some(frame) = self.input.next_frame()? {

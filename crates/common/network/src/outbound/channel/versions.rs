@@ -19,14 +19,14 @@ pub struct VersionRange {
 }
 
 /// The content of a broker's ApiVersions response.
-pub(super) struct Served {
+pub(super) struct SupportedApis {
     /// The supported versions by API key.
     pub(super) apis: Vec<(i16, VersionRange)>,
     /// The cluster's finalized feature levels.
     pub(super) features: Vec<(Box<str>, i16)>,
 }
 
-pub(super) async fn ask(channel: &Channel) -> Result<Served, ChannelError> {
+pub(super) async fn ask(channel: &Channel) -> Result<SupportedApis, ChannelError> {
     let options = &channel.shared.options;
     let request = ApiVersionsRequest {
         client_software_name: Cow::Borrowed(&options.software_name),
@@ -54,7 +54,7 @@ fn decode(body: &[u8], version: i16) -> Result<ApiVersionsResponse<'_>, ChannelE
     ApiVersionsResponse::decode(&mut Reader::new(body), version).map_err(failed)
 }
 
-fn served(channel: &Channel, response: &ApiVersionsResponse<'_>) -> Result<Served, ChannelError> {
+fn served(channel: &Channel, response: &ApiVersionsResponse<'_>) -> Result<SupportedApis, ChannelError> {
     if response.error_code != ErrorCode::None.code() {
         let name = ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
         let reason = Arc::from(format!("ApiVersions failed with {name}"));
@@ -64,7 +64,7 @@ fn served(channel: &Channel, response: &ApiVersionsResponse<'_>) -> Result<Serve
         (served.api_key, VersionRange { min: served.min_version, max: served.max_version })
     };
     let features = response.finalized_features.iter();
-    Ok(Served {
+    Ok(SupportedApis {
         apis: response.api_keys.iter().map(range).collect(),
         features: features.map(|feature| ((*feature.name).into(), feature.max_version_level)).collect(),
     })

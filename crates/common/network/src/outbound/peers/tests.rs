@@ -1,4 +1,4 @@
-use super::{Address, PeerError, Peers, SocketPeers};
+use super::{Address, PeerError, PeerTransport, SocketPeerTransport};
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
@@ -33,15 +33,15 @@ async fn answer(stream: &mut TcpStream, times: usize) {
     }
 }
 
-async fn ask(peers: &Arc<SocketPeers>, to: &Address) -> Result<usize, PeerError> {
-    let peers: Arc<dyn Peers> = Arc::clone(peers) as Arc<dyn Peers>;
+async fn ask(peers: &Arc<SocketPeerTransport>, to: &Address) -> Result<usize, PeerError> {
+    let peers: Arc<dyn PeerTransport> = Arc::clone(peers) as Arc<dyn PeerTransport>;
     peers.exchange(to, &ApiVersionsRequest::default(), 3, TIMEOUT, |response| response.api_keys.len()).await
 }
 
 #[tokio::test]
 async fn exited_peer_is_distinguished_from_closed_connection() {
     let (listener, address) = listen().await;
-    let peers = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
+    let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let server = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.expect("a connection");
         answer(&mut stream, 2).await;
@@ -64,7 +64,7 @@ async fn exited_peer_is_distinguished_from_closed_connection() {
 #[tokio::test]
 async fn watch_reports_exited_peer() {
     let (listener, address) = listen().await;
-    let peers = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
+    let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let (told, mut heard) = mpsc::channel(64);
     let watch = peers.watch(&address, Box::new(move |has_listened| told.try_send(has_listened).unwrap_or_default()));
     let (stream, _) = listener.accept().await.expect("a connection that watches");
@@ -86,7 +86,7 @@ async fn watch_reports_exited_peer() {
 async fn watch_does_not_spin_if_listener_closes_every_connection() {
     let (listener, closing) = listen().await;
     let (_, refusing) = listen().await;
-    let peers = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
+    let peers = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let (tick, mut ticks) = mpsc::channel(64);
     let _clock = peers.watch(&refusing, Box::new(move |_| tick.try_send(()).unwrap_or_default()));
     let _watch = peers.watch(&closing, Box::new(drop));
@@ -105,7 +105,7 @@ async fn watch_does_not_spin_if_listener_closes_every_connection() {
 #[tokio::test]
 async fn request_times_out_during_handshake_without_failing_others() {
     let (listener, address) = listen().await;
-    let peers: Arc<dyn Peers> = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
+    let peers: Arc<dyn PeerTransport> = SocketPeerTransport::new(tokio::runtime::Handle::current(), "1".to_owned());
     let begin = |timeout| peers.begin(&address, &ApiVersionsRequest::default(), 3, timeout).expect("it fits");
     let (patient, hasty) = (begin(TIMEOUT), begin(Duration::from_millis(1)));
     assert_eq!(tokio::time::timeout(TIMEOUT, hasty.response(|_| ())).await, Ok(Err(PeerError::Silent)));

@@ -21,7 +21,7 @@ thread_local! {
 
 /// A socket that reads ahead.
 #[derive(Debug)]
-pub struct Below {
+pub struct ReadAheadSocket {
     stream: TcpStream,
     /// Read-ahead buffer. `ahead[from..]` has not been consumed yet.
     ahead: Vec<u8>,
@@ -72,14 +72,14 @@ impl RecordCursor {
     }
 }
 
-impl Below {
-    pub(crate) fn new(stream: TcpStream) -> Below {
-        Below { stream, ahead: Vec::new(), from: 0, record: None }
+impl ReadAheadSocket {
+    pub(crate) fn new(stream: TcpStream) -> ReadAheadSocket {
+        ReadAheadSocket { stream, ahead: Vec::new(), from: 0, record: None }
     }
 
     /// Creates a socket that reads one record at a time, so that requests after the handshake stay in the kernel.
-    pub(crate) fn by_records(stream: TcpStream) -> Below {
-        Below { record: Some(RecordCursor::default()), ..Below::new(stream) }
+    pub(crate) fn by_records(stream: TcpStream) -> ReadAheadSocket {
+        ReadAheadSocket { record: Some(RecordCursor::default()), ..ReadAheadSocket::new(stream) }
     }
 
     /// Switches to reading ahead. Returns whether only complete records have been read so far.
@@ -105,7 +105,7 @@ impl Below {
     }
 }
 
-impl AsyncRead for Below {
+impl AsyncRead for ReadAheadSocket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if let Some(record) = &mut this.record {
@@ -127,7 +127,7 @@ impl AsyncRead for Below {
     }
 }
 
-impl AsyncWrite for Below {
+impl AsyncWrite for ReadAheadSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }

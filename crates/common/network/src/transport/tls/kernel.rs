@@ -4,7 +4,7 @@
 //! before a key has encrypted more than is safe. Kafka clients then reconnect.
 #![expect(unsafe_code, reason = "socket options and a control message that rustix lacks")]
 
-use super::Below;
+use super::ReadAheadSocket;
 use rustls::{ConnectionTrafficSecrets, ProtocolVersion, ServerConnection};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -48,7 +48,7 @@ pub(super) fn prepare(socket: &TcpStream) -> bool {
 impl KernelTls {
     /// Passes the keys of a completed handshake to the kernel. rustls must not have buffered any part of a later
     /// record.
-    pub(super) fn take_over(below: Below, connection: ServerConnection) -> io::Result<KernelTls> {
+    pub(super) fn take_over(below: ReadAheadSocket, connection: ServerConnection) -> io::Result<KernelTls> {
         let socket = below.into_socket();
         let certificate = super::certificate_of(&connection);
         let version = match connection.protocol_version() {

@@ -1,6 +1,6 @@
 //! Kafka's `ssl.*` configs and their conversion to rustls configs.
 
-use super::trust::{ClientCheck, ServerCheck};
+use super::trust::{ClientVerifier, ServerVerifier};
 use auth::{KeyEntry, KeyStore, Secret, StoreKind};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
@@ -280,7 +280,7 @@ fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup])
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier = if asked == ClientAuth::Requested { verifier.allow_unauthenticated() } else { verifier };
             let inner = verifier.build().map_err(|error| error.to_string())?;
-            builder.with_client_cert_verifier(Arc::new(ClientCheck { inner, trusted }))
+            builder.with_client_cert_verifier(Arc::new(ClientVerifier { inner, trusted }))
         }
     };
     let (chain, key) = settings.key()?.ok_or(
@@ -301,7 +301,7 @@ pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, ConfigError
         Some(named) => named,
         None => (system_roots()?, Vec::new()),
     };
-    let verifier = ServerCheck {
+    let verifier = ServerVerifier {
         roots,
         trusted,
         checks_host: settings.checks_host,

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// Verifies a server's certificate on the client side.
 #[derive(Debug)]
-pub(super) struct ServerCheck {
+pub(super) struct ServerVerifier {
     pub(super) roots: RootCertStore,
     pub(super) trusted: Vec<CertificateDer<'static>>,
     /// Whether the certificate must match the host name.
@@ -22,7 +22,7 @@ pub(super) struct ServerCheck {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for ServerCheck {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -67,12 +67,12 @@ impl ServerCertVerifier for ServerCheck {
 
 /// Verifies a client's certificate on the listener side.
 #[derive(Debug)]
-pub(super) struct ClientCheck {
+pub(super) struct ClientVerifier {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
     pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 
-impl ClientCertVerifier for ClientCheck {
+impl ClientCertVerifier for ClientVerifier {
     fn offer_client_auth(&self) -> bool {
         self.inner.offer_client_auth()
     }

@@ -23,7 +23,7 @@ pub enum Left {
 
 /// The delete horizon to set on a rewritten batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Horizon {
+pub struct DeleteHorizon {
     /// The time from which tombstones and markers may be removed. Applies only to a batch without a delete horizon.
     pub at: Timestamp,
     /// Whether to set the horizon even without tombstones, for a transaction marker that is no longer needed.
@@ -49,7 +49,7 @@ impl BatchView<'_> {
         &self,
         scratch: &mut Scratch,
         record_bytes_max: usize,
-        horizon: Horizon,
+        horizon: DeleteHorizon,
         judge: &mut impl Judge,
         out: &mut Vec<u8>,
     ) -> Result<Left, BatchError> {

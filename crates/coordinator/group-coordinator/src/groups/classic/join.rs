@@ -6,7 +6,7 @@ use super::refused::{join_error, sync_error};
 use super::{ClassicGroup, State, Step};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext, consumer};
-use coordinator_core::{Effects, Ticket};
+use coordinator_core::{Effects, PendingRequestId};
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use std::borrow::Cow;
@@ -357,7 +357,7 @@ impl ClassicGroup {
 
     pub(super) fn answer_join(&mut self, step: &mut Step<'_>, id: &str, reply: Reply) -> bool {
         let ticket = self.members.get_mut(id).and_then(|member| member.awaiting_join.take());
-        ticket.is_some_and(|ticket: Ticket| {
+        ticket.is_some_and(|ticket: PendingRequestId| {
             step.effects.reply(ticket, Ok(reply));
             true
         })

@@ -1,6 +1,6 @@
 //! A member of a classic group.
 
-use coordinator_core::Ticket;
+use coordinator_core::PendingRequestId;
 use protocol::messages::group_metadata_value::MemberMetadata;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,9 +24,9 @@ pub struct Member {
     /// The assignment received from the leader.
     pub assignment: Vec<u8>,
     /// The member's pending JoinGroup request.
-    pub(super) awaiting_join: Option<Ticket>,
+    pub(super) awaiting_join: Option<PendingRequestId>,
     /// The member's pending SyncGroup request.
-    pub(super) awaiting_sync: Option<Ticket>,
+    pub(super) awaiting_sync: Option<PendingRequestId>,
     /// Whether the member is still waiting for its first JoinGroup response and therefore cannot heartbeat.
     pub(super) is_new: bool,
     /// When the session expires. `None` if the deadline passed while the member had a pending request.
@@ -78,9 +78,9 @@ impl Member {
 /// The number of members that support each protocol. Cached because every join checks it and a member can list a
 /// million protocols.
 #[derive(Debug, Default)]
-pub(super) struct Supported(BTreeMap<Box<str>, usize>);
+pub(super) struct ProtocolSupportCounts(BTreeMap<Box<str>, usize>);
 
-impl Supported {
+impl ProtocolSupportCounts {
     pub(super) fn add(&mut self, member: &Member) {
         for name in member.names() {
             match self.0.get_mut(name) {

@@ -90,7 +90,7 @@ fn admit_join<'a>(
     };
     let of_instance = instance.and_then(|instance| group.static_member(instance)).map(|(known, _)| known);
     let is_downgrade =
-        of_instance.is_some_and(|id| convert::is_downgrade(group, convert::Going::Replaced(id), settings));
+        of_instance.is_some_and(|id| convert::is_downgrade(group, convert::DepartingMembers::Replaced(id), settings));
     let metadata = request.protocols.first().map_or(&[][..], |protocol| &protocol.metadata);
     let subscription = embedded::subscription(metadata).map_err(|_| refuse(ErrorCode::InconsistentGroupProtocol))?;
     Ok(Joining { protocols, subscription, replaces, is_downgrade })

@@ -129,7 +129,7 @@ pub(super) fn classic_metadata<'a>(
 
 /// Members that are departing from a group.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Going<'a> {
+pub(super) enum DepartingMembers<'a> {
     /// Members that leave or are fenced.
     Out(&'a BTreeSet<String>),
     /// A static member that is replaced by a classic-protocol member.
@@ -137,15 +137,15 @@ pub(super) enum Going<'a> {
 }
 
 /// Returns whether the group is downgraded when these members depart, which requires that all remaining members use the
-/// classic protocol. `Going::Replaced` identifies the member that a classic member replaces.
-pub(super) fn is_downgrade(group: &ConsumerGroup, going: Going<'_>, settings: &Settings) -> bool {
+/// classic protocol. `DepartingMembers::Replaced` identifies the member that a classic member replaces.
+pub(super) fn is_downgrade(group: &ConsumerGroup, going: DepartingMembers<'_>, settings: &Settings) -> bool {
     let (others_are_classic, staying) = match going {
-        Going::Out(ids) => {
+        DepartingMembers::Out(ids) => {
             let mut staying = group.members().iter().filter(|(id, _)| !ids.contains(*id));
             let count = staying.clone().count();
             (count > 0 && staying.all(|(_, member)| member.classic.is_some()), count)
         }
-        Going::Replaced(id) => {
+        DepartingMembers::Replaced(id) => {
             let is_consumer = |of: &str| group.members().get(of).is_some_and(|member| member.classic.is_none());
             let mut others = group.members().iter().filter(|(other, _)| *other != id);
             (is_consumer(id) && others.all(|(_, member)| member.classic.is_some()), group.members().len())

@@ -34,7 +34,7 @@ pub(crate) fn heartbeat(
 }
 
 /// The group that had this ID before the first consumer-protocol member joined.
-enum Before {
+enum PreviousGroup {
     Nothing,
     /// An empty classic group. It is replaced, and its offsets are kept.
     EmptyClassic,
@@ -42,16 +42,16 @@ enum Before {
     Classic(Box<ConsumerGroup>),
 }
 
-fn before(groups: &mut Groups, id: &str, is_joining: bool) -> Result<Before, Refusal> {
+fn before(groups: &mut Groups, id: &str, is_joining: bool) -> Result<PreviousGroup, Refusal> {
     let not_found = |why: String| Err(Refusal::new(ErrorCode::GroupIdNotFound, why));
     match groups.groups.get(id) {
-        Some(Group::Classic(group)) if is_joining && group.is_empty() => Ok(Before::EmptyClassic),
+        Some(Group::Classic(group)) if is_joining && group.is_empty() => Ok(PreviousGroup::EmptyClassic),
         Some(Group::Classic(group)) if is_joining => {
             let upgraded = convert::upgraded(id, group, &groups.settings, &groups.image, &mut groups.hashes)?;
-            Ok(Before::Classic(Box::new(upgraded)))
+            Ok(PreviousGroup::Classic(Box::new(upgraded)))
         }
         Some(_) => not_found(format!("Group {id} is not a consumer group.")),
-        None if is_joining => Ok(Before::Nothing),
+        None if is_joining => Ok(PreviousGroup::Nothing),
         None => not_found(format!("Consumer group {id} not found.")),
     }
 }
@@ -74,8 +74,8 @@ fn beat(
     let before = before(groups, id, request.member_epoch == 0)?;
     let nobody = ConsumerGroup::default();
     let group = match &before {
-        Before::Classic(upgraded) => upgraded,
-        Before::EmptyClassic | Before::Nothing => &nobody,
+        PreviousGroup::Classic(upgraded) => upgraded,
+        PreviousGroup::EmptyClassic | PreviousGroup::Nothing => &nobody,
     };
     let admitted = admit::admit(group, id, request, size_max, &member_id)?;
     begin(groups, &groups.id(id), cx.now, before, effects);
@@ -89,10 +89,10 @@ fn beat(
 }
 
 /// Creates the consumer group, replacing any previous group with this ID.
-fn begin(groups: &mut Groups, id: &GroupId, now: Now, before: Before, effects: &mut Effects<Groups>) {
+fn begin(groups: &mut Groups, id: &GroupId, now: Now, before: PreviousGroup, effects: &mut Effects<Groups>) {
     let (group, creation) = match before {
-        Before::Nothing | Before::EmptyClassic => (ConsumerGroup::default(), Vec::new()),
-        Before::Classic(upgraded) => {
+        PreviousGroup::Nothing | PreviousGroup::EmptyClassic => (ConsumerGroup::default(), Vec::new()),
+        PreviousGroup::Classic(upgraded) => {
             let creation = upgraded.creation(id);
             (*upgraded, creation)
         }

@@ -82,7 +82,7 @@ pub(super) fn remove(
         return;
     }
     step.journal(why);
-    if convert::is_downgrade(group, convert::Going::Out(gone), &settings) {
+    if convert::is_downgrade(group, convert::DepartingMembers::Out(gone), &settings) {
         let why = "downgraded to a classic group: only classic protocol members remain".to_owned();
         match downgrade(groups, id, now, gone, Some(why), effects) {
             Ok(()) => return,

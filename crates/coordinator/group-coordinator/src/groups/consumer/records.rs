@@ -3,7 +3,7 @@
 use super::{ConsumerGroup, Member, ResolvedRegex, Sessions};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
-use crate::groups::step::KeptGroup;
+use crate::groups::step::ReplayableGroup;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 use std::borrow::Cow;
@@ -96,7 +96,7 @@ pub(super) fn no_regex(group: &str, regex: &str) -> Record {
     Record::ConsumerRegex(regex_key(group, regex), None)
 }
 
-impl KeptGroup for ConsumerGroup {
+impl ReplayableGroup for ConsumerGroup {
     fn is_removed_by(record: &Record) -> bool {
         matches!(record, Record::Consumer(_, None))
     }

@@ -11,7 +11,7 @@ const GROUP_RESOURCE: i8 = 32;
 
 /// A group's timeout and interval overrides, in ms.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct OwnConfig {
+pub(crate) struct GroupConfigOverride {
     session_timeout_ms: Option<i32>,
     heartbeat_interval_ms: Option<i32>,
     assignment_interval_ms: Option<i32>,
@@ -20,13 +20,13 @@ pub(crate) struct OwnConfig {
 /// Per-group config overrides and the broker-level defaults. Extracted from the metadata when it changes, because every
 /// heartbeat reads them.
 #[derive(Debug, Default)]
-pub(crate) struct OwnConfigs {
-    by_group: BTreeMap<Box<str>, OwnConfig>,
+pub(crate) struct GroupConfigOverrides {
+    by_group: BTreeMap<Box<str>, GroupConfigOverride>,
     /// Broker-level overrides. Only the assignment interval is dynamic.
-    of_all: OwnConfig,
+    of_all: GroupConfigOverride,
 }
 
-impl OwnConfigs {
+impl GroupConfigOverrides {
     pub(crate) fn of_image(image: &MetadataImage, node_id: i32) -> Self {
         let interval = |broker: &str| {
             let mut set = image.configs(BROKER_RESOURCE, broker);
@@ -35,7 +35,7 @@ impl OwnConfigs {
         };
         // A per-broker config takes precedence over the cluster-wide default.
         let assignment_interval_ms = interval(&node_id.to_string()).or_else(|| interval(""));
-        let of_all = OwnConfig { assignment_interval_ms, ..OwnConfig::default() };
+        let of_all = GroupConfigOverride { assignment_interval_ms, ..GroupConfigOverride::default() };
         let by_group = image.config_resources(GROUP_RESOURCE).map(|group| {
             let mut own = of_all;
             for (name, value) in image.configs(GROUP_RESOURCE, group) {
@@ -51,7 +51,7 @@ impl OwnConfigs {
         Self { by_group: by_group.collect(), of_all }
     }
 
-    pub(crate) fn of(&self, group: &str) -> OwnConfig {
+    pub(crate) fn of(&self, group: &str) -> GroupConfigOverride {
         self.by_group.get(group).copied().unwrap_or(self.of_all)
     }
 }
@@ -60,7 +60,7 @@ impl OwnConfigs {
 #[derive(Clone, Copy)]
 pub(crate) struct Config<'a> {
     pub(crate) settings: &'a Settings,
-    pub(crate) own: OwnConfig,
+    pub(crate) own: GroupConfigOverride,
     /// The metadata offset at which a topic was last created.
     pub(crate) new_topics_at: i64,
 }

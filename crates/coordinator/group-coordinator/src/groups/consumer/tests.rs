@@ -3,7 +3,7 @@
 use super::tests_support::{add_topic, image};
 use super::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
 use crate::settings::{Bounded, ConsumerSettings};
-use crate::testing::{Beat, World, beats, first_beat};
+use crate::testing::{TestHeartbeat, World, beats, first_beat};
 use crate::{Group, Record, Settings};
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use types::{ErrorCode, Timestamp, Uuid};
@@ -51,7 +51,7 @@ fn code(answer: Result<ConsumerGroupHeartbeatResponse<'_>, types::Refusal>) -> E
     answer.map_or_else(|refusal| refusal.code, |_| ErrorCode::None)
 }
 
-fn ok(world: &mut World, beat: &Beat) -> ConsumerGroupHeartbeatResponse<'static> {
+fn ok(world: &mut World, beat: &TestHeartbeat) -> ConsumerGroupHeartbeatResponse<'static> {
     world.beat(beat).unwrap_or_else(|refusal| panic!("{beat:?}: {refusal}"))
 }
 
@@ -128,7 +128,7 @@ fn two_members(world: &mut World) -> i32 {
     let must = ok(world, &beats("a", 2));
     let kept = told(&must).expect("a is told to give up");
     assert_eq!((must.member_epoch, kept.len()), (2, 3));
-    let moved = ok(world, &Beat { owned: has(&kept), ..beats("a", 2) });
+    let moved = ok(world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
     assert_eq!(moved.member_epoch, 3);
     let got = ok(world, &beats("b", 3));
     assert_eq!(told(&got).map(|got| got.len()), Some(3));
@@ -148,7 +148,7 @@ fn first_member_gets_all_partitions_in_one_heartbeat() {
     let again = ok(&mut world, &beats("a", 2));
     assert_eq!((again.member_epoch, told(&again)), (2, None), "nothing new is told");
     assert_eq!(world.log.len(), 5, "and nothing written");
-    let full = ok(&mut world, &Beat { epoch: 2, owned: has(&[0]), ..first_beat("a") });
+    let full = ok(&mut world, &TestHeartbeat { epoch: 2, owned: has(&[0]), ..first_beat("a") });
     assert_eq!(told(&full), Some(vec![0, 1, 2, 3, 4, 5]), "who says everything is told everything");
 }
 
@@ -169,11 +169,11 @@ fn partitions_move_only_after_revocation() {
         (2, MemberState::UnrevokedPartitions),
         "its epoch stays until then"
     );
-    let still = ok(&mut world, &Beat { owned: has(&[0, 1, 2, 3, 4, 5]), ..beats("a", 2) });
+    let still = ok(&mut world, &TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..beats("a", 2) });
     assert_eq!((still.member_epoch, told(&still)), (2, None), "it has not given them up");
     let waiting = ok(&mut world, &beats("b", 3));
     assert_eq!(told(&waiting), None);
-    let done = ok(&mut world, &Beat { owned: has(&kept), ..beats("a", 2) });
+    let done = ok(&mut world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
     assert_eq!((done.member_epoch, state(&world, "a")), (3, MemberState::Stable));
     let got = told(&ok(&mut world, &beats("b", 3))).expect("they are free");
     assert_eq!(got.len(), 3);
@@ -217,7 +217,7 @@ fn member_is_removed_after_session_timeout() {
 #[test]
 fn member_that_does_not_revoke_in_time_is_fenced() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
+    ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..first_beat("a") });
     ok(&mut world, &first_beat("b"));
     ok(&mut world, &beats("a", 2));
     assert_eq!(state(&world, "a"), MemberState::UnrevokedPartitions);
@@ -233,11 +233,11 @@ fn member_that_does_not_revoke_in_time_is_fenced() {
 #[test]
 fn member_that_revokes_in_time_stays() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
+    ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..first_beat("a") });
     ok(&mut world, &first_beat("b"));
     let kept = told(&ok(&mut world, &beats("a", 2))).expect("what to keep");
     world.pass(9_999);
-    ok(&mut world, &Beat { owned: has(&kept), ..beats("a", 2) });
+    ok(&mut world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
     world.pass(20_000);
     assert_eq!(group(&world).members().len(), 2);
 }
@@ -246,7 +246,7 @@ fn member_that_revokes_in_time_stays() {
 fn wrong_member_epoch_is_fenced() {
     let mut world = world(at_once());
     let epoch = two_members(&mut world);
-    let refused = |world: &mut World, beat: &Beat| code(world.beat(beat));
+    let refused = |world: &mut World, beat: &TestHeartbeat| code(world.beat(beat));
     assert_eq!(refused(&mut world, &beats("a", epoch + 1)), ErrorCode::FencedMemberEpoch);
     assert_eq!(
         refused(&mut world, &beats("a", epoch - 1)),
@@ -254,12 +254,15 @@ fn wrong_member_epoch_is_fenced() {
         "it says nothing of what it has"
     );
     let kept: Vec<i32> = group(&world).members()["a"].assigned[&T].keys().copied().collect();
-    let lost_answer = Beat { owned: has(&kept), ..beats("a", epoch - 1) };
+    let lost_answer = TestHeartbeat { owned: has(&kept), ..beats("a", epoch - 1) };
     assert_eq!(ok(&mut world, &lost_answer).member_epoch, epoch, "the answer with the new epoch was lost");
-    let too_much = Beat { owned: has(&[0, 1, 2, 3, 4, 5]), ..beats("a", epoch - 1) };
+    let too_much = TestHeartbeat { owned: has(&[0, 1, 2, 3, 4, 5]), ..beats("a", epoch - 1) };
     assert_eq!(refused(&mut world, &too_much), ErrorCode::FencedMemberEpoch);
     assert_eq!(refused(&mut world, &beats("stranger", epoch)), ErrorCode::UnknownMemberId);
-    assert_eq!(refused(&mut world, &Beat { group: "absent", ..beats("a", epoch) }), ErrorCode::GroupIdNotFound);
+    assert_eq!(
+        refused(&mut world, &TestHeartbeat { group: "absent", ..beats("a", epoch) }),
+        ErrorCode::GroupIdNotFound
+    );
     // A fenced member rejoins with the same ID and gets its previous partitions.
     let again = ok(&mut world, &first_beat("a"));
     assert_eq!((again.member_epoch, told(&again)), (epoch, Some(kept)));
@@ -296,7 +299,7 @@ fn partition_can_be_committed_until_it_is_revoked() {
     let kept = told(&ok(&mut world, &beats("a", 2))).expect("what to keep");
     let given = (0..6).find(|partition| !kept.contains(partition)).expect("three of them");
     assert_eq!(world.commit_offset("a", 2, given, 5), ErrorCode::None);
-    ok(&mut world, &Beat { owned: has(&kept), ..beats("a", 2) });
+    ok(&mut world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
     assert_eq!(world.commit_offset("a", 2, given, 6), ErrorCode::StaleMemberEpoch);
 }
 
@@ -310,22 +313,22 @@ fn offset_commit_before_v9_is_rejected() {
 #[test]
 fn static_member_regains_assignment_after_temporary_leave() {
     let mut world = world(at_once());
-    let fixed = Beat { instance: Some("i"), ..first_beat("a") };
+    let fixed = TestHeartbeat { instance: Some("i"), ..first_beat("a") };
     ok(&mut world, &fixed);
     let b = ok(&mut world, &first_beat("b")).member_epoch;
-    let kept = told(&ok(&mut world, &Beat { instance: Some("i"), ..beats("a", 2) })).expect("what to keep");
-    ok(&mut world, &Beat { instance: Some("i"), owned: has(&kept), ..beats("a", 2) });
+    let kept = told(&ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", 2) })).expect("what to keep");
+    ok(&mut world, &TestHeartbeat { instance: Some("i"), owned: has(&kept), ..beats("a", 2) });
     ok(&mut world, &beats("b", b));
     let mark = world.log.len();
-    let left = ok(&mut world, &Beat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
+    let left = ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
     assert_eq!((left.member_epoch, kinds(&world, mark).as_str()), (LEAVE_STATIC, "current"));
     assert_eq!(told(&ok(&mut world, &beats("b", b))), None, "nobody gets its partitions");
     assert_eq!(world.commit_offset("a", b, kept[0], 5), ErrorCode::StaleMemberEpoch);
     let mark = world.log.len();
-    let back = ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a2") });
+    let back = ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a2") });
     assert_eq!((back.member_epoch, told(&back)), (b, Some(kept.clone())));
     assert_eq!(kinds(&world, mark), "-current -its-target -member member its-target current current");
-    assert_eq!(code(world.beat(&Beat { instance: Some("i"), ..beats("a", b) })), ErrorCode::FencedInstanceId);
+    assert_eq!(code(world.beat(&TestHeartbeat { instance: Some("i"), ..beats("a", b) })), ErrorCode::FencedInstanceId);
     assert_eq!(code(world.beat(&beats("a", b))), ErrorCode::UnknownMemberId);
     assert_eq!(group(&world).epoch(), b, "no rebalance");
     assert_eq!(world.commit_offset("a2", b, kept[0], 6), ErrorCode::None);
@@ -334,8 +337,8 @@ fn static_member_regains_assignment_after_temporary_leave() {
 #[test]
 fn absent_static_member_is_removed_after_session_timeout() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a") });
-    ok(&mut world, &Beat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
+    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a") });
+    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
     world.pass(44_999);
     assert_eq!(group(&world).members().len(), 1);
     world.pass(1);
@@ -345,21 +348,21 @@ fn absent_static_member_is_removed_after_session_timeout() {
 #[test]
 fn instance_id_belongs_to_one_member() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a") });
-    let other = world.beat(&Beat { instance: Some("i"), ..first_beat("b") });
+    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a") });
+    let other = world.beat(&TestHeartbeat { instance: Some("i"), ..first_beat("b") });
     assert_eq!(code(other), ErrorCode::UnreleasedInstanceId);
-    let unknown = Beat { instance: Some("j"), ..beats("a", 2) };
+    let unknown = TestHeartbeat { instance: Some("j"), ..beats("a", 2) };
     assert_eq!(code(world.beat(&unknown)), ErrorCode::UnknownMemberId);
-    let for_good = Beat { instance: Some("i"), ..beats("a", LEAVE) };
+    let for_good = TestHeartbeat { instance: Some("i"), ..beats("a", LEAVE) };
     ok(&mut world, &for_good);
     assert!(group(&world).is_empty());
-    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("b") });
+    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("b") });
 }
 
 #[test]
 fn metadata_hash_detects_new_topics_and_partitions() {
     let mut world = world(at_once());
-    let both = Beat { topics: Some(vec!["t", "later"]), ..first_beat("a") };
+    let both = TestHeartbeat { topics: Some(vec!["t", "later"]), ..first_beat("a") };
     assert_eq!(told(&ok(&mut world, &both)).map(|all| all.len()), Some(6));
     world.publish(|image| add_topic(image, Uuid(9), "elsewhere", &[vec![1]]), &[Uuid(9)]);
     assert_eq!(ok(&mut world, &beats("a", 2)).member_epoch, 2, "it does not read that one");
@@ -375,17 +378,17 @@ fn metadata_hash_detects_new_topics_and_partitions() {
 #[test]
 fn deleted_topic_is_revoked() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { topics: Some(vec!["t", "u"]), ..first_beat("a") });
+    ok(&mut world, &TestHeartbeat { topics: Some(vec!["t", "u"]), ..first_beat("a") });
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     let remove = protocol::messages::remove_topic_record::RemoveTopicRecord { topic_id: T, ..Default::default() };
     world.publish(|image| image.apply(&remove.into(), &mut metadata::Changes::default()), &[T]);
     let less = ok(
         &mut world,
-        &Beat { owned: Some(vec![(T, vec![0, 1, 2, 3, 4, 5]), (Uuid(2), vec![0, 1])]), ..beats("a", 2) },
+        &TestHeartbeat { owned: Some(vec![(T, vec![0, 1, 2, 3, 4, 5]), (Uuid(2), vec![0, 1])]), ..beats("a", 2) },
     );
     assert_eq!(told(&less), Some(vec![]));
     assert_eq!(state(&world, "a"), MemberState::UnrevokedPartitions);
-    let done = ok(&mut world, &Beat { owned: Some(vec![(Uuid(2), vec![0, 1])]), ..beats("a", 2) });
+    let done = ok(&mut world, &TestHeartbeat { owned: Some(vec![(Uuid(2), vec![0, 1])]), ..beats("a", 2) });
     assert_eq!((done.member_epoch, group(&world).state()), (3, State::Stable));
     assert_eq!(world.shard.machine().offsets().get("g", "t", 0), None);
 }
@@ -395,20 +398,20 @@ fn subscription_change_revokes_old_partitions() {
     let mut world = world(at_once());
     ok(&mut world, &first_beat("a"));
     let mark = world.log.len();
-    let other = ok(&mut world, &Beat { topics: Some(vec!["u"]), ..beats("a", 2) });
+    let other = ok(&mut world, &TestHeartbeat { topics: Some(vec!["u"]), ..beats("a", 2) });
     assert_eq!((other.member_epoch, told(&other)), (2, Some(vec![])), "it has to give up first");
     assert_eq!(kinds(&world, mark), "member epoch its-target target current");
-    let done = ok(&mut world, &Beat { owned: Some(vec![]), ..beats("a", 2) });
+    let done = ok(&mut world, &TestHeartbeat { owned: Some(vec![]), ..beats("a", 2) });
     assert_eq!((done.member_epoch, done.assignment.map_or(0, |all| all.topic_partitions.len())), (3, 1));
     // A member with an empty subscription stays in the group.
-    let none = ok(&mut world, &Beat { topics: Some(vec![]), owned: Some(vec![]), ..beats("a", 3) });
+    let none = ok(&mut world, &TestHeartbeat { topics: Some(vec![]), owned: Some(vec![]), ..beats("a", 3) });
     assert_eq!((none.member_epoch, group(&world).state()), (4, State::Stable));
 }
 
 #[test]
 fn regex_topics_are_assigned_on_next_heartbeat() {
     let mut world = world(at_once());
-    let by_regex = Beat { topics: None, regex: Some("t|u.*"), ..first_beat("a") };
+    let by_regex = TestHeartbeat { topics: None, regex: Some("t|u.*"), ..first_beat("a") };
     let joined = ok(&mut world, &by_regex);
     assert_eq!((joined.member_epoch, told(&joined)), (1, Some(vec![])));
     assert_eq!(kinds(&world, 0), "member current");
@@ -428,22 +431,22 @@ fn regex_topics_are_assigned_on_next_heartbeat() {
         "{:?}",
         world.log.last()
     );
-    let wrong = world.beat(&Beat { topics: None, regex: Some("("), ..first_beat("b") });
+    let wrong = world.beat(&TestHeartbeat { topics: None, regex: Some("("), ..first_beat("b") });
     assert_eq!(code(wrong), ErrorCode::InvalidRegularExpression);
 }
 
 #[test]
 fn members_select_the_server_assignor() {
     let mut world = world(at_once());
-    let range = Beat { assignor: Some("range"), ..first_beat("a") };
+    let range = TestHeartbeat { assignor: Some("range"), ..first_beat("a") };
     ok(&mut world, &range);
     assert_eq!(world.describe_consumer("g").assignor_name, "range");
-    let other = world.beat(&Beat { assignor: Some("mine"), ..first_beat("b") });
+    let other = world.beat(&TestHeartbeat { assignor: Some("mine"), ..first_beat("b") });
     let refusal = other.expect_err("there is no such assignor");
     assert_eq!(refusal.code, ErrorCode::UnsupportedAssignor);
     assert_eq!(refusal.message, "ServerAssignor mine is not supported. Supported assignors: uniform, range.");
     let epoch = group(&world).epoch();
-    ok(&mut world, &Beat { assignor: Some("uniform"), ..beats("a", 2) });
+    ok(&mut world, &TestHeartbeat { assignor: Some("uniform"), ..beats("a", 2) });
     assert_eq!(group(&world).epoch(), epoch + 1, "another assignor assigns anew");
 }
 
@@ -471,7 +474,7 @@ fn assignment_interval_limits_target_computation() {
 fn oversized_subscription_is_rejected() {
     let long: &'static str = "x".repeat(30_000).leak();
     let mut world = world(at_once());
-    let beat = Beat { topics: Some(vec![long; 600]), ..first_beat("m1") };
+    let beat = TestHeartbeat { topics: Some(vec![long; 600]), ..first_beat("m1") };
     assert_eq!(world.beat(&beat).expect_err("18 MB").code, ErrorCode::InvalidRequest);
     assert_eq!(world.log.len(), 0);
 }
@@ -481,26 +484,26 @@ fn a_full_group_takes_no_more() {
     let mut settings = at_once();
     settings.consumer.size_max = 1;
     let mut world = world(settings);
-    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a") });
+    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a") });
     assert_eq!(code(world.beat(&first_beat("b"))), ErrorCode::GroupMaxSizeReached);
-    ok(&mut world, &Beat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
-    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a2") });
+    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
+    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..first_beat("a2") });
 }
 
 #[test]
 fn invalid_heartbeats_are_rejected_without_side_effects() {
     let mut world = world(at_once());
-    let refused = |world: &mut World, beat: Beat| code(world.beat(&beat));
+    let refused = |world: &mut World, beat: TestHeartbeat| code(world.beat(&beat));
     for beat in [
         first_beat(""),
         beats("", 1),
-        Beat { group: "", ..first_beat("a") },
-        Beat { instance: Some(""), ..first_beat("a") },
-        Beat { rack: Some(" "), ..first_beat("a") },
-        Beat { rebalance_ms: -1, ..first_beat("a") },
-        Beat { owned: None, ..first_beat("a") },
-        Beat { owned: has(&[1]), ..first_beat("a") },
-        Beat { topics: None, ..first_beat("a") },
+        TestHeartbeat { group: "", ..first_beat("a") },
+        TestHeartbeat { instance: Some(""), ..first_beat("a") },
+        TestHeartbeat { rack: Some(" "), ..first_beat("a") },
+        TestHeartbeat { rebalance_ms: -1, ..first_beat("a") },
+        TestHeartbeat { owned: None, ..first_beat("a") },
+        TestHeartbeat { owned: has(&[1]), ..first_beat("a") },
+        TestHeartbeat { topics: None, ..first_beat("a") },
         beats("a", LEAVE_STATIC),
         beats("a", -3),
     ] {
@@ -508,20 +511,20 @@ fn invalid_heartbeats_are_rejected_without_side_effects() {
     }
     assert_eq!(refused(&mut world, beats("a", LEAVE)), ErrorCode::GroupIdNotFound);
     assert!(world.log.is_empty() && world.shard.machine().group("g").is_none());
-    let given = ok(&mut world, &Beat { version: 0, ..first_beat("") });
+    let given = ok(&mut world, &TestHeartbeat { version: 0, ..first_beat("") });
     assert_eq!(given.member_id.map(|id| id.len()), Some(22), "version 0 lets the coordinator make the id");
 }
 
 #[test]
 fn a_group_goes_on_after_its_coordinator_has_moved_r41() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
+    ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..first_beat("a") });
     ok(&mut world, &first_beat("b"));
     let kept = told(&ok(&mut world, &beats("a", 2))).expect("what to keep");
     let before = group(&world).clone();
     world.reload();
     assert_eq!(group(&world), &before, "the log says all of it, in the middle of a reconciliation");
-    let moved = ok(&mut world, &Beat { owned: has(&kept), ..beats("a", 2) });
+    let moved = ok(&mut world, &TestHeartbeat { owned: has(&kept), ..beats("a", 2) });
     assert_eq!(moved.member_epoch, 3);
     assert_eq!(told(&ok(&mut world, &beats("b", 3))).map(|got| got.len()), Some(3));
     world.pass(44_999);
@@ -533,7 +536,7 @@ fn a_group_goes_on_after_its_coordinator_has_moved_r41() {
 #[test]
 fn rebalance_timeout_is_enforced_after_reload() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
+    ok(&mut world, &TestHeartbeat { rebalance_ms: 10_000, ..first_beat("a") });
     ok(&mut world, &first_beat("b"));
     ok(&mut world, &beats("a", 2));
     world.reload();
@@ -679,9 +682,9 @@ fn legacy_partition_metadata_is_deleted_on_next_refresh() {
 #[test]
 fn describe_shows_current_and_target_assignments() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rack: Some("r1"), instance: Some("i"), ..first_beat("a") });
+    ok(&mut world, &TestHeartbeat { rack: Some("r1"), instance: Some("i"), ..first_beat("a") });
     ok(&mut world, &first_beat("b"));
-    ok(&mut world, &Beat { instance: Some("i"), ..beats("a", 2) });
+    ok(&mut world, &TestHeartbeat { instance: Some("i"), ..beats("a", 2) });
     let described = world.describe_consumer("g");
     assert_eq!((&*described.group_state, described.group_epoch, described.assignment_epoch), ("Reconciling", 3, 3));
     let count = |of: &protocol::messages::consumer_group_describe_response::Assignment<'_>| {

@@ -5,7 +5,7 @@ use crate::group_id::GroupId;
 use crate::groups::share::no_offsets;
 use crate::groups::{Group, Groups, Reply, RequestContext, Timer};
 use crate::{ClassicGroup, Record, refuse};
-use coordinator_core::{Effects, Now, Ticket, Transaction, TransactionEnd};
+use coordinator_core::{Effects, Now, PendingRequestId, Transaction, TransactionEnd};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -59,7 +59,7 @@ impl Groups {
     }
 
     /// Writes the marker for a transaction that may have committed offsets to this partition.
-    pub fn write_marker(&mut self, ticket: Ticket, end: TransactionEnd, effects: &mut Effects<Groups>) {
+    pub fn write_marker(&mut self, ticket: PendingRequestId, end: TransactionEnd, effects: &mut Effects<Groups>) {
         effects.end_transaction(end);
         effects.reply(ticket, Ok(Reply::Done));
     }

@@ -1,7 +1,7 @@
 //! The group coordinator's part of AlterShareGroupOffsets, DeleteShareGroupOffsets (KIP-932) and share group deletion.
 //! The offsets themselves are stored by the share coordinator, which is called between the steps.
 
-use super::{Initialize, Live, Places, ShareGroup, States, Step, not_found, records};
+use super::{Initialize, Live, PartitionsByTopicId, ShareGroup, StatePartitionMetadata, Step, not_found, records};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use coordinator_core::{Effects, Now};
@@ -16,7 +16,7 @@ use types::{ErrorCode, Refusal, Uuid};
 
 /// An AlterShareGroupOffsets response, and the states that the share coordinator must reinitialize before it is sent.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Altered {
+pub struct AlterOffsetsResult {
     /// The result for each partition, provided that the share coordinator succeeds.
     pub topics: Vec<AlterShareGroupOffsetsResponseTopic<'static>>,
     /// The states to initialize.
@@ -27,7 +27,7 @@ pub struct Altered {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Deleted {
     /// The topics to delete, with all partitions that have state.
-    pub topics: Places,
+    pub topics: PartitionsByTopicId,
     /// Topics that do not exist or have no state for the group, with the error.
     pub unknown: Vec<(String, Refusal)>,
 }
@@ -46,7 +46,7 @@ impl Groups {
     pub fn share_places(&mut self, cx: RequestContext<'_>, id: &str, effects: &mut Effects<Groups>) {
         let places = match self.groups.get(id) {
             Some(Group::Share(ShareGroup { states: Some(states), .. }, _)) => states.initialized.clone(),
-            _ => Places::new(),
+            _ => PartitionsByTopicId::new(),
         };
         effects.reply(cx.ticket, Ok(Reply::SharePlaces(places)));
     }
@@ -136,7 +136,8 @@ impl Groups {
             let known = states.deleting.keys().filter_map(|topic| Some((*topic, step.image.topics().by_id(*topic)?)));
             topics.extend(known.map(|(id, topic)| (id, all_of(topic))));
             let deleting = topics.iter().map(|(topic, (name, _))| (*topic, name.clone())).collect();
-            let record = records::states(&step.id, &States { deleting, ..States::default() });
+            let record =
+                records::states(&step.id, &StatePartitionMetadata { deleting, ..StatePartitionMetadata::default() });
             step.record(group, record);
             doomed.push(((*id).to_owned(), topics));
         }
@@ -174,7 +175,7 @@ fn alter(
     live: &mut Live,
     step: &mut Step<'_>,
     asked: &[AlterShareGroupOffsetsRequestTopic<'_>],
-) -> Altered {
+) -> AlterOffsetsResult {
     let mut states = group.states.clone().unwrap_or_default();
     let mut initialize = Initialize { state_epoch: group.epoch, topics: BTreeMap::new() };
     let topics = asked.iter().map(|asked| {
@@ -207,7 +208,7 @@ fn alter(
     let topics = topics.collect();
     let record = records::states(&step.id, &states);
     step.record(group, record);
-    Altered { topics, initialize }
+    AlterOffsetsResult { topics, initialize }
 }
 
 fn delete(group: &mut ShareGroup, step: &mut Step<'_>, names: &[&str]) -> Deleted {

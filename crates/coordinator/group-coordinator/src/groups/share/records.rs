@@ -1,9 +1,9 @@
 //! The records of a share group.
 
-use super::{Live, Member, ShareGroup, States};
+use super::{Live, Member, ShareGroup, StatePartitionMetadata};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
-use crate::groups::step::KeptGroup;
+use crate::groups::step::ReplayableGroup;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 
@@ -75,7 +75,7 @@ pub(super) fn no_current(group: &str, member: &str) -> Record {
 }
 
 /// Returns the record that lists the partitions with state in the share coordinator.
-pub(super) fn states(group: &str, states: &States) -> Record {
+pub(super) fn states(group: &str, states: &StatePartitionMetadata) -> Record {
     Record::ShareStates(states_key(group), Some(states.value()))
 }
 
@@ -83,7 +83,7 @@ pub(super) fn no_states(group: &str) -> Record {
     Record::ShareStates(states_key(group), None)
 }
 
-impl KeptGroup for ShareGroup {
+impl ReplayableGroup for ShareGroup {
     fn is_removed_by(record: &Record) -> bool {
         matches!(record, Record::Share(_, None))
     }
@@ -122,7 +122,7 @@ impl KeptGroup for ShareGroup {
                     member.assigned.clear();
                 }
             }
-            Record::ShareStates(_, value) => self.states = value.as_ref().map(States::of),
+            Record::ShareStates(_, value) => self.states = value.as_ref().map(StatePartitionMetadata::of),
             // The caller handles the group's tombstone. All other records belong to other group types.
             _ => {}
         }

@@ -13,15 +13,15 @@ use types::{Monotonic, Uuid};
 const NO_START: i64 = -1;
 
 /// Topic names and partition sets, by topic ID.
-pub type Places = BTreeMap<Uuid, (String, BTreeSet<i32>)>;
+pub type PartitionsByTopicId = BTreeMap<Uuid, (String, BTreeSet<i32>)>;
 
 /// The status of a group's partitions in the share coordinator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct States {
+pub struct StatePartitionMetadata {
     /// Partitions whose initialization has been requested.
-    pub initializing: Places,
+    pub initializing: PartitionsByTopicId,
     /// Partitions that have state.
-    pub initialized: Places,
+    pub initialized: PartitionsByTopicId,
     /// Topics whose state deletion has been requested.
     pub deleting: BTreeMap<Uuid, String>,
 }
@@ -35,9 +35,9 @@ pub struct Initialize {
     pub topics: BTreeMap<Uuid, BTreeMap<i32, i64>>,
 }
 
-impl States {
+impl StatePartitionMetadata {
     pub(super) fn value(&self) -> ShareGroupStatePartitionMetadataValue<'static> {
-        let topics = |places: &Places| {
+        let topics = |places: &PartitionsByTopicId| {
             let topics = places.iter().map(|(topic_id, (name, partitions))| TopicPartitionsInfo {
                 topic_id: *topic_id,
                 topic_name: Cow::Owned(name.clone()),
@@ -59,7 +59,7 @@ impl States {
         }
     }
 
-    pub(super) fn of(value: &ShareGroupStatePartitionMetadataValue<'_>) -> States {
+    pub(super) fn of(value: &ShareGroupStatePartitionMetadataValue<'_>) -> StatePartitionMetadata {
         let places = |topics: &[TopicPartitionsInfo<'_>]| {
             let topics = topics.iter();
             let place = |topic: &TopicPartitionsInfo<'_>| {
@@ -68,7 +68,7 @@ impl States {
             topics.map(place).collect()
         };
         let deleting = value.deleting_topics.iter().map(|topic| (topic.topic_id, topic.topic_name.to_string()));
-        States {
+        StatePartitionMetadata {
             initializing: places(&value.initializing_topics),
             initialized: places(&value.initialized_topics),
             deleting: deleting.collect(),
@@ -130,7 +130,9 @@ pub(super) fn initialize(
         let Some(topic) = step.image.topics().by_name(name) else { continue };
         let id = topic.id();
         let is_asked = asked.get(&id).is_some_and(|at| now < at.plus_millis(step.config.initialize_retry_ms));
-        let of = |places: &Places| places.get(&id).map(|(_, partitions)| partitions.clone()).unwrap_or_default();
+        let of = |places: &PartitionsByTopicId| {
+            places.get(&id).map(|(_, partitions)| partitions.clone()).unwrap_or_default()
+        };
         let (initialized, initializing) = (of(&known.initialized), of(&known.initializing));
         let has = |partition: &i32| initialized.contains(partition) || (is_asked && initializing.contains(partition));
         let missing: BTreeSet<i32> = topic.partitions_from(0).map(|(index, _)| index).filter(|one| !has(one)).collect();

@@ -147,7 +147,7 @@ fn offsets_of_empty_group_can_be_altered_and_deleted() {
     begun(&mut world, &altered.initialize, true);
     let ticket = world.ask(0, |groups, cx, effects| groups.delete_share_offsets(cx, "g", &["t", "u"], effects));
     let Some(Ok(Reply::ShareDeleted(deleted))) = world.reply(ticket) else { panic!("it is refused") };
-    assert_eq!(deleted.topics, Places::from([(T, ("t".to_owned(), BTreeSet::from([0])))]));
+    assert_eq!(deleted.topics, PartitionsByTopicId::from([(T, ("t".to_owned(), BTreeSet::from([0])))]));
     assert_eq!(deleted.unknown.len(), 1, "{deleted:?}");
     beat(&mut world, "a", 0, &["u"]).unwrap();
     let ticket = world.ask(0, |groups, cx, effects| groups.alter_share_offsets(cx, "g", &topics, effects));

@@ -1,7 +1,7 @@
 //! Validates StreamsGroupHeartbeat requests. All checks run before any state changes.
 
 use super::tasks::{Tasks, read};
-use super::topology::{self, Configured};
+use super::topology::{self, ConfiguredTopology};
 use super::{LEAVE_STATIC, Live, Member, StreamsGroup};
 use crate::groups::Group;
 use crate::membership::{self, check_instance, unknown_member, unreleased_instance};
@@ -24,7 +24,7 @@ pub(super) struct Admitted {
     /// The member's topology, if the group adopts it.
     pub(super) topology: Option<StreamsGroupTopologyValue<'static>>,
     /// The group's topology, resolved against the existing topics.
-    pub(super) configured: Arc<Configured>,
+    pub(super) configured: Arc<ConfiguredTopology>,
     /// The epoch of the member's topology, if the request includes one.
     pub(super) topology_epoch: Option<i32>,
 }
@@ -209,7 +209,7 @@ fn taken_over(
 }
 
 /// Checks that a member's owned tasks belong to the topology. Skipped until the topology is ready.
-fn check_owned(configured: &Configured, owned: &Tasks) -> Result<(), Refusal> {
+fn check_owned(configured: &ConfiguredTopology, owned: &Tasks) -> Result<(), Refusal> {
     if configured.problem.is_some() {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! Builds the StreamsGroupHeartbeat response.
 
 use super::tasks::{Task, listed};
-use super::topology::Configured;
+use super::topology::ConfiguredTopology;
 use super::{Live, Member, Step, StreamsGroup};
 use crate::groups::RequestContext;
 use protocol::messages::create_topics_request::CreatableTopic;
@@ -143,7 +143,7 @@ fn endpoints(group: &StreamsGroup, live: &Live) -> Vec<EndpointToPartitions<'sta
 }
 
 /// Returns the partitions that the tasks consume. Task N consumes partition N of each input topic that has one.
-fn partitions(configured: Option<&Configured>, tasks: &BTreeSet<Task>) -> Vec<TopicPartition<'static>> {
+fn partitions(configured: Option<&ConfiguredTopology>, tasks: &BTreeSet<Task>) -> Vec<TopicPartition<'static>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (subtopology, partition) in tasks {
         let runnable = configured.and_then(|configured| configured.subtopologies.get(subtopology));

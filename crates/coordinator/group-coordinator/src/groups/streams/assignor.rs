@@ -30,13 +30,13 @@ pub(super) struct Subtopology {
 }
 
 /// Per-member task limits that assign all tasks with counts differing by at most one.
-struct Quota {
+struct TaskQuota {
     floor: usize,
     /// Number of members that may still have one task more than `floor`.
     above: usize,
 }
 
-impl Quota {
+impl TaskQuota {
     fn new(tasks: usize, members: usize) -> Self {
         Self { floor: tasks / members, above: tasks % members }
     }
@@ -51,7 +51,7 @@ impl Quota {
     }
 }
 
-struct Plan<'a> {
+struct TaskAssignmentPlan<'a> {
     seats: &'a [Seat<'a>],
     /// The tasks of each member, in the order of `seats`.
     tasks: Vec<Tasks>,
@@ -65,7 +65,7 @@ pub(super) fn assign(seats: &[Seat<'_>], subtopologies: &[Subtopology], standbys
     if seats.is_empty() {
         return BTreeMap::new();
     }
-    let mut plan = Plan::new(seats);
+    let mut plan = TaskAssignmentPlan::new(seats);
     let all = || subtopologies.iter().flat_map(|of| (0..of.tasks).map(|partition| (Arc::clone(&of.id), partition)));
     plan.assign_active(all().collect());
     let copied: Vec<Task> = subtopologies
@@ -79,7 +79,7 @@ pub(super) fn assign(seats: &[Seat<'_>], subtopologies: &[Subtopology], standbys
     seats.iter().map(|seat| seat.id.to_owned()).zip(plan.tasks).collect()
 }
 
-impl<'a> Plan<'a> {
+impl<'a> TaskAssignmentPlan<'a> {
     fn new(seats: &'a [Seat<'a>]) -> Self {
         let mut processes: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
         seats.iter().for_each(|seat| processes.entry(seat.process).or_default().1 += 1);
@@ -101,7 +101,7 @@ impl<'a> Plan<'a> {
     /// Assigns active tasks in three passes: keep tasks with their previous owners, move others to members that have
     /// their state, and give the rest to the least loaded members.
     fn assign_active(&mut self, tasks: BTreeSet<Task>) {
-        let mut quota = Quota::new(tasks.len(), self.seats.len());
+        let mut quota = TaskQuota::new(tasks.len(), self.seats.len());
         let owners: BTreeMap<&Task, usize> = self
             .seats
             .iter()
@@ -151,7 +151,7 @@ impl<'a> Plan<'a> {
     /// Assigns each standby to a process that does not have the task in any role. Prefers members whose tags differ
     /// from the task's other holders, then those with the task's state and spare capacity, then the least loaded.
     fn assign_standbys(&mut self, tasks: &[Task], replicas: usize, active: usize) {
-        let mut quota = Quota::new(active + tasks.len() * replicas, self.seats.len());
+        let mut quota = TaskQuota::new(active + tasks.len() * replicas, self.seats.len());
         for count in &self.counts {
             // Account for the slots that active tasks have used.
             if *count > quota.floor {

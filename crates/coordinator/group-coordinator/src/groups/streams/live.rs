@@ -2,7 +2,7 @@
 //! new coordinator rebuilds it from heartbeats.
 
 use super::tasks::Task;
-use super::topology::{self, Configured};
+use super::topology::{self, ConfiguredTopology};
 use super::{MemberState, Step, StreamsGroup, leave, target};
 use crate::group_id::GroupId;
 use crate::groups::Groups;
@@ -32,7 +32,7 @@ pub(super) struct Session {
 pub struct Live {
     pub(super) members: BTreeMap<String, Session>,
     /// The resolved topology. `None` if the topics or the topology have changed since it was computed.
-    pub(super) configured: Option<Arc<Configured>>,
+    pub(super) configured: Option<Arc<ConfiguredTopology>>,
     /// The end of the initial rebalance delay, during which the first assignment waits for more members.
     pub(super) delayed_until: Option<Monotonic>,
     /// The member that requested a shutdown of the entire application.
@@ -86,7 +86,7 @@ impl Live {
         &self,
         topology: &StreamsGroupTopologyValue<'_>,
         image: &MetadataImage,
-    ) -> Result<Arc<Configured>, Refusal> {
+    ) -> Result<Arc<ConfiguredTopology>, Refusal> {
         match &self.configured {
             Some(known) => Ok(Arc::clone(known)),
             None => topology::configure(topology, image).map(Arc::new),

@@ -3,7 +3,7 @@
 use super::tasks::{Task, listed, read};
 use super::{LEAVE, Live, Member, StreamsGroup, Tasks};
 use crate::groups::Group;
-use crate::groups::step::KeptGroup;
+use crate::groups::step::ReplayableGroup;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 use protocol::messages::streams_group_target_assignment_member_value::TaskIds;
@@ -93,7 +93,7 @@ pub(super) fn no_current(group: &str, member: &str) -> Record {
     Record::StreamsCurrent(current_key(group, member), None)
 }
 
-impl KeptGroup for StreamsGroup {
+impl ReplayableGroup for StreamsGroup {
     fn is_removed_by(record: &Record) -> bool {
         matches!(record, Record::Streams(_, None))
     }

@@ -5,7 +5,7 @@ use super::tests_support::{at_once, beats, first_beat, has, topic};
 use super::{MemberState, State, StreamsGroup, records};
 use crate::groups::consumer::TopicHashes;
 use crate::groups::consumer::tests_support::{add_topic, image};
-use crate::groups::step::KeptGroup;
+use crate::groups::step::ReplayableGroup;
 use crate::testing::{World, code, joining};
 use crate::{Group, Record, Settings};
 use metadata::MetadataImage;

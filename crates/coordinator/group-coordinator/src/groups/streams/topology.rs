@@ -23,26 +23,26 @@ const NAMED_MAX: usize = 3;
 
 /// The reason why members get no tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Problem {
+pub(super) enum TopologyProblem {
     MissingSourceTopics(String),
     IncorrectlyPartitioned(String),
     MissingInternalTopics(String),
 }
 
-impl Problem {
+impl TopologyProblem {
     /// Returns the status code and detail text for the heartbeat response.
     pub(super) fn status(&self) -> (i8, &str) {
         match self {
-            Problem::MissingSourceTopics(text) => (1, text),
-            Problem::IncorrectlyPartitioned(text) => (2, text),
-            Problem::MissingInternalTopics(text) => (3, text),
+            TopologyProblem::MissingSourceTopics(text) => (1, text),
+            TopologyProblem::IncorrectlyPartitioned(text) => (2, text),
+            TopologyProblem::MissingInternalTopics(text) => (3, text),
         }
     }
 }
 
 /// A subtopology that is ready to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Runnable {
+pub(super) struct ConfiguredSubtopology {
     /// The number of tasks: one per partition of the largest input topic.
     pub(super) tasks: i32,
     /// Whether the subtopology is stateful, so that it can have standbys.
@@ -53,12 +53,12 @@ pub(super) struct Runnable {
 
 /// A topology resolved against the existing topics.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Configured {
+pub(super) struct ConfiguredTopology {
     /// The subtopologies by ID. Empty while the topology is not ready.
-    pub(super) subtopologies: BTreeMap<Arc<str>, Runnable>,
+    pub(super) subtopologies: BTreeMap<Arc<str>, ConfiguredSubtopology>,
     /// The actual or required partition count of each internal topic.
     pub(super) internal: BTreeMap<String, i32>,
-    pub(super) problem: Option<Problem>,
+    pub(super) problem: Option<TopologyProblem>,
     /// The internal topics to create.
     pub(super) missing: Vec<CreatableTopic<'static>>,
 }
@@ -105,9 +105,9 @@ fn invalid(why: String) -> Refusal {
 pub(super) fn configure(
     topology: &StreamsGroupTopologyValue<'_>,
     image: &MetadataImage,
-) -> Result<Configured, Refusal> {
+) -> Result<ConfiguredTopology, Refusal> {
     let existing = |name: &str| i32::try_from(image.topics().by_name(name)?.partition_count()).ok();
-    let of_problem = |problem| Ok(Configured { problem: Some(problem), ..Configured::default() });
+    let of_problem = |problem| Ok(ConfiguredTopology { problem: Some(problem), ..ConfiguredTopology::default() });
     let mut counts: BTreeMap<&str, i32> = BTreeMap::new();
     let mut missing: BTreeSet<&str> = BTreeSet::new();
     for name in topology.subtopologies.iter().flat_map(|of| &of.source_topics) {
@@ -118,11 +118,11 @@ pub(super) fn configure(
     }
     if !missing.is_empty() {
         let text = format!("Source topics {} are missing.", named(missing.into_iter()));
-        return of_problem(Problem::MissingSourceTopics(text));
+        return of_problem(TopologyProblem::MissingSourceTopics(text));
     }
     size_repartition_topics(topology, &mut counts)?;
     if let Err(text) = align(topology, &mut counts) {
-        return of_problem(Problem::IncorrectlyPartitioned(text));
+        return of_problem(TopologyProblem::IncorrectlyPartitioned(text));
     }
     let subtopologies = runnable(topology, &counts)?;
     let internal = internal_topics(topology, &counts, &subtopologies);
@@ -130,16 +130,17 @@ pub(super) fn configure(
         if let Some(found) = existing(name).filter(|found| found != expected) {
             let text =
                 format!("Existing topic {name} has different number of partitions: expected {expected}, found {found}");
-            return of_problem(Problem::IncorrectlyPartitioned(text));
+            return of_problem(TopologyProblem::IncorrectlyPartitioned(text));
         }
     }
     let missing: Vec<_> = internal.iter().filter(|(name, _)| existing(name).is_none()).collect();
     let text = missing.iter().map(|(name, _)| **name).collect::<Vec<_>>().join(", ");
     let is_ready = missing.is_empty();
-    Ok(Configured {
+    Ok(ConfiguredTopology {
         subtopologies: if is_ready { subtopologies } else { BTreeMap::new() },
         internal: internal.iter().map(|(name, (_, count))| ((*name).to_owned(), *count)).collect(),
-        problem: (!is_ready).then(|| Problem::MissingInternalTopics(format!("Internal topics are missing: {text}"))),
+        problem: (!is_ready)
+            .then(|| TopologyProblem::MissingInternalTopics(format!("Internal topics are missing: {text}"))),
         missing: missing.into_iter().map(|(_, (topic, count))| creatable(topic, *count)).collect(),
     })
 }
@@ -212,14 +213,17 @@ fn align<'a>(topology: &'a StreamsGroupTopologyValue<'_>, counts: &mut BTreeMap<
 fn runnable(
     topology: &StreamsGroupTopologyValue<'_>,
     counts: &BTreeMap<&str, i32>,
-) -> Result<BTreeMap<Arc<str>, Runnable>, Refusal> {
+) -> Result<BTreeMap<Arc<str>, ConfiguredSubtopology>, Refusal> {
     let of = |of: &Subtopology<'_>| {
         let reads = inputs(of).map(|name| (name.to_owned(), counts.get(name).copied().unwrap_or(0)));
         let reads: Vec<(String, i32)> = reads.collect();
         let tasks = reads.iter().map(|(_, count)| *count).max().unwrap_or(0);
-        (Arc::from(&*of.subtopology_id), Runnable { tasks, has_state: !of.state_changelog_topics.is_empty(), reads })
+        (
+            Arc::from(&*of.subtopology_id),
+            ConfiguredSubtopology { tasks, has_state: !of.state_changelog_topics.is_empty(), reads },
+        )
     };
-    let all: BTreeMap<Arc<str>, Runnable> = topology.subtopologies.iter().map(of).collect();
+    let all: BTreeMap<Arc<str>, ConfiguredSubtopology> = topology.subtopologies.iter().map(of).collect();
     let tasks: i64 = all.values().map(|of| i64::from(of.tasks)).sum();
     if tasks > TASKS_MAX {
         return Err(invalid(format!("the topology has {tasks} tasks; the limit is {TASKS_MAX}")));
@@ -231,7 +235,7 @@ fn runnable(
 fn internal_topics<'a, 'b>(
     topology: &'a StreamsGroupTopologyValue<'b>,
     counts: &BTreeMap<&str, i32>,
-    subtopologies: &BTreeMap<Arc<str>, Runnable>,
+    subtopologies: &BTreeMap<Arc<str>, ConfiguredSubtopology>,
 ) -> BTreeMap<&'a str, (&'a TopicInfo<'b>, i32)> {
     let mut all = BTreeMap::new();
     for of in &topology.subtopologies {

@@ -88,7 +88,7 @@ enum Event {
 /// Fault probabilities for a run, in thousandths. `lost` and `repeated` apply per message; `crash` and `cut` (network
 /// partition) apply per step.
 #[derive(Clone, Copy)]
-struct Chaos {
+struct FaultProbabilities {
     lost: u64,
     repeated: u64,
     crash: u64,
@@ -100,8 +100,10 @@ struct Chaos {
     batches_max: u64,
 }
 
-const CALM: Chaos = Chaos { lost: 0, repeated: 0, crash: 0, cut: 0, delay_ns_max: 5_000_000, batches_max: 3 };
-const STORM: Chaos = Chaos { lost: 50, repeated: 50, crash: 4, cut: 6, delay_ns_max: 60_000_000, batches_max: 3 };
+const CALM: FaultProbabilities =
+    FaultProbabilities { lost: 0, repeated: 0, crash: 0, cut: 0, delay_ns_max: 5_000_000, batches_max: 3 };
+const STORM: FaultProbabilities =
+    FaultProbabilities { lost: 50, repeated: 50, crash: 4, cut: 6, delay_ns_max: 60_000_000, batches_max: 3 };
 const MILLISECOND: u64 = 1_000_000;
 
 struct Simulation {
@@ -113,14 +115,14 @@ struct Simulation {
     number: u64,
     rng: SeededRng,
     seed: u64,
-    chaos: Chaos,
+    chaos: FaultProbabilities,
     cut: BTreeSet<(i32, i32)>,
     /// The sender and destination of each request. The destination is a node ID or a bootstrap server's pseudo ID.
     askers: BTreeMap<u64, (i32, i32)>,
     fault: Option<TestFault>,
     /// When a voter change request was last sent or received.
     changed_at: u64,
-    seen: invariants::Seen,
+    seen: invariants::ObservedHistory,
 }
 
 impl Simulation {
@@ -162,7 +164,7 @@ impl Simulation {
             askers: BTreeMap::new(),
             fault,
             changed_at: 0,
-            seen: invariants::Seen::default(),
+            seen: invariants::ObservedHistory::default(),
         };
         for id in 1..=count {
             simulation.start(id);

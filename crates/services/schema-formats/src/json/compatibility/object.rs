@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json};
 type Object = Map<String, Json>;
 
 /// The values that an object allows for an undeclared property.
-pub(super) enum Content<'a> {
+pub(super) enum ContentModel<'a> {
     Open,
     Closed,
     Partly(Vec<Place<'a>>),
@@ -51,17 +51,17 @@ impl<'a> Check<'a> {
         let is_demanded = is_required(new, name) && !has_default(property.json);
         let Roles { reader, writer } = self.roles;
         match content(old, name) {
-            Content::Open if !matches!(self.reader.shape(property), Shape::Any) => {
+            ContentModel::Open if !matches!(self.reader.shape(property), Shape::Any) => {
                 let description = format!(
                     "The {reader} schema has an open content model and has a property or item at path '{path}' which is missing in the {writer} schema"
                 );
                 self.add_described("OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path, description);
             }
-            Content::Open => {}
-            Content::Partly(allowed) => {
+            ContentModel::Open => {}
+            ContentModel::Partly(allowed) => {
                 allowed.into_iter().for_each(|allowed| self.places(property, allowed, path));
             }
-            Content::Closed => {}
+            ContentModel::Closed => {}
         }
         if is_demanded {
             self.add("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", path, "has a new required property");
@@ -71,16 +71,16 @@ impl<'a> Check<'a> {
     /// Checks a property that only the writer declares.
     fn removed(&mut self, name: &str, property: Place<'a>, new: (Place<'a>, &'a Object), path: &str) {
         match content(new, name) {
-            Content::Open => {}
-            Content::Closed if matches!(self.writer.shape(property), Shape::Never) => {}
-            Content::Closed => {
+            ContentModel::Open => {}
+            ContentModel::Closed if matches!(self.writer.shape(property), Shape::Never) => {}
+            ContentModel::Closed => {
                 self.add(
                     "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
                     path,
                     "has a closed content model and lacks the property",
                 );
             }
-            Content::Partly(allowed) => {
+            ContentModel::Partly(allowed) => {
                 allowed.into_iter().for_each(|allowed| self.places(allowed, property, path));
             }
         }
@@ -148,18 +148,18 @@ impl<'a> Check<'a> {
     }
 }
 
-fn content<'a>((place, object): (Place<'a>, &'a Object), name: &str) -> Content<'a> {
+fn content<'a>((place, object): (Place<'a>, &'a Object), name: &str) -> ContentModel<'a> {
     let is_match = |pattern: &str| regex::Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(name));
     let patterns = part(object, "patternProperties").into_iter().flatten();
     let matched: Vec<Place<'a>> =
         patterns.filter(|(pattern, _)| is_match(pattern)).map(|(_, json)| place.inside(json)).collect();
     if !matched.is_empty() {
-        return Content::Partly(matched);
+        return ContentModel::Partly(matched);
     }
     match object.get("additionalProperties") {
-        None | Some(Json::Bool(true)) => Content::Open,
-        Some(Json::Bool(false)) => Content::Closed,
-        Some(schema) => Content::Partly(vec![place.inside(schema)]),
+        None | Some(Json::Bool(true)) => ContentModel::Open,
+        Some(Json::Bool(false)) => ContentModel::Closed,
+        Some(schema) => ContentModel::Partly(vec![place.inside(schema)]),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::decimal::{DIGITS_MAX, Decimal, Rounding, power_of_ten};
 use crate::encoding::{base64, read_base64};
 use crate::error::FormatError;
 use crate::formats::shape::Shape;
-use crate::json::{self, Times};
+use crate::json::{self, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
 use jiff::civil::{Date, DateTime, date};
@@ -49,7 +49,7 @@ pub(super) fn read(kind: SchemaType, json: &Json, of: &Type, to: &mut String) ->
             return Some(());
         }
     };
-    json::write(&value, of, Times::Numbers, to);
+    json::write(&value, of, TimeFormat::Numbers, to);
     Some(())
 }
 
@@ -72,7 +72,7 @@ pub(super) fn write(
             crate::cast::read(text, field).and_then(|read| crate::to_json(&read, field).parse().ok())
         }
         _ => {
-            json::write(value, of, Times::Numbers, to);
+            json::write(value, of, TimeFormat::Numbers, to);
             return Ok(());
         }
     };

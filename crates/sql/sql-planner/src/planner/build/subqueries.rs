@@ -1,7 +1,7 @@
 //! Subqueries in continuous queries: each outer row is looked up in a table that materializes the subquery's result.
 
 use super::{Builder, Events, Flow, Key, Rows, key_of};
-use crate::planner::relation::{Probe, Subquery};
+use crate::planner::relation::{Subquery, SubqueryLookup};
 use crate::value::{Row, Value};
 
 impl Builder<'_> {
@@ -10,12 +10,12 @@ impl Builder<'_> {
         let (table, outer) = self.joining(|builder| (builder.inner(subquery), builder.relation(&subquery.outer)));
         let width = subquery.outer.columns.len();
         match &subquery.probe {
-            Probe::Contains { value, key, .. } => {
+            SubqueryLookup::Contains { value, key, .. } => {
                 let (key, by) = (key.clone(), [value.clone()]);
                 let is_found = |found: Option<&Row>| Value::Boolean(found.is_some());
                 look_up(outer, &table, width, move |row| key_of(&key, &by, &row.0), is_found)
             }
-            Probe::Only { key, otherwise } => {
+            SubqueryLookup::Only { key, otherwise } => {
                 let (key, otherwise) = (key.clone(), otherwise.clone());
                 let value = move |found: Option<&Row>| found.map_or(&otherwise, |row| &row.0[0]).clone();
                 look_up(outer, &table, width, move |_| Some(key.clone()), value)
@@ -26,7 +26,7 @@ impl Builder<'_> {
     /// Builds the subquery's table, keyed by the lookup key.
     fn inner(&mut self, subquery: &Subquery) -> Rows {
         match (self.relation(&subquery.inner), &subquery.probe) {
-            (flow, Probe::Contains { key, distinct: Some(item), .. }) => {
+            (flow, SubqueryLookup::Contains { key, distinct: Some(item), .. }) => {
                 let (key, by) = (key.clone(), [item.clone()]);
                 self.distinct_rows(flow, move |row| key_of(&key, &by, &row.0))
             }

@@ -1,7 +1,7 @@
 //! `UNION` and `DISTINCT`: merges several queries into one stream or table, and removes duplicate rows.
 
 use super::{Builder, Events, Flow, Key, Rows};
-use crate::json::{self, Times};
+use crate::json::{self, TimeFormat};
 use crate::planner::plan::Plan;
 use crate::planner::reader::without_window;
 use crate::planner::relation::Relation;
@@ -58,7 +58,7 @@ impl Builder<'_> {
                 let name = self.store("seen");
                 let seen = self.topology.key_value_store(&name);
                 let by_row = events.select_key(move |_, row| key_of(row.as_ref()?)).repartition();
-                Flow::Events(by_row.process(&[&name], move || FirstOfEach { seen: seen.clone() }))
+                Flow::Events(by_row.process(&[&name], move || FirstPerKey { seen: seen.clone() }))
             }
             rows @ Flow::Rows(_) => Flow::Rows(with_key_column(&self.distinct_rows(rows, key_of))),
         }
@@ -108,7 +108,7 @@ fn as_json(row: &Row, types: &[Type]) -> String {
     let mut text = String::from("[");
     for (at, (value, of)) in row.0.iter().zip(types).enumerate() {
         text.push_str(if at > 0 { "," } else { "" });
-        json::write(value, of, Times::Numbers, &mut text);
+        json::write(value, of, TimeFormat::Numbers, &mut text);
     }
     text + "]"
 }
@@ -124,11 +124,11 @@ fn count(state: &Row) -> i64 {
 
 /// Forwards only the first record of each key. An aggregate cannot be used, because its cache may skip the first
 /// result.
-struct FirstOfEach {
+struct FirstPerKey {
     seen: KeyValueStore<Key, Row>,
 }
 
-impl Processor<Key, Option<Row>> for FirstOfEach {
+impl Processor<Key, Option<Row>> for FirstPerKey {
     type Key = Option<Key>;
     type Value = Option<Row>;
 

@@ -1,6 +1,6 @@
 //! Builds the records for `INSERT INTO .. VALUES`.
 
-use super::{Catalog, Inserted};
+use super::{Catalog, InsertedRecord};
 use crate::ast::{Expression, Kind as Written, Role};
 use crate::compile::Compiler;
 use crate::error::{Result, refuse};
@@ -24,7 +24,7 @@ impl Catalog {
     }
 
     /// Builds a record from the given values. Columns that are not listed are `NULL`.
-    pub(super) fn insert(&self, name: &Name, columns: &[Name], values: &[Expression]) -> Result<Inserted> {
+    pub(super) fn insert(&self, name: &Name, columns: &[Name], values: &[Expression]) -> Result<InsertedRecord> {
         let into = self.writable(name)?;
         let all: Vec<Name> =
             into.columns.iter().map(|column| Name { text: column.name.clone(), at: name.at }).collect();
@@ -54,7 +54,7 @@ impl Catalog {
         let key = if keys.iter().all(Value::is_null) { Ok(None) } else { write(&into.key, keys) };
         let key = key.or_else(|why| refuse(name.at, why))?;
         let value = write(&into.value, values).or_else(|why| refuse(name.at, why))?;
-        Ok(Inserted { topic: into.topic.clone(), key, value, timestamp })
+        Ok(InsertedRecord { topic: into.topic.clone(), key, value, timestamp })
     }
 
     fn constant(&self, written: &Expression, to: &Type) -> Result<Value> {

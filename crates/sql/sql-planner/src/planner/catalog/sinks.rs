@@ -9,7 +9,7 @@ use crate::expr::Expr;
 use crate::formats::{Format, Side};
 use crate::names::Name;
 use crate::planner::plan::{Plan, key_format};
-use crate::planner::query::{KeyOut, Persistent, Writer};
+use crate::planner::query::{OutputKey, Persistent, Writer};
 use crate::planner::relation::Node;
 use crate::source::{Declared, Options, Source, Subject};
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Catalog {
         let shown = plan.selected_keys(select.at)?;
         let first = plan.relation.first.clone();
         let column = |role: Role| {
-            move |column: &crate::planner::plan::Selected| Declared {
+            move |column: &crate::planner::plan::ResultColumn| Declared {
                 name: column.name.clone(),
                 of: column.value.of.clone(),
                 role: role.clone(),
@@ -183,10 +183,10 @@ fn writer(plan: &mut Plan, into: &Source, shown: &[usize], values: &[usize]) -> 
     let from = plan.result_key();
     let is_same = from.format == into.key.format && (from.format != Format::Json || shown.len() == 1);
     let key = match &plan.partition {
-        _ if shown.is_empty() => KeyOut::None,
-        Some(by) => KeyOut::Of(into.key.clone(), by.clone()),
-        None if is_same => KeyOut::Same,
-        None => KeyOut::Written(from.clone(), into.key.clone()),
+        _ if shown.is_empty() => OutputKey::None,
+        Some(by) => OutputKey::Of(into.key.clone(), by.clone()),
+        None if is_same => OutputKey::Same,
+        None => OutputKey::Written(from.clone(), into.key.clone()),
     };
     let (keys, window) = (plan.result_keys(), plan.windowing());
     plan.use_columns(values.iter().chain(time.iter().map(|(column, _)| column)).cloned().collect());

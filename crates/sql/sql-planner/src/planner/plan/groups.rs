@@ -1,13 +1,13 @@
 //! Plans `GROUP BY` and aggregate functions.
 
-use super::{Group, Named, Plan, empty_row, ordered_by, place};
+use super::{GroupByStep, Named, Plan, empty_row, ordered_by, place};
 use crate::aggregates::{self, Call};
 use crate::ast::{Emit, Expression, Kind as Written, Select};
-use crate::compile::{Calls, Compiler};
+use crate::compile::{CallResolver, Compiler};
 use crate::error::{Refused, Result, refuse};
 use crate::expr::{Comparison, Expr, Kind};
 use crate::formats::{Format, Layout};
-use crate::planner::relation::{Relation, Sources};
+use crate::planner::relation::{Relation, SourceResolver};
 use crate::source::PSEUDO;
 use crate::types::Type;
 use crate::value::Value;
@@ -51,7 +51,7 @@ impl Plan {
 struct Grouping<'a> {
     by: &'a [Expr],
     calls: Vec<Call>,
-    sources: &'a dyn Sources,
+    sources: &'a dyn SourceResolver,
     has_window: bool,
     is_table: bool,
 }
@@ -111,7 +111,7 @@ impl Grouping<'_> {
     }
 }
 
-impl Calls for Grouping<'_> {
+impl CallResolver for Grouping<'_> {
     fn take(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>> {
         if let Written::Call { name, arguments, .. } = &written.kind {
             if aggregates::find(name).is_some() {
@@ -154,7 +154,7 @@ impl Calls for Grouping<'_> {
 
 /// Compiles the grouping expressions.
 fn grouped_by(
-    sources: &dyn Sources,
+    sources: &dyn SourceResolver,
     select: &Select,
     relation: &Relation,
     items: &Named,
@@ -208,7 +208,7 @@ fn key_of(at: usize, format: Format, by: &[Expr]) -> Result<Layout> {
 
 /// Plans a query with grouping or aggregates.
 pub(super) fn grouped(
-    sources: &dyn Sources,
+    sources: &dyn SourceResolver,
     select: &Select,
     relation: Relation,
     filter: Option<Expr>,
@@ -259,7 +259,7 @@ pub(super) fn grouped(
     let keys = by.iter().enumerate().map(|(at, one)| vec![Expr::column(at, one.of.clone())]).collect();
     let format = if keeps_nulls { Format::Json } else { relation.key.format };
     let (key, window) = (key_of(select.at, format, &by)?, select.window.clone());
-    let group = Group { by, is_keyed, keeps_nulls, key, calls, window, is_final, having };
+    let group = GroupByStep { by, is_keyed, keeps_nulls, key, calls, window, is_final, having };
     let limit = select.limit;
     let (rows, evaluated, left_out) = (Vec::new(), Vec::new(), Default::default());
     Ok(Plan {

@@ -1,6 +1,6 @@
 //! Analyzes the `ON` conditions of a join.
 
-use super::{Relation, Sources};
+use super::{Relation, SourceResolver};
 use crate::ast::{Binary, Expression, Kind as Written};
 use crate::compile::{Column, Compiler};
 use crate::error::{Refused, Result, refuse};
@@ -8,8 +8,8 @@ use crate::expr::{Comparison, Expr, Kind};
 use crate::types::Type;
 
 /// The conjuncts of an `ON` clause.
-pub(super) struct Conditions<'a> {
-    sources: &'a dyn Sources,
+pub(super) struct JoinConditions<'a> {
+    sources: &'a dyn SourceResolver,
     left: &'a [Column],
     right: &'a [Column],
     all: Vec<Column>,
@@ -21,16 +21,16 @@ pub(super) struct Conditions<'a> {
     why: Option<Refused>,
 }
 
-impl<'a> Conditions<'a> {
+impl<'a> JoinConditions<'a> {
     pub(super) fn read(
-        sources: &'a dyn Sources,
+        sources: &'a dyn SourceResolver,
         left: &'a Relation,
         right: &'a Relation,
         on: &Expression,
-    ) -> Result<Conditions<'a>> {
+    ) -> Result<JoinConditions<'a>> {
         let all = [&left.columns[..], &right.columns[..]].concat();
         let (left, right) = (&left.columns[..], &right.columns[..]);
-        let mut found = Conditions { sources, left, right, all, pairs: Vec::new(), others: Vec::new(), why: None };
+        let mut found = JoinConditions { sources, left, right, all, pairs: Vec::new(), others: Vec::new(), why: None };
         found.add(on)?;
         match found.why.take().filter(|_| found.pairs.is_empty()) {
             Some(why) => Err(why),

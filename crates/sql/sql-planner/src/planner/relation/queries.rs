@@ -1,6 +1,6 @@
 //! Relations built from subqueries in `FROM` and from unions.
 
-use super::{Node, Relation, Sources};
+use super::{Node, Relation, SourceResolver};
 use crate::ast::{From, Select};
 use crate::cast::is_implicit;
 use crate::compile::{Column, Part};
@@ -8,12 +8,12 @@ use crate::error::{Result, refuse};
 use crate::expr::{Expr, Kind};
 use crate::formats::{Format, Layout};
 use crate::names::Name;
-use crate::planner::plan::{Plan, Selected, plan};
+use crate::planner::plan::{Plan, ResultColumn, plan};
 use crate::types::Type;
 
 impl Relation {
     /// Plans a subquery or a union of queries. `keeps` is true if the results are written to a topic.
-    pub(super) fn of_queries(sources: &dyn Sources, from: &From, keeps: bool) -> Result<Relation> {
+    pub(super) fn of_queries(sources: &dyn SourceResolver, from: &From, keeps: bool) -> Result<Relation> {
         let mut plans: Vec<Plan> = Vec::new();
         for select in &from.queries {
             check(select)?;
@@ -38,7 +38,7 @@ impl Relation {
             window = None;
         }
         let is_key = |at: usize| keys.iter().flatten().any(|one| one.as_column() == Some(at));
-        let column = |(at, column): (usize, &Selected)| Column {
+        let column = |(at, column): (usize, &ResultColumn)| Column {
             table: from.name.text.clone(),
             name: column.name.clone(),
             of: column.value.of.clone(),
@@ -53,7 +53,7 @@ impl Relation {
     }
 
     /// Plans `DISTINCT` for a continuous query. The resulting stream has no key, as after `UNION ALL`.
-    pub(crate) fn distinct(sources: &dyn Sources, select: Select) -> Result<Relation> {
+    pub(crate) fn distinct(sources: &dyn SourceResolver, select: Select) -> Result<Relation> {
         let from = From::queries(Name { text: "QUERY".to_owned(), at: select.at }, vec![select]);
         let all = Relation::of_queries(sources, &from, false)?;
         let columns = all.columns.iter().map(|column| Column { part: Part::Value, ..column.clone() }).collect();
@@ -98,14 +98,14 @@ fn check(select: &Select) -> Result<()> {
 }
 
 /// Casts the columns of a query to the types of the first query in its union.
-fn alike(at: usize, first: &[Selected], other: &[Selected]) -> Result<Vec<Selected>> {
+fn alike(at: usize, first: &[ResultColumn], other: &[ResultColumn]) -> Result<Vec<ResultColumn>> {
     if first.len() != other.len() {
         return refuse(
             at,
             format!("this query has {} columns, but the preceding query has {}", other.len(), first.len()),
         );
     }
-    let to = |(first, other): (&Selected, &Selected)| {
+    let to = |(first, other): (&ResultColumn, &ResultColumn)| {
         let of = &first.value.of;
         if !is_implicit(&other.value.of, of) {
             return refuse(
@@ -117,7 +117,7 @@ fn alike(at: usize, first: &[Selected], other: &[Selected]) -> Result<Vec<Select
             true => other.value.clone(),
             false => Expr { kind: Kind::Cast(Box::new(other.value.clone())), of: of.clone() },
         };
-        Ok(Selected { value, ..other.clone() })
+        Ok(ResultColumn { value, ..other.clone() })
     };
     first.iter().zip(other).map(to).collect()
 }

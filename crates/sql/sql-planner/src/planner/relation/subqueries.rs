@@ -5,7 +5,7 @@
 //!
 //! Queries that terminate do not use this module: their subqueries are evaluated first and replaced by their rows.
 
-use super::{Node, Relation, Sources};
+use super::{Node, Relation, SourceResolver};
 use crate::ast::{Expression, From, Kind as Written, Select};
 use crate::compile::{Column, Compiler, Part, cast_to};
 use crate::error::{Result, refuse};
@@ -25,12 +25,12 @@ pub(crate) struct Subquery {
     pub(crate) outer: Relation,
     /// The rows of the subquery, which have one column.
     pub(crate) inner: Relation,
-    pub(crate) probe: Probe,
+    pub(crate) probe: SubqueryLookup,
 }
 
 /// How an outer row looks up its row in the subquery's table.
 #[derive(Debug)]
-pub(crate) enum Probe {
+pub(crate) enum SubqueryLookup {
     /// `IN`: the new column is true if there is a row for the value.
     Contains {
         /// The value to look up, over the outer row.
@@ -48,7 +48,7 @@ impl Relation {
     /// Replaces the subqueries in these expressions with columns, and adds those columns to the relation.
     pub(crate) fn with_subqueries<'e>(
         mut self,
-        sources: &dyn Sources,
+        sources: &dyn SourceResolver,
         expressions: impl Iterator<Item = &'e mut Expression>,
     ) -> Result<Relation> {
         let mut count = 0;
@@ -72,7 +72,7 @@ impl Relation {
         Ok(self)
     }
 
-    fn with_subquery(self, sources: &dyn Sources, written: &Expression, name: String) -> Result<Relation> {
+    fn with_subquery(self, sources: &dyn SourceResolver, written: &Expression, name: String) -> Result<Relation> {
         let (value, select) = written.as_subquery().expect("the caller has found a subquery");
         let inner = inner(sources, written.at, select)?;
         let (probe, of) = match value {
@@ -95,7 +95,7 @@ impl Subquery {
     /// Marks the used columns. `wanted` covers the outer columns and the new one.
     pub(super) fn use_columns(&mut self, wanted: &[bool]) {
         let mut wanted = wanted[..self.outer.columns.len()].to_vec();
-        if let Probe::Contains { value, .. } = &self.probe {
+        if let SubqueryLookup::Contains { value, .. } = &self.probe {
             value.each_column(&mut |at| wanted[at] = true);
         }
         self.outer.use_columns(&wanted);
@@ -105,13 +105,15 @@ impl Subquery {
         self.inner.describe_state(text);
         self.outer.describe_state(text);
         text.push_str(&match &self.probe {
-            Probe::Contains { value, key, .. } => format!("subquery: set of {} in {}\n", value.of, key.format.name()),
-            Probe::Only { .. } => format!("subquery: one {}\n", self.inner.columns[0].of),
+            SubqueryLookup::Contains { value, key, .. } => {
+                format!("subquery: set of {} in {}\n", value.of, key.format.name())
+            }
+            SubqueryLookup::Only { .. } => format!("subquery: one {}\n", self.inner.columns[0].of),
         });
     }
 }
 
-fn inner(sources: &dyn Sources, at: usize, select: &Select) -> Result<Relation> {
+fn inner(sources: &dyn SourceResolver, at: usize, select: &Select) -> Result<Relation> {
     let from = From::queries(Name { text: "QUERY".to_owned(), at }, vec![select.clone()]);
     let inner = Relation::of_queries(sources, &from, false)?;
     match inner.columns.len() {
@@ -120,7 +122,7 @@ fn inner(sources: &dyn Sources, at: usize, select: &Select) -> Result<Relation> 
     }
 }
 
-fn contains(at: usize, value: Expr, inner: &Relation) -> Result<Probe> {
+fn contains(at: usize, value: Expr, inner: &Relation) -> Result<SubqueryLookup> {
     let item = Expr::column(0, inner.columns[0].of.clone());
     let Some(common) = value.of.common(&item.of) else {
         return refuse(at, format!("this is {} and has to be {}; CAST it", item.of, value.of));
@@ -128,23 +130,23 @@ fn contains(at: usize, value: Expr, inner: &Relation) -> Result<Probe> {
     let value = cast_to(value, &common);
     let is_key = inner.is_table && inner.window.is_none() && inner.is_keyed_by(std::slice::from_ref(&item));
     if is_key && item.of == common {
-        return Ok(Probe::Contains { value, key: inner.key.clone(), distinct: None });
+        return Ok(SubqueryLookup::Contains { value, key: inner.key.clone(), distinct: None });
     }
     let key = Layout::of_keys(Format::Json, vec![("K0".to_owned(), common.clone())]);
-    Ok(Probe::Contains { value, key, distinct: Some(cast_to(item, &common)) })
+    Ok(SubqueryLookup::Contains { value, key, distinct: Some(cast_to(item, &common)) })
 }
 
 /// Plans a scalar subquery. A continuous query cannot fail when a second row arrives, so the statement itself must
 /// guarantee at most one row.
-fn only(at: usize, inner: &Relation) -> Result<Probe> {
+fn only(at: usize, inner: &Relation) -> Result<SubqueryLookup> {
     let Node::Queries(plans) = &inner.node else { unreachable!("a subquery is read as a query in brackets") };
     let plan = &plans[0];
     if plan.group.as_ref().is_some_and(|group| group.by.is_empty() && group.window.is_none()) {
         let otherwise = plan.of_nothing().and_then(|row| row.into_iter().next()).unwrap_or_default();
-        return Ok(Probe::Only { key: Key::new(), otherwise });
+        return Ok(SubqueryLookup::Only { key: Key::new(), otherwise });
     }
     match plan.only_key() {
-        Some(key) => Ok(Probe::Only { key, otherwise: Value::Null }),
+        Some(key) => Ok(SubqueryLookup::Only { key, otherwise: Value::Null }),
         None => {
             let fix = "select an aggregate without GROUP BY, or specify a table's full key in WHERE";
             refuse(at, format!("this query may give several rows, and one value has to stand here; {fix}"))

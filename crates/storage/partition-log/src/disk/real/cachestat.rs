@@ -20,7 +20,7 @@ struct Range {
 
 #[repr(C)]
 #[derive(Default)]
-struct Counts {
+struct PageCacheStats {
     cached: u64,
     dirty: u64,
     writeback: u64,
@@ -37,7 +37,7 @@ pub(super) fn is_cached(file: &File, position: u64, len: usize) -> Option<bool> 
     }
     let page = u64::try_from(rustix::param::page_size()).unwrap_or(PAGE_BYTES_MIN);
     let range = Range { offset: position, len: len as u64 };
-    let mut counts = Counts::default();
+    let mut counts = PageCacheStats::default();
     // SAFETY: both pointers are to live values of the layout that the kernel documents, and it keeps neither.
     let done = unsafe { libc::syscall(SYS_CACHESTAT, file.as_raw_fd(), &raw const range, &raw mut counts, 0_u32) };
     if done != 0 {

@@ -2,7 +2,7 @@
 //! implementation, so the target records the calls it receives.
 
 use super::{DiskFileWrapper, DiskWrapper};
-use crate::{Disk, DiskFile, DiskLock, Entry, FaultyMemDisk, OpenMode, Space};
+use crate::{Disk, DiskFile, DiskLock, DiskSpace, Entry, FaultyMemDisk, OpenMode};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
@@ -13,18 +13,18 @@ type Calls = Arc<Mutex<Vec<&'static str>>>;
 
 /// A disk or file that only records each call.
 #[derive(Debug, Default)]
-struct Noting(Calls);
+struct CallRecorder(Calls);
 
-impl Noting {
+impl CallRecorder {
     fn note<T>(&self, call: &'static str, answer: T) -> io::Result<T> {
         self.0.lock().unwrap().push(call);
         Ok(answer)
     }
 }
 
-impl Disk for Noting {
+impl Disk for CallRecorder {
     fn open(&self, _path: &Path, _mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.note("open", Arc::new(Noting(Arc::clone(&self.0))))
+        self.note("open", Arc::new(CallRecorder(Arc::clone(&self.0))))
     }
     fn create_dir(&self, _path: &Path) -> io::Result<()> {
         self.note("create_dir", ())
@@ -56,15 +56,15 @@ impl Disk for Noting {
     fn sync_filesystem(&self, _path: &Path) -> io::Result<()> {
         self.note("sync_filesystem", ())
     }
-    fn space(&self, _path: &Path) -> io::Result<Space> {
-        self.note("space", Space { total_bytes: 0, usable_bytes: 0 })
+    fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
+        self.note("space", DiskSpace { total_bytes: 0, usable_bytes: 0 })
     }
     fn lock(&self, _path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.note("lock", None)
     }
 }
 
-impl DiskFile for Noting {
+impl DiskFile for CallRecorder {
     fn read_at(&self, _buf: &mut [u8], _position: u64) -> io::Result<usize> {
         self.note("read_at", 0)
     }
@@ -105,15 +105,15 @@ impl DiskFile for Noting {
 
 /// A wrapper that overrides nothing.
 #[derive(Debug, Default)]
-struct Same(Noting);
+struct PassthroughWrapper(CallRecorder);
 
-impl DiskWrapper for Same {
+impl DiskWrapper for PassthroughWrapper {
     fn target(&self) -> &dyn Disk {
         &self.0
     }
 }
 
-impl DiskFileWrapper for Same {
+impl DiskFileWrapper for PassthroughWrapper {
     fn target(&self) -> &dyn DiskFile {
         &self.0
     }
@@ -121,7 +121,7 @@ impl DiskFileWrapper for Same {
 
 #[test]
 fn every_disk_call_is_forwarded() {
-    let same = Same::default();
+    let same = PassthroughWrapper::default();
     let (disk, path): (&dyn Disk, &Path) = (&same, Path::new("/p"));
     disk.open(path, OpenMode::Read).unwrap();
     disk.open_segment(path, OpenMode::Read).unwrap();
@@ -158,7 +158,7 @@ fn every_disk_call_is_forwarded() {
 
 #[test]
 fn every_file_call_is_forwarded() {
-    let same = Same::default();
+    let same = PassthroughWrapper::default();
     let file: &dyn DiskFile = &same;
     file.read_at(&mut [], 0).unwrap();
     file.write_all_at(&[], 0).unwrap();
@@ -190,9 +190,9 @@ fn every_file_call_is_forwarded() {
 
 /// A disk whose `open` always fails.
 #[derive(Debug)]
-struct Shut(FaultyMemDisk);
+struct OpenFailingDisk(FaultyMemDisk);
 
-impl DiskWrapper for Shut {
+impl DiskWrapper for OpenFailingDisk {
     fn target(&self) -> &dyn Disk {
         &self.0
     }
@@ -206,7 +206,7 @@ fn composed_methods_use_overridden_open() {
     let (mem, path) = (FaultyMemDisk::new(1), Path::new("/f"));
     mem.replace(path, b"bytes").unwrap();
     assert_eq!(mem.read(path).unwrap().as_deref(), Some(&b"bytes"[..]), "negative control");
-    let disk: &dyn Disk = &Shut(mem);
+    let disk: &dyn Disk = &OpenFailingDisk(mem);
     assert!(disk.open_segment(path, OpenMode::Read).is_err());
     assert!(disk.read(path).is_err());
     assert!(disk.replace(path, b"other").is_err());

@@ -63,13 +63,13 @@ fn buffer_write_failure_during_read_fails_next_commit() {
 
 /// A file that records write-back and drop requests, and fails the write-back at position `fails_at`.
 #[derive(Debug)]
-struct Watched {
+struct WriteBackSpyFile {
     file: Arc<dyn DiskFile>,
     fails_at: Option<u64>,
     seen: Mutex<Vec<(&'static str, u64, u64)>>,
 }
 
-impl DiskFileWrapper for Watched {
+impl DiskFileWrapper for WriteBackSpyFile {
     fn target(&self) -> &dyn DiskFile {
         self.file.as_ref()
     }
@@ -90,11 +90,11 @@ fn low_priority_commit_writes_back_in_slices_and_fails_if_any_does() {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
         let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();
-        let watched = Arc::new(Watched { file, fails_at, seen: Mutex::default() });
+        let watched = Arc::new(WriteBackSpyFile { file, fails_at, seen: Mutex::default() });
         let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
         let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, from: 200 << 10, to: 600 << 10 }];
         let ticket =
-            SyncTicket { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, dir_cuts: 0, key: None, gives_way };
+            PendingLogSync { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, dir_cuts: 0, key: None, gives_way };
         let is_committed = commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).is_ok();
         ticket.drop_behind();
         (is_committed, watched.seen.lock().unwrap().clone())
@@ -112,11 +112,11 @@ fn bytes_appended_after_ticket_are_also_written_back_in_slices() {
     disk.create_dir(Path::new("/d")).unwrap();
     let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();
     file.set_len(600 << 10).unwrap();
-    let watched = Arc::new(Watched { file, fails_at: None, seen: Mutex::default() });
+    let watched = Arc::new(WriteBackSpyFile { file, fails_at: None, seen: Mutex::default() });
     let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
     let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, from: 0, to: 256 << 10 }];
     let ticket =
-        SyncTicket { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, dir_cuts: 0, key: None, gives_way: true };
+        PendingLogSync { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, dir_cuts: 0, key: None, gives_way: true };
     commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
     let slices = [("write back", 0, 256), ("write back", 256, 256), ("write back", 512, 88)];
     assert_eq!(*watched.seen.lock().unwrap(), slices);

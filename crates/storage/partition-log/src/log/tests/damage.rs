@@ -85,14 +85,14 @@ fn read_from(log: &mut Log, from: Offset) -> Option<Vec<i64>> {
 
 /// Counts of corruptions that were reported on open, found by readers, truncated, or harmless.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Seen {
+struct CorruptionCounts {
     reported: u32,
     found: u32,
     cut: u32,
     harmless: u32,
 }
 
-impl Seen {
+impl CorruptionCounts {
     /// Checks that a log that opens extends at least to offset `least` and returns only the values that were written.
     fn judge(&mut self, opened: Result<Log, crate::LogError>, least: i64, what: &str) {
         let Ok(mut log) = opened else {
@@ -152,9 +152,9 @@ fn is_covered(name: &str, bytes: &[u8], at: usize) -> bool {
     }
 }
 
-fn every_damage(clean: bool, recovery_point: i64, least: impl Fn(&str) -> i64) -> Seen {
+fn every_damage(clean: bool, recovery_point: i64, least: impl Fn(&str) -> i64) -> CorruptionCounts {
     let files = written(clean);
-    let mut seen = Seen::default();
+    let mut seen = CorruptionCounts::default();
     for (number, (name, bytes)) in files.iter().enumerate() {
         for at in 0..bytes.len() {
             if recovery_point == 0 || !looks_whole(name, bytes, at) {

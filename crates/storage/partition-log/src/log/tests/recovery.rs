@@ -115,13 +115,13 @@ fn log_ending_below_recovery_point_is_reported() {
 
 /// Records recovery progress.
 #[derive(Default)]
-struct Heard {
+struct ProgressRecorder {
     left: AtomicI64,
     most: AtomicI64,
     bytes: AtomicU64,
 }
 
-impl RecoveryWatch for Heard {
+impl RecoveryWatch for ProgressRecorder {
     fn segments_left(&self, change: i64) {
         let left = self.left.fetch_add(change, Ordering::Relaxed) + change;
         self.most.fetch_max(left, Ordering::Relaxed);
@@ -149,7 +149,7 @@ fn progress_covers_all_segments_and_bytes_including_truncated() {
             bytes[40] ^= 1;
             disk.overwrite(&path, &bytes);
         }
-        let heard = Heard::default();
+        let heard = ProgressRecorder::default();
         let (log, recovery) = Log::open_watched(Arc::new(disk), options(false), &heard).unwrap();
         assert_eq!(log.segment_count() as i64 == segments, !torn);
         assert_eq!((heard.left.into_inner(), heard.most.into_inner()), (0, segments));
@@ -186,10 +186,10 @@ fn abort(log: &mut Log, id: i64) {
 }
 
 /// Segment and index files by name, aborted transactions, and the remaining state as text.
-type Everything = (Vec<(String, Vec<u8>)>, Vec<TxnEntry>, String);
+type FullLogState = (Vec<(String, Vec<u8>)>, Vec<TxnEntry>, String);
 
 /// Returns the complete state of a recovered log.
-fn everything(disk: &FaultyMemDisk, log: &mut Log) -> Everything {
+fn everything(disk: &FaultyMemDisk, log: &mut Log) -> FullLogState {
     let is_compared = |name: &str| !name.ends_with("snapshot") && !name.ends_with("checkpoint");
     let names = disk.list(Path::new(DIR)).unwrap().into_iter().map(|entry| entry.name).filter(|name| is_compared(name));
     let files = names.map(|name| (name.clone(), disk.read(&file(&name)).unwrap().unwrap())).collect();

@@ -11,7 +11,7 @@
 use super::{batch, options, values};
 use crate::write_ahead::{WRITE_AHEAD_FILE, WriteAhead, remove, replay};
 use crate::{
-    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, FlushTicket, Log, OpenMode, commit, flush_files,
+    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, OpenMode, PendingLogFlush, commit, flush_files,
     flush_names,
 };
 use proptest::prelude::*;
@@ -26,7 +26,7 @@ const LOGS: usize = 5;
 
 /// The mechanism that is deliberately broken, for negative controls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Broken {
+pub(super) enum DisabledMechanism {
     Nothing,
     /// The write-ahead file is never synced.
     NoSync,
@@ -40,18 +40,18 @@ pub(super) enum Broken {
 
 /// A disk that silently skips syncing some files.
 #[derive(Debug)]
-struct Lying {
+struct SyncSkippingDisk {
     inner: FaultyMemDisk,
-    broken: Broken,
+    broken: DisabledMechanism,
 }
 
 #[derive(Debug)]
-struct LyingFile {
+struct SyncSkippingFile {
     inner: Arc<dyn DiskFile>,
     syncs: bool,
 }
 
-impl DiskFileWrapper for LyingFile {
+impl DiskFileWrapper for SyncSkippingFile {
     fn target(&self) -> &dyn DiskFile {
         self.inner.as_ref()
     }
@@ -60,13 +60,13 @@ impl DiskFileWrapper for LyingFile {
     }
 }
 
-impl DiskWrapper for Lying {
+impl DiskWrapper for SyncSkippingDisk {
     fn target(&self) -> &dyn Disk {
         &self.inner
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let syncs = self.broken != Broken::NoSync || !path.ends_with(WRITE_AHEAD_FILE);
-        Ok(Arc::new(LyingFile { inner: self.inner.open(path, mode)?, syncs }))
+        let syncs = self.broken != DisabledMechanism::NoSync || !path.ends_with(WRITE_AHEAD_FILE);
+        Ok(Arc::new(SyncSkippingFile { inner: self.inner.open(path, mode)?, syncs }))
     }
 }
 
@@ -89,7 +89,7 @@ struct Known {
 
 struct Run {
     disk: FaultyMemDisk,
-    broken: Broken,
+    broken: DisabledMechanism,
     write_ahead: Arc<WriteAhead>,
     /// A dummy write-ahead file that receives truncations when they must not be recorded.
     nowhere: Arc<WriteAhead>,
@@ -101,7 +101,7 @@ struct Run {
 type Found = Result<(), String>;
 
 impl Run {
-    fn new(seed: u64, broken: Broken) -> Run {
+    fn new(seed: u64, broken: DisabledMechanism) -> Run {
         let disk = FaultyMemDisk::new(seed);
         disk.create_dir(Path::new(ROOT)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
@@ -129,7 +129,7 @@ impl Run {
     }
 
     fn faulty(&self) -> Arc<dyn Disk> {
-        Arc::new(Lying { inner: self.disk.clone(), broken: self.broken })
+        Arc::new(SyncSkippingDisk { inner: self.disk.clone(), broken: self.broken })
     }
 
     fn dir(&self, at: usize) -> PathBuf {
@@ -137,7 +137,7 @@ impl Run {
     }
 
     fn attach(&self, log: &mut Log, id: Uuid) {
-        let noted = if self.broken == Broken::NoCuts { &self.nowhere } else { &self.write_ahead };
+        let noted = if self.broken == DisabledMechanism::NoCuts { &self.nowhere } else { &self.write_ahead };
         log.attach(Arc::clone(noted), id);
     }
 
@@ -182,7 +182,7 @@ impl Run {
     }
 
     fn retire(&mut self) {
-        if self.broken == Broken::NoRetire {
+        if self.broken == DisabledMechanism::NoRetire {
             self.write_ahead.forget_segments();
         }
         self.write_ahead.retire().unwrap();
@@ -190,7 +190,7 @@ impl Run {
 
     fn flush(&mut self, closes: bool) {
         let disk = self.faulty();
-        let mut tickets: Vec<FlushTicket> = Vec::new();
+        let mut tickets: Vec<PendingLogFlush> = Vec::new();
         let mut of = Vec::new();
         for (at, known) in self.logs.iter_mut().enumerate() {
             let log = known.log.as_mut().unwrap();
@@ -293,7 +293,7 @@ impl Run {
         let disk = self.faulty();
         // Sync first, as opening a log directory does.
         disk.sync_filesystem(Path::new(ROOT)).unwrap();
-        if self.broken == Broken::NoReplay {
+        if self.broken == DisabledMechanism::NoReplay {
             remove(disk.as_ref(), Path::new(ROOT))?;
         } else {
             replay(disk.as_ref(), Path::new(ROOT))?;
@@ -390,12 +390,12 @@ impl Run {
     }
 }
 
-fn new_write_ahead(disk: &FaultyMemDisk, broken: Broken, rng: &mut SeededRng) -> Arc<WriteAhead> {
-    let disk = Arc::new(Lying { inner: disk.clone(), broken });
+fn new_write_ahead(disk: &FaultyMemDisk, broken: DisabledMechanism, rng: &mut SeededRng) -> Arc<WriteAhead> {
+    let disk = Arc::new(SyncSkippingDisk { inner: disk.clone(), broken });
     Arc::new(WriteAhead::with_area_bytes(disk, Path::new(ROOT), rng, 128 << 10))
 }
 
-pub(super) fn run(seed: u64, broken: Broken, steps: &[(u8, u16)]) -> Found {
+pub(super) fn run(seed: u64, broken: DisabledMechanism, steps: &[(u8, u16)]) -> Found {
     let mut run = Run::new(seed, broken);
     for (kind, what) in steps {
         run.step(*kind, *what)?;
@@ -408,13 +408,13 @@ proptest! {
 
     #[test]
     fn log_dir_matches_model(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u16>()), 1..100)) {
-        let found = run(seed, Broken::Nothing, &steps);
+        let found = run(seed, DisabledMechanism::Nothing, &steps);
         prop_assert!(found.is_ok(), "{}", found.unwrap_err());
     }
 }
 
 /// Returns whether any of a few thousand random runs detects the defect.
-fn is_caught(broken: Broken) -> bool {
+fn is_caught(broken: DisabledMechanism) -> bool {
     (0..3_000).any(|seed| {
         let mut rng = SeededRng::new(seed);
         let steps: Vec<_> = (0..60).map(|_| (rng.next_u64() as u8, rng.next_u64() as u16)).collect();
@@ -424,7 +424,9 @@ fn is_caught(broken: Broken) -> bool {
 
 #[test]
 fn negative_controls_are_caught() {
-    for broken in [Broken::NoSync, Broken::NoReplay, Broken::NoRetire, Broken::NoCuts] {
+    for broken in
+        [DisabledMechanism::NoSync, DisabledMechanism::NoReplay, DisabledMechanism::NoRetire, DisabledMechanism::NoCuts]
+    {
         assert!(is_caught(broken), "{broken:?} is not seen by the test above");
     }
 }
@@ -444,7 +446,7 @@ fn power_loss_during_truncation_causes_no_corruption() {
         (251, 10017),
         (22, 44590),
     ];
-    let found = run(2204265603973510484, Broken::Nothing, &steps);
+    let found = run(2204265603973510484, DisabledMechanism::Nothing, &steps);
     assert!(found.is_ok(), "{}", found.unwrap_err());
 }
 
@@ -486,7 +488,7 @@ fn batch_with_torn_offset_is_not_mistaken_for_foreign_write() {
         (0, 9067),
         (51, 0),
     ];
-    let found = run(8498923182695280589, Broken::Nothing, &steps);
+    let found = run(8498923182695280589, DisabledMechanism::Nothing, &steps);
     assert!(found.is_ok(), "{}", found.unwrap_err());
 }
 
@@ -522,6 +524,6 @@ fn power_loss_while_emptying_log_with_nonzero_start_is_safe() {
         (213, 21408),
         (118, 38372),
     ];
-    let found = run(14930579256827757987, Broken::Nothing, &steps);
+    let found = run(14930579256827757987, DisabledMechanism::Nothing, &steps);
     assert!(found.is_ok(), "{}", found.unwrap_err());
 }

@@ -33,23 +33,23 @@ enum Fate {
 }
 
 /// Chooses the action from a request's 1-based number and its query string.
-type Rule = fn(usize, &str) -> Fate;
+type S3FaultRule = fn(usize, &str) -> Fate;
 
-struct Gate {
+struct FaultyS3Service {
     server: S3Service,
-    rule: Rule,
+    rule: S3FaultRule,
     /// Method and URI of every request so far.
     seen: Mutex<Vec<(Method, String)>>,
 }
 
-impl Gate {
+impl FaultyS3Service {
     /// Starts a server with an empty bucket. Returns the proxy and the settings of a store that signs requests with
     /// `secret`.
-    async fn open(folder: &Scratch, rule: Rule, secret: &str) -> (Arc<Gate>, StoreSettings) {
+    async fn open(folder: &Scratch, rule: S3FaultRule, secret: &str) -> (Arc<FaultyS3Service>, StoreSettings) {
         std::fs::create_dir(folder.join(BUCKET)).unwrap();
         let mut server = S3ServiceBuilder::new(s3s_fs::FileSystem::new(&**folder).unwrap());
         server.set_auth(SimpleAuth::from_single("id", SECRET));
-        let gate = Arc::new(Gate { server: server.build(), rule, seen: Mutex::default() });
+        let gate = Arc::new(FaultyS3Service { server: server.build(), rule, seen: Mutex::default() });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let backend = Backend::S3 {
             bucket: BUCKET.to_owned(),
@@ -106,7 +106,7 @@ fn multipart_upload_round_trips_despite_s3_failures() {
     };
     run(async {
         let folder = Scratch::new("s3-failing");
-        let (gate, settings) = Gate::open(&folder, rule, SECRET).await;
+        let (gate, settings) = FaultyS3Service::open(&folder, rule, SECRET).await;
         let (store, reader) = open(StoreSettings { chunk_bytes: 1 << 20, ..settings });
         let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
         store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
@@ -127,7 +127,7 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
     };
     run(async {
         let folder = Scratch::new("s3-half");
-        let (gate, settings) = Gate::open(&folder, rule, SECRET).await;
+        let (gate, settings) = FaultyS3Service::open(&folder, rule, SECRET).await;
         let (store, reader) = open(StoreSettings { chunk_bytes: 1 << 20, ..settings });
         let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
         let put = store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await;
@@ -143,7 +143,7 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
 fn wrong_secret_is_rejected_and_not_disclosed() {
     run(async {
         let folder = Scratch::new("s3-secret");
-        let (store, _) = open(Gate::open(&folder, |_, _| Fate::Passes, "another secret").await.1);
+        let (store, _) = open(FaultyS3Service::open(&folder, |_, _| Fate::Passes, "another secret").await.1);
         let (copied, file, indexes) = segment(0, 3, b"v");
         let put = store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await;
         let said = put.unwrap_err().to_string();
@@ -158,7 +158,7 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
     const CHUNK_BYTES: usize = 20_000;
     run(async {
         let folder = Scratch::new("s3-turns");
-        let (gate, settings) = Gate::open(&folder, |_, _| Fate::Passes, SECRET).await;
+        let (gate, settings) = FaultyS3Service::open(&folder, |_, _| Fate::Passes, SECRET).await;
         let (chunk_bytes, cache_bytes) = (CHUNK_BYTES as u64, 12 * CHUNK_BYTES);
         let (store, reader) =
             open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes: 2 * chunk_bytes, ..settings });

@@ -6,7 +6,7 @@ use super::{Attempt, followers};
 use crate::Broker;
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
-use network::{FileRange, Outgoing, ProtocolError};
+use network::{FileRange, OutgoingResponse, ProtocolError};
 use partition::partition::ReadOutcome;
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
@@ -30,7 +30,7 @@ pub(super) fn encode(
     caller: &Caller,
     plan: &Plan,
     attempt: Attempt,
-) -> Result<Outgoing, ProtocolError> {
+) -> Result<OutgoingResponse, ProtocolError> {
     let mut answers: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
     let told = {
         let fetched: Vec<_> = answers.iter().map(|(target, outcome)| (target.key.clone(), fetched(outcome))).collect();
@@ -74,7 +74,7 @@ pub(super) fn encode(
     }
     broker.context.metrics.fetched_bytes.add(bytes as u64);
     let answer = caller.encode(&response, files)?;
-    Ok(Outgoing { is_for_node: plan.follower.is_some(), ..answer })
+    Ok(OutgoingResponse { is_for_node: plan.follower.is_some(), ..answer })
 }
 
 /// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request (KIP-951).

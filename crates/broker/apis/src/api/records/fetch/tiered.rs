@@ -6,19 +6,19 @@
 use super::Attempt;
 use super::plan::Plan;
 use crate::Broker;
-use network::Timers;
+use network::TimerPool;
 use remote_log_runtime as tiers;
 use remote_log_runtime::{TieredRecords, Wanted, wait_max};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
 use types::{ErrorCode, Monotonic, Refusal};
 
-type Reading = Result<JoinHandle<Result<TieredRecords, Refusal>>, Refusal>;
+type PendingRemoteFetch = Result<JoinHandle<Result<TieredRecords, Refusal>>, Refusal>;
 
 /// Fetches the remote records that the attempt lacks. `deadline` is the client's deadline for the whole request.
 pub(super) async fn bring(
     broker: &Broker,
-    timers: &Timers,
+    timers: &TimerPool,
     plan: &Plan,
     mut attempt: Attempt,
     deadline: Monotonic,
@@ -27,7 +27,7 @@ pub(super) async fn bring(
         return attempt;
     }
     let mut left = plan.bytes_max.saturating_sub(attempt.bytes);
-    let mut readings: Vec<(usize, Reading)> = Vec::new();
+    let mut readings: Vec<(usize, PendingRemoteFetch)> = Vec::new();
     for (at, target) in plan.targets.iter().enumerate() {
         if !attempt.outcomes[at].as_ref().is_ok_and(|read| read.is_tiered) {
             continue;
@@ -83,7 +83,7 @@ pub(super) async fn bring(
     attempt
 }
 
-fn begin(broker: &Broker, plan: &Plan, at: usize, bytes_max: usize, at_least_one: bool) -> Reading {
+fn begin(broker: &Broker, plan: &Plan, at: usize, bytes_max: usize, at_least_one: bool) -> PendingRemoteFetch {
     let target = &plan.targets[at];
     let partition = Arc::clone(target.partition.as_ref().map_err(Clone::clone)?);
     let (offset, isolation) = (target.offset, plan.isolation);

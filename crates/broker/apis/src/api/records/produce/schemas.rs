@@ -4,7 +4,7 @@
 //! A producer may use a schema right after registering it elsewhere. So before a batch is rejected, the registry's
 //! topic is read to its end and the batch is checked again.
 
-use super::{Resolved, batches};
+use super::{ProduceTargetResult, batches};
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::schemas::Judge;
@@ -19,7 +19,12 @@ use types::ErrorCode;
 const RECORD_ERRORS_MAX: usize = 100;
 
 /// Sets or clears each target's schema error, based on the schemas that this node currently knows.
-pub(super) fn check(broker: &Broker, caller: &Caller, request: &ProduceRequest<'_>, targets: &mut [Resolved]) {
+pub(super) fn check(
+    broker: &Broker,
+    caller: &Caller,
+    request: &ProduceRequest<'_>,
+    targets: &mut [ProduceTargetResult],
+) {
     // As in validation, one request may decompress no more than one batch may.
     let mut bytes_left = DECOMPRESSED_BATCH_BYTES_MAX;
     for (data, resolved) in batches(request).zip(targets) {
@@ -44,7 +49,7 @@ pub(super) async fn check_again(
     broker: &Broker,
     caller: &Caller,
     request: &ProduceRequest<'_>,
-    targets: &mut [Resolved],
+    targets: &mut [ProduceTargetResult],
 ) {
     let has_errors = targets.iter().flatten().any(|target| target.schema_error.is_some());
     let Some(schemas) = broker.schemas.get().filter(|_| has_errors) else { return };

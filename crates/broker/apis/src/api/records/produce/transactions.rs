@@ -1,8 +1,8 @@
 //! Verifies the first batch that a transaction writes to a partition (KIP-890). If the coordinator did not know the
 //! partition, it would never write a marker there, and `read_committed` consumers would wait forever.
 
-use super::{Resolved, batches};
-use crate::api::transactions::membership::{Joining, join};
+use super::{ProduceTargetResult, batches};
+use crate::api::transactions::membership::{TxnPartitionsToAdd, join};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -32,7 +32,12 @@ pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result
 }
 
 /// Marks the batches that start a transaction in their partition.
-pub(super) fn find_new(context: &NodeContext, caller: &Caller, request: &ProduceRequest<'_>, targets: &mut [Resolved]) {
+pub(super) fn find_new(
+    context: &NodeContext,
+    caller: &Caller,
+    request: &ProduceRequest<'_>,
+    targets: &mut [ProduceTargetResult],
+) {
     for (data, resolved) in batches(request).zip(targets) {
         let (Some(header), Ok(target)) = (transactional(data), &mut *resolved) else { continue };
         if context.is_internal(&target.partition.tp.topic) {
@@ -56,9 +61,9 @@ pub(super) async fn verify(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &ProduceRequest<'_>,
-    targets: &mut [Resolved],
+    targets: &mut [ProduceTargetResult],
 ) {
-    let mut by_producer: BTreeMap<_, Vec<&mut Resolved>> = BTreeMap::new();
+    let mut by_producer: BTreeMap<_, Vec<&mut ProduceTargetResult>> = BTreeMap::new();
     for resolved in targets {
         if let Some(producer) = resolved.as_mut().ok().and_then(|target| target.unverified.take()) {
             by_producer.entry(producer).or_default().push(resolved);
@@ -68,7 +73,7 @@ pub(super) async fn verify(
     for (producer, targets) in by_producer {
         let names = targets.iter().filter_map(|resolved| resolved.as_ref().ok()).map(|target| &target.partition.tp);
         let partitions = names.map(|tp| (Box::from(&*tp.topic), tp.partition.0)).collect();
-        let mut codes = join(coordinators, &Joining { id, producer, partitions, adds }).await.into_iter();
+        let mut codes = join(coordinators, &TxnPartitionsToAdd { id, producer, partitions, adds }).await.into_iter();
         for resolved in targets {
             match codes.next().unwrap_or(ErrorCode::UnknownServerError) {
                 ErrorCode::None => {}

@@ -61,7 +61,7 @@ impl Source {
 }
 
 /// Acquired records and the batches that contain them.
-pub(super) struct Taken {
+pub(super) struct AcquiredBatches {
     pub(super) source: Source,
     pub(super) acquired: Vec<Acquired>,
 }
@@ -69,7 +69,7 @@ pub(super) struct Taken {
 /// The result of one pass over a member's partitions.
 pub(super) struct Attempt {
     /// One outcome per partition, in plan order.
-    pub(super) outcomes: Vec<Result<Option<Taken>, Refusal>>,
+    pub(super) outcomes: Vec<Result<Option<AcquiredBatches>, Refusal>>,
     /// The partition and offset whose records must be fetched from tiered storage before anything is acquired.
     pub(super) lacks: Option<(Place, i64)>,
     pub(super) bytes: usize,
@@ -85,7 +85,7 @@ impl Attempt {
     }
 }
 
-pub(super) struct Taker<'a> {
+pub(super) struct RecordAcquirer<'a> {
     coordinators: &'a Arc<Coordinators>,
     plan: &'a Plan,
     /// Records that were fetched from tiered storage for this request.
@@ -100,7 +100,7 @@ struct Found {
     size: usize,
 }
 
-impl<'a> Taker<'a> {
+impl<'a> RecordAcquirer<'a> {
     pub(super) fn new(coordinators: &'a Arc<Coordinators>, plan: &'a Plan, brought: &'a [Brought]) -> Self {
         Self { coordinators, plan, brought, lacks: Cell::new(None) }
     }
@@ -180,7 +180,7 @@ impl<'a> Taker<'a> {
         wish: &Wish,
         left: usize,
         nothing_yet: bool,
-    ) -> Result<Option<Taken>, Refusal> {
+    ) -> Result<Option<AcquiredBatches>, Refusal> {
         let held = target.held.as_ref().map_err(Clone::clone)?;
         if wish.records_max <= 0 || left == 0 {
             return Ok(None);
@@ -212,7 +212,7 @@ impl<'a> Taker<'a> {
             };
             let acquired = acquired.unwrap_or_default();
             if !acquired.is_empty() {
-                return Ok(Some(Taken { source: around(&source, &found, &acquired), acquired }));
+                return Ok(Some(AcquiredBatches { source: around(&source, &found, &acquired), acquired }));
             }
             // Another member acquired the records first, or none were available.
             if self.wanted(held, wish)?.is_none_or(|next| next == (from, to)) {

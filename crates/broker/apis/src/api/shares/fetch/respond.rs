@@ -1,12 +1,12 @@
 //! Builds a ShareFetch response: records as file ranges or, if they are small, as bytes, and the results of the
 //! acknowledgements.
 
-use super::read::{Attempt, Source, Taken};
+use super::read::{AcquiredBatches, Attempt, Source};
 use super::{Plan, message};
-use crate::api::shares::acknowledged::Told;
+use crate::api::shares::acknowledged::AcknowledgeResults;
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
-use network::{FileRange, Outgoing, ProtocolError};
+use network::{FileRange, OutgoingResponse, ProtocolError};
 use node_context::NodeContext;
 use protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse, ShareFetchableTopicResponse,
@@ -27,8 +27,8 @@ pub(super) fn encode(
     caller: &Caller,
     plan: &Plan,
     attempt: Attempt,
-    mut told: Told,
-) -> Result<Outgoing, ProtocolError> {
+    mut told: AcknowledgeResults,
+) -> Result<OutgoingResponse, ProtocolError> {
     let lock_ms = plan.settings.limits.lock_ms;
     let mut response = ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..ShareFetchResponse::default() };
     let (mut files, mut leaders, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
@@ -96,8 +96,12 @@ fn push(response: &mut ShareFetchResponse<'static>, (topic_id, _): Place, data: 
     }
 }
 
-fn fill(data: &mut PartitionData<'static>, taken: Taken, files: &mut Vec<FileRange>) -> Result<(), ProtocolError> {
-    let Taken { source, acquired } = taken;
+fn fill(
+    data: &mut PartitionData<'static>,
+    taken: AcquiredBatches,
+    files: &mut Vec<FileRange>,
+) -> Result<(), ProtocolError> {
+    let AcquiredBatches { source, acquired } = taken;
     data.records = match source {
         Source::Here(slice) if slice.len > COPY_MAX => {
             let (position, len) = (slice.position, slice.len);

@@ -1,8 +1,8 @@
 //! Looks up the latest offsets of partitions on this node and others, to compute a share group's lag.
 
-use crate::request::commits::Commits;
-use group_coordinator::share::Places;
-use network::{PeerError, Timers};
+use crate::request::commits::AwaitedCommits;
+use group_coordinator::share::PartitionsByTopicId;
+use network::{PeerError, TimerPool};
 use partition::ReplicaManager;
 use partition::partition::Isolation;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -18,18 +18,18 @@ const LATEST: i64 = -1;
 /// A ListOffsets version that identifies topics by name.
 const VERSION: i16 = 9;
 
-type Ends = BTreeMap<Place, Result<i64, ErrorCode>>;
+type LatestOffsets = BTreeMap<Place, Result<i64, ErrorCode>>;
 
 /// Returns the latest offsets of the partitions that match `is_asked`. Like ListOffsets, it waits for records
 /// acknowledged with acks=1.
 pub(super) async fn offsets(
     manager: &ReplicaManager,
-    timers: &Timers,
-    places: &Places,
+    timers: &TimerPool,
+    places: &PartitionsByTopicId,
     is_asked: impl Fn(Place) -> bool,
-) -> Ends {
-    let (mut own, mut commits) = (Vec::new(), Commits::default());
-    let (mut ends, mut others) = (Ends::new(), BTreeMap::<NodeId, Vec<(Place, &str)>>::new());
+) -> LatestOffsets {
+    let (mut own, mut commits) = (Vec::new(), AwaitedCommits::default());
+    let (mut ends, mut others) = (LatestOffsets::new(), BTreeMap::<NodeId, Vec<(Place, &str)>>::new());
     for (topic, (name, partitions)) in places {
         for place in partitions.iter().map(|index| (*topic, *index)).filter(|place| is_asked(*place)) {
             match manager.context.leader_of(place.0, "", place.1) {
@@ -68,7 +68,7 @@ async fn ask(
     manager: &ReplicaManager,
     leader: NodeId,
     places: &[(Place, &str)],
-    ends: &mut Ends,
+    ends: &mut LatestOffsets,
 ) -> Result<(), PeerError> {
     let address = manager.context.address_of(leader).ok_or(PeerError::Gone)?;
     let (mut topics, mut ids) = (BTreeMap::<&str, Vec<ListOffsetsPartition>>::new(), BTreeMap::<&str, Uuid>::new());

@@ -15,7 +15,7 @@ fn batch(base_offset: i64, records: usize) -> Vec<u8> {
 fn faults(bytes: &[u8]) -> Vec<String> {
     let dir = Scratch::new("verify");
     std::fs::write(dir.join("00000000000000000000.log"), bytes).expect("writes");
-    let mut found = Found::default();
+    let mut found = VerifyReport::default();
     verify_folder(&dir, &mut found).expect("reads");
     found.faults
 }
@@ -55,7 +55,7 @@ fn truncated_index_is_detected() {
     let dir = Scratch::new("verify-cut");
     std::fs::write(dir.join("00000000000000000000.log"), batch(0, 3)).expect("writes");
     for (extension, entry) in [("index", 8), ("timeindex", 12), ("txnindex", 34)] {
-        let (path, mut found) = (dir.join("00000000000000000000").with_extension(extension), Found::default());
+        let (path, mut found) = (dir.join("00000000000000000000").with_extension(extension), VerifyReport::default());
         std::fs::write(&path, vec![0; entry - 1]).expect("writes");
         verify_folder(&dir, &mut found).expect("reads");
         std::fs::remove_file(&path).expect("removes");

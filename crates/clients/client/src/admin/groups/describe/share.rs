@@ -1,12 +1,12 @@
 //! Describes share groups (KIP-932).
 
-use super::{GroupDescription, GroupMember, Question, by_id};
+use super::{DescribeGroupQuery, GroupDescription, GroupMember, by_id};
 use crate::error::Error;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use std::borrow::Cow;
 
 /// Describes a share group. Returns `None` if the group has another type.
-pub(super) async fn describe(question: &Question<'_>) -> Result<Option<GroupDescription>, Error> {
+pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = ShareGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
         unknown_tags: question.tags(),

@@ -1,6 +1,6 @@
 //! Describes streams groups (KIP-1071). As for other group types, each member is shown with the partitions it consumes.
 
-use super::{GroupDescription, GroupMember, Question, by_id};
+use super::{DescribeGroupQuery, GroupDescription, GroupMember, by_id};
 use crate::error::Error;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_describe_response::{Member, Topology};
@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Describes a streams group. Returns `None` if the group has another type.
-pub(super) async fn describe(question: &Question<'_>) -> Result<Option<GroupDescription>, Error> {
+pub(super) async fn describe(question: &DescribeGroupQuery<'_>) -> Result<Option<GroupDescription>, Error> {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![Cow::Borrowed(question.group)],
         unknown_tags: question.tags(),

@@ -14,9 +14,9 @@ fn kernel_has_tls() -> bool {
 
 /// A file that counts how often it is sent through its descriptor.
 #[derive(Debug)]
-struct Watched(Arc<dyn SendFile>, AtomicUsize);
+struct SendCountingFile(Arc<dyn SendFile>, AtomicUsize);
 
-impl SendFile for Watched {
+impl SendFile for SendCountingFile {
     fn with_fd(&self, send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
         self.1.fetch_add(1, Ordering::Relaxed);
         self.0.with_fd(send)
@@ -30,16 +30,16 @@ impl SendFile for Watched {
 #[tokio::test]
 async fn every_cipher_supports_frames_and_sendfile() {
     let folder = Scratch::new("ktls-frames");
-    Authority::new().write(&folder);
+    TestCa::new().write(&folder);
     let content = content(3_000_000);
     for cipher in ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256"] {
         for (version, family) in [("TLSv1.3", "TLS"), ("TLSv1.2", "TLS_ECDHE_ECDSA_WITH")] {
             let suite = format!("{family}_{cipher}");
             let configs = [("ssl.enabled.protocols", version), ("ssl.cipher.suites", &suite)];
             let options = secured(&folder, &[&configs[..], &[("ssl.client.auth", "required"), IN_KERNEL]].concat());
-            let service = Rc::new(Script::default());
-            let file = Arc::new(Watched(os_file(&content), AtomicUsize::new(0)));
-            serving(options, Rc::clone(&service), async |running: Running| {
+            let service = Rc::new(ScriptedService::default());
+            let file = Arc::new(SendCountingFile(os_file(&content), AtomicUsize::new(0)));
+            serving(options, Rc::clone(&service), async |running: RunningListener| {
                 let alice = client(&folder, Some("alice.pem"));
                 let mut stream = alice.connect("localhost", running.connect().await).await.expect("TLS begins");
                 // With TLS 1.3, this reaches the socket before the listener has read the end of the handshake.
@@ -60,8 +60,8 @@ async fn every_cipher_supports_frames_and_sendfile() {
 #[tokio::test]
 async fn close_notify_is_answered_after_pending_responses() {
     let folder = Scratch::new("ktls-goodbye");
-    Authority::new().write(&folder);
-    serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: Running| {
+    TestCa::new().write(&folder);
+    serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: RunningListener| {
         let mut stream = client(&folder, None).connect("localhost", running.connect().await).await.expect("TLS begins");
         stream.write_all(&framed(b"e!")).await.expect("writes");
         // The socket stays open, so only the alert signals the close.
@@ -76,8 +76,8 @@ async fn close_notify_is_answered_after_pending_responses() {
 #[tokio::test]
 async fn key_update_request_does_not_hang_client() {
     let folder = Scratch::new("ktls-new-keys");
-    Authority::new().write(&folder);
-    serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: Running| {
+    TestCa::new().write(&folder);
+    serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: RunningListener| {
         let client = client(&folder, None);
         let mut stream = client.connect("localhost", running.connect().await).await.expect("TLS begins");
         let TlsStream::Client(own) = &mut stream else { panic!("it is a client") };
@@ -96,7 +96,7 @@ async fn handshake_reads_one_tls_record_at_a_time() {
     let mut sender = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("a connection");
     let records = [[22, 3, 3, 0, 2, 7, 7], [23, 3, 3, 0, 2, 8, 8]].concat();
     sender.write_all(&records).await.expect("writes");
-    let mut below = Below::by_records(listener.accept().await.expect("a connection").0);
+    let mut below = ReadAheadSocket::by_records(listener.accept().await.expect("a connection").0);
     let mut buffer = [0; 100];
     assert_eq!(below.read(&mut buffer).await.expect("a header"), 5);
     assert_eq!(below.read(&mut buffer[5..]).await.expect("the rest"), 2);

@@ -4,7 +4,7 @@ use crate::groups::classic::{self, ClassicGroup};
 use crate::groups::consumer::tests_support::image;
 use crate::groups::consumer::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
 use crate::settings::{Bounded, MigrationPolicy};
-use crate::testing::{Beat, Joining, World, beats, code, first_beat, joining};
+use crate::testing::{Joining, TestHeartbeat, World, beats, code, first_beat, joining};
 use crate::{Group, Record, Settings, embedded};
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use protocol::messages::consumer_protocol_subscription as subscription;
@@ -340,7 +340,7 @@ fn classic_member_rejoins_when_its_partitions_are_released() {
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None, "m has them still");
     let kept = world.beat(&beats("m", epoch - 1)).expect("it is told").assignment.expect("what to keep");
     let kept = vec![(T, kept.topic_partitions[0].partitions.clone())];
-    world.beat(&Beat { owned: Some(kept), ..beats("m", epoch - 1) }).expect("it has given them up");
+    world.beat(&TestHeartbeat { owned: Some(kept), ..beats("m", epoch - 1) }).expect("it has given them up");
     assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::RebalanceInProgress, "they are free");
     let joined = world.join(&joins(&id, &[]));
     assert_eq!(world.joined(joined).generation_id, epoch);
@@ -378,8 +378,8 @@ fn empty_consumer_group_becomes_classic_and_keeps_offsets() {
 #[test]
 fn static_replacement_downgrades_without_rebalance() {
     let mut world = world();
-    world.beat(&Beat { instance: Some("i"), ..first_beat("m") }).expect("a new group");
-    world.beat(&Beat { instance: Some("i"), ..beats("m", LEAVE_STATIC) }).expect("it leaves for a while");
+    world.beat(&TestHeartbeat { instance: Some("i"), ..first_beat("m") }).expect("a new group");
+    world.beat(&TestHeartbeat { instance: Some("i"), ..beats("m", LEAVE_STATIC) }).expect("it leaves for a while");
     let back = world.join(&Joining { instance: Some("i"), ..joins("", &[]) });
     let back = world.joined(back);
     let id = back.member_id.to_string();
@@ -390,7 +390,7 @@ fn static_replacement_downgrades_without_rebalance() {
     world.reload();
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::None);
     // A consumer-protocol member can in turn replace the classic one.
-    let again = world.beat(&Beat { instance: Some("i"), ..first_beat("n") }).expect("the group is upgraded");
+    let again = world.beat(&TestHeartbeat { instance: Some("i"), ..first_beat("n") }).expect("the group is upgraded");
     assert_eq!(again.assignment.map(|all| all.topic_partitions[0].partitions.len()), Some(6));
     assert_eq!(consumers(&world).members().keys().collect::<Vec<_>>(), ["n"]);
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::FencedInstanceId);
@@ -399,7 +399,9 @@ fn static_replacement_downgrades_without_rebalance() {
 #[test]
 fn static_replacement_with_new_subscription_rebalances() {
     let mut world = World::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6), ("u", 1)]));
-    world.beat(&Beat { instance: Some("i"), topics: Some(vec!["u"]), ..first_beat("m") }).expect("a new group");
+    world
+        .beat(&TestHeartbeat { instance: Some("i"), topics: Some(vec!["u"]), ..first_beat("m") })
+        .expect("a new group");
     let joined = world.join(&joins("x", &[]));
     assert_eq!(world.joined(joined).error_code, 0);
     let back = world.join(&Joining { instance: Some("i"), ..joins("", &[]) });

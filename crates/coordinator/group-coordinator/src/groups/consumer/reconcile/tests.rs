@@ -6,7 +6,7 @@ use crate::Record;
 use crate::assignor::TopicPartitions;
 use crate::groups::consumer::tests_support::owned;
 use crate::groups::consumer::{ConsumerGroup, Member, MemberState, OwnedPartitions, records};
-use crate::groups::step::KeptGroup;
+use crate::groups::step::ReplayableGroup;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, SeededRng, Uuid};
 

@@ -5,7 +5,7 @@ use super::{current, epoch, member, regex, target, target_epoch};
 use crate::Record;
 use crate::groups::consumer::ConsumerGroup;
 use crate::groups::consumer::tests_support::owned;
-use crate::groups::step::KeptGroup;
+use crate::groups::step::ReplayableGroup;
 use protocol::messages::consumer_group_current_member_assignment_value as value;
 use types::Uuid;
 

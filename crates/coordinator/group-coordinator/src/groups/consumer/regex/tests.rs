@@ -3,10 +3,10 @@
 use super::{Follows, compile, follow, look_again, re2, resolve, resolve_all};
 use crate::groups::consumer::tests_support::{image, unescape};
 use crate::groups::consumer::{
-    Config, ConsumerGroup, Member, OwnConfig, ResolvedRegex, Sessions, Step, TopicHashes, records,
+    Config, ConsumerGroup, GroupConfigOverride, Member, ResolvedRegex, Sessions, Step, TopicHashes, records,
 };
-use crate::groups::step::KeptGroup;
-use crate::journal::Journal;
+use crate::groups::step::ReplayableGroup;
+use crate::journal::RebalanceHistories;
 use crate::{Activity, Record, Settings};
 use coordinator_core::{Effects, Now};
 use metadata::{MetadataImage, Provenance};
@@ -114,13 +114,13 @@ struct Play {
     image: MetadataImage,
     new_topics_at: i64,
     hashes: TopicHashes,
-    journal: Journal,
+    journal: RebalanceHistories,
     activity: Activity,
     settings: Settings,
 }
 
 /// The outcome of a heartbeat.
-struct Said {
+struct HeartbeatOutcome {
     follows: Follows,
     records: Vec<Record>,
     /// The records written by regex resolution, if it was scheduled.
@@ -135,7 +135,7 @@ impl Play {
             image: image(&[("foo", 1)]),
             new_topics_at: 0,
             hashes: TopicHashes::default(),
-            journal: Journal::default(),
+            journal: RebalanceHistories::default(),
             activity: Activity::default(),
             settings: Settings::default(),
         }
@@ -150,7 +150,11 @@ impl Play {
         let mut step = Step {
             id: "g".into(),
             now: at(wall_ms),
-            config: Config { settings: &self.settings, own: OwnConfig::default(), new_topics_at: self.new_topics_at },
+            config: Config {
+                settings: &self.settings,
+                own: GroupConfigOverride::default(),
+                new_topics_at: self.new_topics_at,
+            },
             image: &self.image,
             hashes: &mut self.hashes,
             journal: &mut self.journal,
@@ -162,7 +166,7 @@ impl Play {
     }
 
     /// Sends a heartbeat from `id` with `regex`, then runs the resolution if one was scheduled.
-    fn say(&mut self, id: &str, regex: &str, wall_ms: i64) -> Said {
+    fn say(&mut self, id: &str, regex: &str, wall_ms: i64) -> HeartbeatOutcome {
         let (old, new) = (self.group.members().get(id).cloned().unwrap_or_default(), subscribed(regex));
         self.group.apply(&records::member("g", id, &new));
         let (follows, records) = self.step(wall_ms, |group, sessions, step| {
@@ -171,7 +175,7 @@ impl Play {
             follows
         });
         let resolved = std::mem::take(&mut self.sessions.must_resolve).then(|| self.step(wall_ms, resolve_all).1);
-        Said { follows, records, resolved }
+        HeartbeatOutcome { follows, records, resolved }
     }
 
     fn add_topic(&mut self, name: &str) {

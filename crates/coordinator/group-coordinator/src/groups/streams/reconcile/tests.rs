@@ -2,7 +2,7 @@
 //! random groups by `tests/machine/streams.rs`.
 
 use super::*;
-use crate::groups::step::KeptGroup;
+use crate::groups::step::ReplayableGroup;
 use crate::groups::streams::records;
 use std::sync::Arc;
 

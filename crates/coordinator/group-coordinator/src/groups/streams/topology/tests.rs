@@ -48,7 +48,8 @@ fn repartition_topic_matches_largest_upstream_topic() {
     assert_eq!(configured.missing[0].replication_factor, -1);
     assert!(configured.subtopologies.is_empty(), "nothing runs before they are there");
     let all = image(&[("a", 6), ("b", 2), ("first", 6), ("second", 6), ("log", 6)]);
-    let tasks = |configured: &Configured| configured.subtopologies.values().map(|of| of.tasks).collect::<Vec<_>>();
+    let tasks =
+        |configured: &ConfiguredTopology| configured.subtopologies.values().map(|of| of.tasks).collect::<Vec<_>>();
     assert_eq!(tasks(&configure(&topology, &all).unwrap()), [6, 6, 6]);
 }
 
@@ -70,7 +71,10 @@ fn joined_topics_must_be_copartitioned() {
     joins.copartition_groups = vec![joined(&[0, 1], &[])];
     let problem = |topology, topics: &[(&str, i32)]| configure(&topology, &image(topics)).unwrap().problem;
     let why = "Following topics do not have the same number of partitions: [{a=2, b=3}]".to_owned();
-    assert_eq!(problem(of(vec![joins.clone()]), &[("a", 2), ("b", 3)]), Some(Problem::IncorrectlyPartitioned(why)));
+    assert_eq!(
+        problem(of(vec![joins.clone()]), &[("a", 2), ("b", 3)]),
+        Some(TopologyProblem::IncorrectlyPartitioned(why))
+    );
     assert_eq!(problem(of(vec![joins]), &[("a", 2), ("b", 2)]), None);
     // A repartition topic takes the partition count of the topic it is joined with, not of its upstream topic.
     let mut joins = subtopology("1", &["b"], &[]);
@@ -86,14 +90,14 @@ fn internal_topic_with_wrong_partition_count_is_reported() {
     counts.state_changelog_topics = vec![info("log", 0)];
     let configured = configure(&of(vec![counts]), &image(&[("a", 3), ("log", 2)])).unwrap();
     let why = "Existing topic log has different number of partitions: expected 3, found 2".to_owned();
-    assert_eq!((configured.problem, configured.missing), (Some(Problem::IncorrectlyPartitioned(why)), vec![]));
+    assert_eq!((configured.problem, configured.missing), (Some(TopologyProblem::IncorrectlyPartitioned(why)), vec![]));
 }
 
 #[test]
 fn at_most_three_missing_source_topics_are_listed() {
     let configured = configure(&of(vec![subtopology("0", &["d", "c", "b", "a", "e"], &[])]), &image(&[("e", 1)]));
     let why = "Source topics a, b, c and 1 additional topics are missing.".to_owned();
-    assert_eq!(configured.unwrap().problem, Some(Problem::MissingSourceTopics(why)));
+    assert_eq!(configured.unwrap().problem, Some(TopologyProblem::MissingSourceTopics(why)));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use types::{NodeId, Offset, Uuid};
 
 /// Observed facts that later steps must not contradict.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct ObservedHistory {
     /// The leader of each epoch.
     leaders: BTreeMap<i32, i32>,
     /// All batches that were below the high watermark of any node.
@@ -24,7 +24,7 @@ pub(super) struct Seen {
     pub(super) changes: Vec<VoterOutcome>,
 }
 
-impl Seen {
+impl ObservedHistory {
     pub(super) fn restarted(&mut self, id: i32) {
         self.high_watermarks.remove(&id);
     }

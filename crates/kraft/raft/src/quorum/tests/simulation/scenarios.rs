@@ -1,7 +1,7 @@
 //! Simulation runs: random faults over many seeds, scripted known histories, and negative controls in which an injected
 //! bug must be detected.
 
-use super::{CALM, Chaos, STORM, Simulation, TestFault, members};
+use super::{CALM, FaultProbabilities, STORM, Simulation, TestFault, members};
 use crate::message::VoterOutcome;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use types::NodeId;
@@ -20,7 +20,7 @@ fn storm(seed: u64, fault: Option<TestFault>) -> usize {
 fn comings_and_goings(seed: u64, fault: Option<TestFault>) -> usize {
     let (voters, others) = [(3, 2), (1, 4), (4, 1), (3, 3), (5, 0)][(seed % 5) as usize];
     let mut simulation = Simulation::with(seed, members::dynamic(voters), others, fault);
-    simulation.chaos = Chaos { crash: 2, cut: 3, ..STORM };
+    simulation.chaos = FaultProbabilities { crash: 2, cut: 3, ..STORM };
     simulation.run(2_500);
     simulation.heal();
     simulation.seen.changes.iter().filter(|outcome| **outcome == VoterOutcome::Done).count()
@@ -29,7 +29,7 @@ fn comings_and_goings(seed: u64, fault: Option<TestFault>) -> usize {
 /// Runs overlapping elections: message latency is close to the election timeout, and one voter keeps restarting.
 fn contested_elections(seed: u64, fault: Option<TestFault>) {
     let mut simulation = Simulation::new(seed, 3, 0, fault);
-    simulation.chaos = Chaos { repeated: 300, delay_ns_max: 900_000_000, ..CALM };
+    simulation.chaos = FaultProbabilities { repeated: 300, delay_ns_max: 900_000_000, ..CALM };
     for _ in 0..400 {
         if simulation.chance(100) {
             simulation.crash(3);
@@ -42,7 +42,7 @@ fn contested_elections(seed: u64, fault: Option<TestFault>) {
 /// Crashes leaders soon after their election, while their logs replicate one batch at a time.
 fn falling_leaders(seed: u64, fault: Option<TestFault>) {
     let mut simulation = Simulation::new(seed, 3, 0, fault);
-    simulation.chaos = Chaos { crash: 40, delay_ns_max: 300_000_000, batches_max: 1, ..CALM };
+    simulation.chaos = FaultProbabilities { crash: 40, delay_ns_max: 300_000_000, batches_max: 1, ..CALM };
     simulation.run(800);
 }
 
@@ -60,7 +60,7 @@ fn isolate(simulation: &mut Simulation, id: i32) {
 /// 4. The second leader is reelected and overwrites that batch, so the batch must not have been committed in step 3.
 fn figure_8(seed: u64, fault: Option<TestFault>) {
     let mut simulation = Simulation::new(seed, 3, 0, fault);
-    simulation.chaos = Chaos { batches_max: 1, ..CALM };
+    simulation.chaos = FaultProbabilities { batches_max: 1, ..CALM };
     simulation.run_for(10_000);
     let first = simulation.leader().unwrap();
     simulation.append(first);
