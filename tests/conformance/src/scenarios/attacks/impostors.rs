@@ -1,6 +1,5 @@
-//! Clients that impersonate replicas (S24) or create very many producers and groups (S47). Some defenses, such as who
-//! may fetch as a replica and how many groups a principal may have, need an authorizer or quotas that do not exist yet.
-//! These tests use an unauthenticated listener.
+//! Clients that impersonate replicas (S24) or create very many producers and groups (S47), on a listener without
+//! authentication, ACLs or quotas.
 
 use super::requests::{ALL, ask, count, create_topic, fetch, list_offset, produce, produce_body, string, wall_ms};
 use super::siege::{GROWTH_KIB_MAX, NodeUnderAttack, resident_kib};
