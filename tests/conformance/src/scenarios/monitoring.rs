@@ -22,7 +22,9 @@ pub(super) fn board_and_alerts(scene: &ScenarioContext<'_>) -> Result<(), Fault>
     }
     let bin = peers::prometheus()?;
     let metrics = free(scene)?;
-    let node = scene.plan()?.with("thalweg.metrics.listen", &metrics).start(scene)?;
+    // The alert about restarts has data only on a node that runs a service.
+    let plan = scene.plan()?.with("thalweg.schema.registry.listen", &free(scene)?);
+    let node = plan.with("thalweg.metrics.listen", &metrics).start(scene)?;
     let cli = Cli { program: program(scene)?, address: node.address.clone() };
     cli.text(&["demo", "--records", "5000", "--bootstrap", &node.address])?;
     promtool_accepts(scene, &bin, &metrics)?;
