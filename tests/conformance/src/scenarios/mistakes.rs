@@ -102,8 +102,8 @@ pub(super) fn wrong_nodes(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     for (line, why) in [
         ("cluster drain 99", "there is no broker 99"),
         ("cluster move t --to 1", "there is no broker 1"),
-        ("cluster move t --to 2,2", "names broker 2 twice"),
-        ("cluster unregister 2", "broker 2 still serves"),
+        ("cluster move t --to 2,2", "lists broker 2 twice"),
+        ("cluster unregister 2", "broker 2 is still active"),
         (&format!("cluster add-controller 2 --at {}", pair.cli.address), "is no listener of a controller"),
         (&format!("cluster quorum -b {}", for_controllers(&pair.plan)), "is a listener for controllers"),
     ] {
@@ -118,7 +118,7 @@ pub(super) fn absent_nodes(scene: &ScenarioContext<'_>) -> Result<(), Fault> {
     let is_missed = || Ok(cli.text(&["cluster", "describe"])?.contains("fenced").then_some(()));
     until(CLIENT_DEADLINE, || "broker 3 is not fenced".to_owned(), is_missed)?;
     contains(&cli.text(&["cluster", "log-dirs"])?, &["online"])?;
-    fails_with(&cli, "cluster log-dirs --broker 3", "broker 3 does not serve")?;
+    fails_with(&cli, "cluster log-dirs --broker 3", "broker 3 is fenced")?;
 
     controller.kill()?;
     contains(&cli.text(&["cluster", "describe"])?, &[&cli.address, "no majority of them is reached"])?;
