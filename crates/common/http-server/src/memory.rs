@@ -55,7 +55,9 @@ impl MemoryBudget {
             );
             return Err(Rejected::new(429, message));
         }
-        if usage.total + bytes > self.total_bytes {
+        // A response that is already built can exceed its owner's share. The excess must not lock out other clients.
+        let within_shares = || usage.by_owner.values().map(|used| share.min(*used)).sum::<usize>();
+        if usage.total + bytes > self.total_bytes && within_shares() + bytes > self.total_bytes {
             return Err(Rejected::new(503, "the server has no memory left for requests; retry later"));
         }
         Ok(())
