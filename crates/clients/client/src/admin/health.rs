@@ -184,6 +184,6 @@ mod tests {
         // With eligible leader replicas, the last replica leaves the ISR too.
         let (told, cure) = why(partition(-1, &[])).unwrap();
         assert_eq!(told, "has no leader: no replica that serves is known to have all records");
-        assert!(cure.starts_with("start broker 3; when"), "{cure}");
+        assert!(cure.starts_with("start broker 3; if it is permanently lost"), "{cure}");
     }
 }

@@ -347,7 +347,7 @@ mod tests {
             (vec![("security.protocol", "TLS")], "there are PLAINTEXT, SSL"),
             (vec![("security.protocol", "SASL_PLAINTEXT")], "GSSAPI (Kerberos) is not served"),
             (vec![scram[0], scram[1]], "sasl.jaas.config is missing"),
-            (vec![scram[0], scram[1], ("sasl.jaas.config", "C required username=\"a\";")], "has no password"),
+            (vec![scram[0], scram[1], ("sasl.jaas.config", "C required username=\"a\";")], "missing the password"),
             (vec![("security.protocol", "SSL"), ("ssl.truststore.location", "/none")], "ssl.truststore.location /none"),
             (vec![("security.protocol", "SSL"), ("ssl.enabled.protocols", "TLSv1")], "ssl.enabled.protocols"),
             (vec![scram[0], ("sasl.mechanism", "OAUTHBEARER")], "file:///PATH"),

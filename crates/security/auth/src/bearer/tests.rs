@@ -85,9 +85,9 @@ fn s31_invalid_token_is_rejected() {
     refused(header(), with(claims(), "exp", Value::Null), "no end");
     refused(header(), with(claims(), "nbf", json!(now + 31)), "not valid yet");
     refused(header(), with(claims(), "iat", Value::Null), "iat");
-    refused(header(), with(claims(), "iss", json!("https://other.example")), "another");
-    refused(header(), with(claims(), "aud", json!("web")), "others");
-    refused(header(), with(claims(), "sub", json!(" ")), "nobody");
+    refused(header(), with(claims(), "iss", json!("https://other.example")), "unexpected issuer");
+    refused(header(), with(claims(), "aud", json!("web")), "unexpected audience");
+    refused(header(), with(claims(), "sub", json!(" ")), "no subject");
     let stranger = Provider::new().token(&header(), &claims());
     assert!(rules().check(&stranger, &provider.keys(), NOW_MS).is_err());
     let good = provider.token(&header(), &claims());

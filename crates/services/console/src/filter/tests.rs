@@ -103,7 +103,7 @@ fn syntax_error_reports_its_position() {
         assert!(refused.at == at && refused.why.contains(why), "{text}: {refused:?}");
     }
     let deep = "(".repeat(100_000);
-    assert!(Filter::parse(&deep).expect_err("too deep").why.contains("64 parentheses"));
+    assert!(Filter::parse(&deep).expect_err("too deep").why.contains("more than 64 levels"));
 }
 
 #[test]

@@ -309,7 +309,10 @@ mod tests {
         let offline = row(Some(4), (-1, -1), NextRecord::Unreachable);
         assert_eq!(offset_row(&offline)[2..6], ["4", "-", "-", "-"]);
         assert!(note(&offline).is_some_and(|note| note.contains("has no leader")));
-        assert!(note(&row(Some(12), (0, 9), NextRecord::None)).is_some_and(|note| note.contains("after the end 9")));
+        assert!(
+            note(&row(Some(12), (0, 9), NextRecord::None))
+                .is_some_and(|note| note.contains("beyond the log end offset 9"))
+        );
     }
 
     /// A caught-up group's committed offset points at the final transaction marker, so its lag is one offset but zero

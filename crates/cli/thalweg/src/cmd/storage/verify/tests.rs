@@ -44,7 +44,7 @@ fn bit_flip_in_any_byte_is_detected() {
 #[test]
 fn decreasing_offsets_and_torn_writes_are_detected() {
     let back = faults(&[batch(5, 3), batch(6, 2)].concat());
-    assert!(back[0].contains("comes after 7"), "{back:?}");
+    assert!(back[0].contains("out of order after 7"), "{back:?}");
     let sound = [batch(0, 3), batch(3, 2)].concat();
     let torn = faults(&sound[..sound.len() - 1]);
     assert!(torn[0].contains("longer than"), "{torn:?}");
