@@ -21,7 +21,7 @@
 //! driver.pipe::<Option<String>, String>("lines", None, "To be or not to be", 0);
 //! let words = driver.read::<String, i64>("words");
 //! assert_eq!(words.last(), Some(&("be".to_owned(), 2)));
-//! # Ok::<(), topology::Invalid>(())
+//! # Ok::<(), thalweg_streams_dsl::Invalid>(())
 //! ```
 //!
 //! This crate never reads a clock, topic or file, and starts no threads. The application does that: it passes records

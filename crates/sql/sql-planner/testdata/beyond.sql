@@ -200,7 +200,7 @@ CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT
 CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE w AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 1 MINUTE) GROUP BY k;
 SELECT s.v FROM s JOIN w ON s.k = w.k;
-! write JOIN LATEST(W)
+! use JOIN LATEST(W)
 SELECT * FROM LATEST(t);
 ! LATEST is for a table with windows
 SELECT s.v FROM s JOIN t ON s.v > t.v;
@@ -208,6 +208,6 @@ SELECT s.v FROM s JOIN t ON s.v > t.v;
 SELECT s.v FROM s LEFT JOIN s b WITHIN 1 HOUR ON s.k = b.k AND s.v > b.v;
 ! after WHERE
 SELECT v FROM s WHERE v IN (SELECT k, v FROM s);
-! has 2 columns
+! returns 2 columns
 SELECT v FROM s ORDER BY 3;
 ! there are 1

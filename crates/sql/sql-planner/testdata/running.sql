@@ -121,7 +121,7 @@ CREATE STREAM s (n INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE STREAM wide (n DOUBLE) WITH (KAFKA_TOPIC = 'wide', VALUE_FORMAT = 'JSON');
 INSERT INTO wide SELECT n FROM s;
 INSERT INTO s SELECT n FROM wide;
-! this gives N DOUBLE
+! the query produces N DOUBLE
 < s null {"n": 1}
 > wide null {"N":1.0}
 
@@ -169,7 +169,7 @@ CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON
 SELECT v FROM s WHERE v > (SELECT v FROM t) EMIT CHANGES;
 ! may give several rows
 SELECT v FROM s WHERE v IN (SELECT id, v FROM t) EMIT CHANGES;
-! has 2 columns
+! returns 2 columns
 SELECT k, COUNT(*) FROM s GROUP BY k HAVING COUNT(*) > (SELECT COUNT(*) FROM t) EMIT CHANGES;
 ! select it as a column in FROM (SELECT ..)
 CREATE TABLE n AS SELECT v, COUNT(*) AS n FROM (SELECT v FROM t UNION ALL SELECT v FROM s) GROUP BY v;

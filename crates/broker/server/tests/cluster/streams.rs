@@ -253,7 +253,7 @@ async fn application_supports_queries_pausing_and_skipping_bad_records() {
         until("it goes on", async || has_counted(&handle, 3)).await;
         assert_eq!(handle.metrics().tasks, 2 * PARTITIONS as usize);
         let unknown = handle.get::<String, i64>("sums", &"be".to_owned()).expect_err("there is none");
-        assert!(unknown.to_string().contains("no store sums"), "{unknown}");
+        assert!(unknown.to_string().contains("no key-value store named sums"), "{unknown}");
     };
     app.run_until(ask).await.expect("a clean stop");
     let metrics = handle.metrics();

@@ -35,13 +35,14 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
     /// # use thalweg_streams_dsl::{RawEvent, TestDriver, Topology};
     /// let topology = Topology::build("lengths", |builder| {
     ///     let lines = builder.stream::<Vec<u8>, Option<Vec<u8>>>("lines");
-    ///     let length = |raw: &RawEvent<'_>| Some((raw.key.map(<[u8]>::to_vec), raw.value?.len() as i64, raw.timestamp));
+    ///     let length =
+    ///         |raw: &RawEvent<'_>| Some((raw.key.map(<[u8]>::to_vec), raw.value?.len() as i64, raw.timestamp));
     ///     lines.decode(length).to("lengths");
     /// });
     /// let mut driver = TestDriver::new(&topology?);
     /// driver.pipe::<String, String>("lines", "a", "four", 0);
     /// assert_eq!(driver.read::<String, i64>("lengths"), [("a".to_owned(), 4)]);
-    /// # Ok::<(), topology::Invalid>(())
+    /// # Ok::<(), thalweg_streams_dsl::Invalid>(())
     /// ```
     #[must_use]
     pub fn decode<K: Datum, V: Send + Sync + 'static>(
