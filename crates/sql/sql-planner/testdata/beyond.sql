@@ -206,8 +206,8 @@ SELECT * FROM LATEST(t);
 SELECT s.v FROM s JOIN t ON s.v > t.v;
 ! write ON a.x = b.y
 SELECT s.v FROM s LEFT JOIN s b WITHIN 1 HOUR ON s.k = b.k AND s.v > b.v;
-! after WHERE
+! move the others to WHERE
 SELECT v FROM s WHERE v IN (SELECT k, v FROM s);
 ! returns 2 columns
 SELECT v FROM s ORDER BY 3;
-! there are 1
+! the number of columns is 1
