@@ -203,8 +203,8 @@ impl<'a> BenchContext<'a> {
         Ok(found)
     }
 
-    /// Returns the contestants like [`BenchContext::contestants`], but without a ceiling, for workloads that have no kernel-only
-    /// equivalent.
+    /// Returns the contestants like [`BenchContext::contestants`], but without a ceiling, for workloads that have no
+    /// kernel-only equivalent.
     pub fn nodes(&self, ours: Ours) -> Result<Vec<Rc<BrokerUnderTest>>, Fault> {
         let node = |name| match (ours, name) {
             (Ours::Tls, KAFKA) => self.secured(name, "kafka tls"),

@@ -188,7 +188,8 @@ impl ScenarioContext<'_> {
         }
     }
 
-    /// Like [`ScenarioContext::java`], with a JVM that exits afterward. Some tools rely on JVM exit to close their clients.
+    /// Like [`ScenarioContext::java`], with a JVM that exits afterward. Some tools rely on JVM exit to close their
+    /// clients.
     pub fn ending_java<T>(&self, work: impl FnOnce(&mut Java) -> Result<T, Fault>) -> Result<T, Fault> {
         work(&mut Java::start(&self.rig.home.join("java.log"))?)
     }

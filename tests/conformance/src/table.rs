@@ -26,7 +26,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// MemberLauncher long an eventual step is retried.
+/// How long an eventual step is retried.
 const EVENTUAL_DEADLINE: Duration = Duration::from_secs(60);
 /// The number of consecutive identical outputs required to record an eventual step's expectation.
 const SETTLED_AFTER: usize = 20;
@@ -45,7 +45,7 @@ pub(crate) struct Step {
     pub(crate) expected: Vec<String>,
 }
 
-/// MemberLauncher a step is executed.
+/// How a step is executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A client command that runs once.
@@ -211,7 +211,7 @@ impl Row {
         Ok(())
     }
 
-    /// RecordValidator that another client computes the expected digests of the topic that `writer` filled for a shared row.
+    /// Checks that another client computes the expected digests of the topic that `writer` filled for a shared row.
     pub(crate) fn read_by(&self, reader: &mut TablePeer, writer: &str, site: &TargetNodes) -> Result<(), Fault> {
         for step in self.steps.iter().filter(|step| step.command.starts_with("digest ")) {
             let said = self.answer(step, reader, writer, site)?;
@@ -290,7 +290,7 @@ fn timeless(line: &str) -> String {
     }
 }
 
-/// RecordValidator the stored batches with one of three commands:
+/// Checks the stored batches with one of three commands:
 /// - `codecs TOPIC PARTITIONS CODEC`: at least one batch uses the codec and the rest are uncompressed, because clients
 ///   skip compression that saves nothing.
 /// - `batches TOPIC PARTITION MAX`: the records are in at most `MAX` batches.

@@ -79,7 +79,7 @@ pub struct Future {
 #[derive(Default)]
 pub(super) struct LogDirMoves {
     wanted: Mutex<BTreeMap<Key, LogDirMove>>,
-    /// The move that ran last. LogDirMoves are served round-robin.
+    /// The move that ran last. Moves are served round-robin.
     last: Mutex<Key>,
     /// The recent combined copy rate of all moves.
     copied: Mutex<Rate>,

@@ -3,8 +3,8 @@
 //!
 //! A partition that the metadata assigns to a log directory (KIP-858) is opened or created there or nowhere.
 //! Re-creating it elsewhere would silently lose acknowledged records. A partition that this node's controller creates
-//! has a log directory from its first metadata record ([`LogDirAssigner`]). So a partition that startup does not find is
-//! either in that directory or was never created. It is opened or created once the directory is back, however many
+//! has a log directory from its first metadata record ([`LogDirAssigner`]). So a partition that startup does not find
+//! is either in that directory or was never created. It is opened or created once the directory is back, however many
 //! restarts later.
 //!
 //! Only another controller leaves a partition without a log directory: Kafka's does until the broker reports where it

@@ -6,9 +6,9 @@
 //! [`SMALL_FRAME_BYTES`], and otherwise in arrival order.
 //!
 //! This cannot deadlock. While any connection waits, those that hold memory must keep receiving at a minimum rate or be
-//! closed (see `ReceiveBuffer::held_until`). If all holders are themselves waiting, the first may exceed the limit until its
-//! frame is complete, one connection at a time. Total usage is therefore at most the limit, plus one frame, plus each
-//! connection's allowance.
+//! closed (see `ReceiveBuffer::held_until`). If all holders are themselves waiting, the first may exceed the limit
+//! until its frame is complete, one connection at a time. Total usage is therefore at most the limit, plus one frame,
+//! plus each connection's allowance.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -19,7 +19,7 @@
 //! - Archiving to archived: the dead-letter write completes or is abandoned.
 //! - Available or acquired to archived: the offset has no record or belongs to an aborted transaction.
 //!
-//! An acknowledgement takes effect when it is persisted ([`SharePartition::settle`]). AcquisitionLock expiry and a member leaving
+//! An acknowledgement takes effect when it is persisted ([`SharePartition::settle`]). Lock expiry and a member leaving
 //! take effect immediately; if that write is lost, a record is delivered one extra time.
 
 mod acknowledge;

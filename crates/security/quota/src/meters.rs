@@ -61,8 +61,8 @@ impl QuotaMeters {
         self.table.of_client(quota, user, client_id).map(|limit| limit.quota)
     }
 
-    /// Returns how long a client must wait before its next controller mutation. Call [`QuotaMeters::take_mutations`] only
-    /// when this is zero.
+    /// Returns how long a client must wait before its next controller mutation. Call [`QuotaMeters::take_mutations`]
+    /// only when this is zero.
     pub fn mutation_debt(&mut self, now: Monotonic, user: &str, client_id: &str) -> Duration {
         self.bucket(now, user, client_id, |bucket, span, quota| bucket.debt(now, span, quota))
     }

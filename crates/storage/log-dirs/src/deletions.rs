@@ -35,8 +35,8 @@ impl PendingDeletions {
     /// Removes the due deletions from `dir`.
     ///
     /// While the disk is full, also removes everything that no consumer is reading, because producers are rejected
-    /// until space is freed and are told to delete data. Does not block [`PendingDeletions::add`]. If `goes_on` returns false,
-    /// the remaining deletions are left for the next start.
+    /// until space is freed and are told to delete data. Does not block [`PendingDeletions::add`]. If `goes_on` returns
+    /// false, the remaining deletions are left for the next start.
     pub fn remove_due(&self, dir: &LogDir, has_room: bool, goes_on: &dyn Fn() -> bool) {
         let now = self.clock.monotonic();
         let is_due = |(due, deletion): &mut (Monotonic, Deletion)| *due <= now || (!has_room && !deletion.is_read());

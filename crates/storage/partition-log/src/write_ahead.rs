@@ -57,7 +57,7 @@ const AREAS_AT: u64 = 2 * ALIGN;
 /// Step size in which the file is extended with zeros ahead of the blocks. A write that does not change the file's
 /// length needs no journal commit.
 const GROW_BYTES: u64 = 1 << 20;
-/// SourceSegment of padding bytes, so that a round's buffer is only as large as its block.
+/// Source of padding bytes, so that a round's buffer is only as large as its block.
 static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 /// Bytes of each area reserved for truncation records.
 const RESERVE_BYTES: u64 = 16 * ALIGN;
@@ -203,7 +203,7 @@ impl WriteAhead {
         self.lock().failed.get_or_insert_with(|| error.clone());
     }
 
-    /// RecordValidator that every sync so far has succeeded.
+    /// Checks that every sync so far has succeeded.
     ///
     /// # Errors
     ///
@@ -376,13 +376,13 @@ impl WriteAhead {
         let mut buffer = inner.active.begin_block(Vec::new());
         put_cut(&mut buffer, key, base, position);
         if inner.active.end + self.block_bytes(buffer.len()) > self.area_bytes {
-            // ScenarioCounts only if a burst of truncations fills the reserve.
+            // Reached only if a burst of truncations fills the reserve.
             return self.retire_all(inner);
         }
         self.write_block(inner, &mut buffer)
     }
 
-    /// KeyValueVisitor [`PendingLogSync::dir_cuts`].
+    /// See [`PendingLogSync::dir_cuts`].
     pub(crate) fn cuts(&self) -> u64 {
         self.cuts.load(Ordering::Acquire)
     }
@@ -406,7 +406,7 @@ impl WriteAhead {
         inner.active.blocks == 0 && inner.retired.is_none()
     }
 
-    /// FollowerSyncMode the segments that have data in the active area and frees that area. Rounds continue in the other area
+    /// Syncs the segments that have data in the active area and frees that area. Rounds continue in the other area
     /// meanwhile. Returns false if there was nothing to retire.
     ///
     /// # Errors
@@ -463,7 +463,7 @@ impl WriteAhead {
         Ok(())
     }
 
-    /// FollowerSyncMode one segment. Rounds continue meanwhile, so the data that the area may have held is written back in slices.
+    /// Syncs one segment. Rounds continue meanwhile, so the data that the area may have held is written back in slices.
     fn sync_segment(&self, file: &dyn DiskFile) -> std::io::Result<()> {
         let len = file.len()?;
         write_back(file, len.saturating_sub(self.area_bytes), len)?;

@@ -1,6 +1,6 @@
 //! Attacks on an unauthenticated listener, numbered as in docs/internals/attacks.md (S01, ...). Each runs against its
-//! own node under a [`siege::NodeUnderAttack`], which checks that memory stays within a stated bound, a well-behaved client is
-//! served throughout, the node survives, and its log output stays short.
+//! own node under a [`siege::NodeUnderAttack`], which checks that memory stays within a stated bound, a well-behaved
+//! client is served throughout, the node survives, and its log output stays short.
 
 pub(super) mod bombs;
 pub(super) mod crowds;

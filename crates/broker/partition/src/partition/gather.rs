@@ -1,5 +1,5 @@
-//! Commit batching delays on the leader: see [`CommitBatchingPolicy`]. During a delay the partition is not queued with the
-//! committer, and followers receive nothing above the high watermark. The committer's timer ends the delay. If the
+//! Commit batching delays on the leader: see [`CommitBatchingPolicy`]. During a delay the partition is not queued with
+//! the committer, and followers receive nothing above the high watermark. The committer's timer ends the delay. If the
 //! committer is busy with a slow sync, a follower's next fetch ends it instead.
 
 use super::{CommitQueueStatus, Partition, Signal, State, wake};

@@ -66,8 +66,8 @@ impl<K, V: Datum> KeyValueState<K, V> {
         context.rows(self.store).get(key).map(|row| timed(&row)).transpose()
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::tell`]. With a
-    /// cache, the changelog write is deferred until the change is flushed.
+    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::tell`]. With
+    /// a cache, the changelog write is deferred until the change is flushed.
     pub(crate) fn set(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
         if context.cache.is_none() {
             return self.put(context, key, value, at);
@@ -207,8 +207,8 @@ impl Segments {
         }
     }
 
-    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::tell`]. With a
-    /// cache, the changelog write is deferred until the change is flushed.
+    /// Sets or deletes a row whose change is then emitted with [`crate::runtime::context::ChangeForwarder::tell`]. With
+    /// a cache, the changelog write is deferred until the change is flushed.
     pub(crate) fn set(
         self,
         context: &mut Context<'_>,

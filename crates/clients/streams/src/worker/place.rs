@@ -161,7 +161,7 @@ impl Place {
         }
     }
 
-    /// SendSizeRecorder a heartbeat and returns whether the thread still owns its tasks.
+    /// Sends a heartbeat and returns whether the thread still owns its tasks.
     pub(super) async fn is_kept(&mut self) -> Result<bool, Error> {
         if let Some(streams) = &mut self.streams {
             return Ok(streams.heartbeat().await?);

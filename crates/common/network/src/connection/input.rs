@@ -2,7 +2,8 @@
 //!
 //! Space is allocated in advance only for responses that this side has requested.
 //!
-//! Buffer capacity beyond [`BUFFER_BYTES`] is charged to the connection's [`RequestReservation`] of the node's request memory.
+//! Buffer capacity beyond [`BUFFER_BYTES`] is charged to the connection's [`RequestReservation`] of the node's request
+//! memory.
 
 use crate::error::ProtocolError;
 use crate::pool::{BUFFER_BYTES, Pool};
@@ -134,8 +135,8 @@ impl<P: Pool> ReceiveBuffer<P> {
         Ok(Some(begin..self.start))
     }
 
-    /// Returns a frame from [`ReceiveBuffer::next_frame`] as an owned buffer, including its size prefix. Hands over the receive
-    /// buffer itself if it holds only this frame and is at least half full.
+    /// Returns a frame from [`ReceiveBuffer::next_frame`] as an owned buffer, including its size prefix. Hands over the
+    /// receive buffer itself if it holds only this frame and is at least half full.
     pub(crate) fn take_frame(&mut self, frame: Range<usize>) -> Vec<u8> {
         let whole = frame.start == SIZE_BYTES && frame.end == self.buffer.len();
         if whole && frame.end >= self.buffer.capacity() / 2 {
@@ -290,8 +291,8 @@ impl<P: Pool> ReceiveBuffer<P> {
         Ok((there > 0).then(|| room.min(there)))
     }
 
-    /// Reserves space so that a large frame ends up alone in its buffer, which [`ReceiveBuffer::take_frame`] then hands over.
-    /// The first read is short and yields the size, so only those bytes are moved when the buffer grows.
+    /// Reserves space so that a large frame ends up alone in its buffer, which [`ReceiveBuffer::take_frame`] then hands
+    /// over. The first read is short and yields the size, so only those bytes are moved when the buffer grows.
     fn make_room_for_one_frame(&mut self) -> io::Result<usize> {
         self.buffer.drain(..std::mem::take(&mut self.start));
         let held = self.buffer.len();

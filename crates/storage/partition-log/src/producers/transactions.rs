@@ -103,8 +103,8 @@ impl ProducerStates {
     ///
     /// # Errors
     ///
-    /// Returns [`ProducerStateError::Fenced`] for a stale producer epoch, and [`ProducerStateError::CoordinatorFenced`] if
-    /// another coordinator has taken over.
+    /// Returns [`ProducerStateError::Fenced`] for a stale producer epoch, and [`ProducerStateError::CoordinatorFenced`]
+    /// if another coordinator has taken over.
     pub fn check_marker(
         &self,
         id: ProducerId,
