@@ -11,7 +11,10 @@ import org.apache.kafka.streams.kstream.TimeWindows;
 import org.apache.kafka.streams.kstream.WindowedSerdes;
 import org.apache.kafka.streams.state.KeyValueStore;
 
-/** The applications of crates/clients/streams/examples/bench, for Kafka Streams: BOOTSTRAP OPERATION APPLICATION GUARANTEE. */
+/**
+ * Kafka Streams versions of the applications in crates/clients/streams/examples/bench.
+ * Arguments: BOOTSTRAP OPERATION APPLICATION GUARANTEE.
+ */
 public class Bench {
     public static void main(String[] args) {
         var text = Serdes.String();

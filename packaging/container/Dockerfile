@@ -1,16 +1,16 @@
-# The static binary and nothing else. `cargo xtask package` makes the same image without a container engine; to build it
-# with one, after that command:
+# A minimal, statically linked image. `cargo xtask package` builds the same image without a container engine. To build
+# it with Docker, run that command first, then:
 #   docker build --tag thalweg --file packaging/container/Dockerfile target/package/image
 FROM scratch
 ARG TARGETARCH=amd64
 COPY ${TARGETARCH}/usr /usr
 COPY --chown=10001:10001 ${TARGETARCH}/var/lib/thalweg /var/lib/thalweg
 USER 10001:10001
-# For `thalweg demo`: there is no other folder to write to.
+# `thalweg demo` needs a temporary directory, and no other directory is writable.
 ENV TMPDIR=/var/lib/thalweg
 VOLUME /var/lib/thalweg
 EXPOSE 9092 9404
-# A container's ports are open to other machines only where they are published.
+# Listening on 0.0.0.0 exposes a port to other machines only if you publish it.
 ENTRYPOINT ["/usr/bin/thalweg"]
 CMD ["server", "--data", "/var/lib/thalweg", "--listen", "0.0.0.0:9092", \
      "--set", "advertised.listeners=PLAINTEXT://127.0.0.1:9092", "--set", "thalweg.metrics.listen=0.0.0.0:9404", \

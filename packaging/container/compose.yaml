@@ -1,5 +1,6 @@
-# One node for this machine: `docker compose --file packaging/container/compose.yaml up`. Programs on this machine reach it
-# at localhost:9092, other containers of this file at thalweg:19092: each is told the address that it can reach.
+# A single local node: `docker compose --file packaging/container/compose.yaml up`.
+# Clients on the host connect to localhost:9092, and other containers in this file connect to thalweg:19092. Each
+# listener advertises the address that its clients can reach.
 services:
   thalweg:
     image: thalweg:latest
@@ -10,7 +11,8 @@ services:
       - --set=advertised.listeners=HOST://localhost:9092,PLAINTEXT://thalweg:19092
       - --set=listener.security.protocol.map=HOST:PLAINTEXT,PLAINTEXT:PLAINTEXT
       - --set=thalweg.metrics.listen=:9404
-      # No password is asked here: whoever reaches the ports may do everything. They are published on loopback only.
+      # Authentication is disabled: anyone who can reach the ports has full access. The ports are published on loopback
+      # only.
       - --set=thalweg.insecure.listeners=true
     ports:
       - 127.0.0.1:9092:9092

@@ -1,4 +1,4 @@
-# One node, for programs of this namespace: they reach it at thalweg:9092.
+# A single node. Clients in the same namespace connect to thalweg:9092.
 #   kubectl apply --filename packaging/kubernetes/one-node.yaml
 apiVersion: v1
 kind: Service
@@ -40,12 +40,12 @@ spec:
             - --set=listeners=PLAINTEXT://:9092
             - --set=advertised.listeners=PLAINTEXT://thalweg:9092
             - --set=thalweg.metrics.listen=:9404
-            # No password is asked here: whoever reaches the ports may do everything. See the NetworkPolicy below.
+            # Authentication is disabled: anyone who can reach the ports has full access. See the NetworkPolicy below.
             - --set=thalweg.insecure.listeners=true
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: metrics, containerPort: 9404}
-          # After a crash the logs are read again before clients are served: the node is alive meanwhile.
+          # During log recovery after a crash, the node is live but does not serve clients yet.
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
           readinessProbe:
@@ -67,7 +67,7 @@ spec:
         resources:
           requests: {storage: 20Gi}
 ---
-# Only pods of this namespace get in, where the cluster's network enforces policies.
+# Allows connections only from pods in this namespace, if the cluster enforces network policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

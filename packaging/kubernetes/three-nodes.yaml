@@ -1,5 +1,5 @@
-# Three nodes that keep each record three times, for programs of this namespace: they begin at thalweg:9092.
-# Give the cluster an id of its own first (`thalweg storage random-uuid`), in the ConfigMap below.
+# Three nodes with replication factor 3. Clients in the same namespace bootstrap from thalweg:9092.
+# First generate a cluster ID (`thalweg storage random-uuid`) and set it in the ConfigMap below.
 #   kubectl apply --filename packaging/kubernetes/three-nodes.yaml
 apiVersion: v1
 kind: ConfigMap
@@ -16,10 +16,10 @@ data:
     default.replication.factor=3
     min.insync.replicas=2
     thalweg.metrics.listen=:9404
-    # No password is asked here: whoever reaches the ports may do everything. See the NetworkPolicy below.
+    # Authentication is disabled: anyone who can reach the ports has full access. See the NetworkPolicy below.
     thalweg.insecure.listeners=true
 ---
-# Where clients begin: any node that serves.
+# The bootstrap service. Routes clients to any ready node.
 apiVersion: v1
 kind: Service
 metadata:
@@ -30,7 +30,7 @@ spec:
   ports:
     - {name: kafka, port: 9092}
 ---
-# The names of the nodes. They have to find each other before they serve.
+# DNS names of the nodes. The nodes must be able to find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -53,7 +53,7 @@ metadata:
 spec:
   serviceName: thalweg-nodes
   replicas: 3
-  # All at once: a single one has no majority, and would never be ready.
+  # Start all pods together: a single node has no quorum and would never become ready.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: thalweg}
@@ -88,7 +88,7 @@ spec:
             - name: CLUSTER_ID
               valueFrom:
                 configMapKeyRef: {name: thalweg, key: cluster-id}
-            # Kubernetes 1.28 and newer.
+            # Requires Kubernetes 1.28 or later.
             - name: NODE_ID
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
@@ -115,7 +115,7 @@ spec:
             - {name: kafka, containerPort: 9092}
             - {name: controller, containerPort: 9093}
             - {name: metrics, containerPort: 9404}
-          # After a crash the logs are read again before clients are served: the node is alive meanwhile.
+          # During log recovery after a crash, the node is live but does not serve clients yet.
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
           readinessProbe:
@@ -138,7 +138,7 @@ spec:
         resources:
           requests: {storage: 20Gi}
 ---
-# Two of the three always stay, whatever is drained.
+# Keeps two of the three pods running while Kubernetes nodes are drained.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -148,7 +148,7 @@ spec:
   selector:
     matchLabels: {app: thalweg}
 ---
-# Only pods of this namespace get in, where the cluster's network enforces policies.
+# Allows connections only from pods in this namespace, if the cluster enforces network policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

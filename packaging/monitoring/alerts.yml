@@ -1,5 +1,5 @@
-# Alerts for Prometheus: name this file under `rule_files`, as packaging/monitoring/prometheus.yml does.
-# Each says what to look at first; `thalweg cluster health` names the partitions and the reasons.
+# Prometheus alerting rules. List this file under `rule_files`, as packaging/monitoring/prometheus.yml does.
+# Each alert describes what to check first. `thalweg cluster health` lists the affected partitions and the causes.
 groups:
   - name: thalweg
     rules:

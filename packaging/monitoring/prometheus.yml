@@ -1,4 +1,4 @@
-# The part of Prometheus' configuration that is about Thalweg. Alerts and the board expect the job's name.
+# Prometheus configuration for Thalweg. The alerts and the dashboard depend on the job name.
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: thalweg

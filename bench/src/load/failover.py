@@ -1,13 +1,13 @@
-"""A librdkafka producer that times for how long a partition confirms nothing.
+"""A librdkafka producer that measures how long each partition goes without acknowledging a record.
 
   failover.py BOOTSTRAP TOPIC PARTITIONS [NAME=VALUE..]
 
-Sends one record after the other to each partition of a topic. Commands come a line each, and each is answered with one JSON object:
+Continuously sends records to each partition of a topic. Reads one command per line and responds with one JSON object:
 
-  begin    begins to send; answers when every partition confirms records
-  settle   waits until each partition has confirmed a record that was sent since, and stops sending; says each partition's longest gap
-           in milliseconds, and how many records failed
-  check    reads everything back and says how many confirmed records were lost or doubled
+  begin    starts sending; responds once every partition acknowledges records
+  settle   waits until each partition acknowledges a record sent after this command, then stops sending; reports each
+           partition's longest gap in milliseconds and the number of failed records
+  check    reads all records back and reports how many acknowledged records were lost or duplicated
 """
 import json
 import select
@@ -18,7 +18,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 PATIENCE = 120
 EVERY = 0.002
-# Of a partition; the client's own queue holds 100,000 records of all.
+# Maximum unacknowledged records per partition. The client's queue holds 100,000 records in total.
 QUEUED_MAX = 10_000
 
 
@@ -54,15 +54,15 @@ class Load:
         self.producer.poll(EVERY)
 
     def send_until_confirmed(self):
-        """Returns when each partition has confirmed a record that is sent from now on."""
+        """Sends until each partition has acknowledged a record sent during this call."""
         since, end = self.number, time.monotonic() + PATIENCE
         while not all(confirmed and confirmed[-1] >= since for confirmed in self.confirmed.values()):
             if time.monotonic() > end:
-                sys.exit(f"not within {PATIENCE} s")
+                sys.exit(f"timed out after {PATIENCE} s waiting for every partition to acknowledge a record")
             self.send()
 
     def begin(self):
-        # The first time finds the leaders again, so the second one ends with all partitions at the same moment.
+        # The first call rediscovers the leaders, so that the second finishes on all partitions at the same time.
         self.send_until_confirmed()
         self.send_until_confirmed()
         self.longest = dict.fromkeys(self.partitions, 0.0)

@@ -1,9 +1,9 @@
-"""librdkafka as a client that a quota holds back.
+"""A librdkafka client that is throttled by a quota.
 
   limited.py read|write ADDRESS TOPIC BYTES CLIENT_ID
 
-Reads or writes records until their values have so many bytes, and prints one JSON object: bytes, and the seconds from the
-first to the last of them.
+Reads or writes records until their values total BYTES. Prints one JSON object with the number of bytes and the seconds
+between the first and last record.
 """
 import json
 import sys
@@ -28,7 +28,7 @@ def read(config, topic, wanted):
 
 
 def write(config, topic, wanted):
-    # Kafka's own client waits as long for a batch that a quota holds back.
+    # Matches how long Kafka's Java client waits for a throttled batch.
     producer = Producer({**config, "linger.ms": 5, "message.timeout.ms": 120_000})
     errors, value, began = [], b"x" * RECORD, time.monotonic()
     for _ in range(wanted // RECORD):

@@ -1,9 +1,9 @@
-"""librdkafka as its C API is used, through ctypes: the library that the wheel of confluent-kafka brings, without its Python.
+"""Calls the librdkafka C API through ctypes, using the library in the confluent-kafka wheel without its bindings.
 
   rdkafka.py ADDRESS TOPIC SECONDS RECORD_BYTES ACKS LINGER_MS
 
-Sends records to partition 0 for so long, waits for the last delivery, and prints one JSON object: records, seconds, errors.
-Only errors are reported back a record at a time, so that Python costs nothing per record.
+Sends records to partition 0 for SECONDS, waits for the last delivery, and prints one JSON object: records, seconds,
+errors. Delivery reports are enabled only for errors, so that Python adds no per-record cost.
 """
 import ctypes
 import glob
@@ -66,7 +66,7 @@ def main():
             continue
         taken = lib.rd_kafka_produce_batch(handle, 0, 0, messages, BATCH)
         if taken != BATCH:
-            sys.exit(f"librdkafka took {taken} of {BATCH}")
+            sys.exit(f"librdkafka accepted only {taken} of {BATCH} records")
         sent += BATCH
     late = lib.rd_kafka_flush(client, 30_000)
     took = time.monotonic() - started

@@ -40,18 +40,19 @@ import org.apache.kafka.streams.kstream.Consumed;
 import org.apache.kafka.streams.kstream.Produced;
 
 /**
- * Clients of every kind that work on while brokers and controllers are replaced beneath them, and the judge of what they saw.
+ * Runs clients of every kind while brokers and controllers are replaced, and verifies what they observed.
  *
- * One idempotent producer numbers its records. Groups of the classic and of the consumer protocol and a share group read them; a mover copies
- * them in transactions, some of which it aborts; so does a Kafka Streams application in a streams group, exactly once. A record that is lost or
- * comes twice is a fault. So is a group that begins anew, and an error that a client doesn't get over by itself.
+ * One idempotent producer writes numbered records. A classic group, a consumer-protocol group and a share group read
+ * them. A mover copies them in transactions, some of which it aborts. A Kafka Streams application in a streams group
+ * also copies them, exactly once. The check fails on a lost or duplicated record, on a group that restarts from the
+ * beginning, and on an error that a client does not recover from by itself.
  */
 final class Bystanders {
     private static final String FROM = "rides";
     private static final String TO = "copies";
     private static final String STREAMED = "streamed";
     private static final Duration POLL = Duration.ofMillis(50);
-    /** The mover aborts each such transaction, and does its work again. */
+    /** The mover aborts every Nth transaction and repeats its work. */
     private static final int ABORTED = 7;
 
     private static Bystanders running;
@@ -72,7 +73,7 @@ final class Bystanders {
         this.partitions = partitions;
     }
 
-    /** ADDRESS PARTITIONS PER_SECOND STATE_DIR: the three topics are there already. */
+    /** Starts the clients. Arguments: ADDRESS PARTITIONS PER_SECOND STATE_DIR. The three topics must exist. */
     static void start(String[] words) throws Exception {
         Bystanders all = new Bystanders(words[0], Integer.parseInt(words[1]));
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", all.address))) {
@@ -96,7 +97,10 @@ final class Bystanders {
         running = all;
     }
 
-    /** MORE SECONDS: until so many further records are acked, and each group has read everything that was acked before. */
+    /**
+     * Waits until {@code more} further records are acknowledged and each group has read all previously acknowledged
+     * records.
+     */
     static void await(long more, long seconds) throws InterruptedException {
         long wanted = running.acked.get() + more;
         running.until(seconds, () -> running.acked.get() >= wanted);
@@ -105,7 +109,10 @@ final class Bystanders {
         System.out.println(running.acked.get());
     }
 
-    /** SECONDS: ends the writer, lets everybody read to the end, and judges. Says what there was, and how long each had to wait. */
+    /**
+     * Stops the producer, lets all clients read to the end, and verifies the result. Prints the totals and each
+     * client's pauses.
+     */
     static void finish(long seconds) throws InterruptedException {
         Bystanders all = running;
         all.writes = false;
@@ -120,7 +127,7 @@ final class Bystanders {
         System.out.println("sent " + all.sent + " acked " + all.acked + "; longest pause ms: " + all.pauses());
     }
 
-    /** The longest pause of each since the last time that somebody asked. */
+    /** Prints each client's longest pause since the previous call. */
     static void tellPauses() {
         System.out.println(running.pauses());
     }
@@ -186,7 +193,7 @@ final class Bystanders {
         return reader;
     }
 
-    /** The longest time between two of the same things. */
+    /** Tracks the longest interval between two consecutive events. */
     private static final class Pause {
         private long last;
         private long longest;
@@ -204,7 +211,7 @@ final class Bystanders {
         }
     }
 
-    /** What a group has read, all of its members together. */
+    /** The records read by all members of a group. */
     private final class Reader {
         final String group;
         final Pause pause = new Pause();
@@ -377,7 +384,7 @@ final class Bystanders {
         }
     }
 
-    /** A commit that was not answered in time has to be repeated. The deadline of the test ends one that never is. */
+    /** Commits, retrying on timeout. The test's deadline ends a commit that never gets a response. */
     private static void commit(KafkaProducer<byte[], byte[]> producer) {
         while (true) {
             try {
@@ -389,7 +396,7 @@ final class Bystanders {
         }
     }
 
-    /** Copies each record to the partition that it came from. */
+    /** Copies each record to the same partition of the output topic. */
     private void stream(String stateDir) {
         Properties config = client("streaming");
         config.put("application.id", "streaming");
@@ -414,7 +421,9 @@ final class Bystanders {
         }
     }
 
-    /** Reads what the Streams application has committed. If its group began anew, records would come twice. */
+    /**
+     * Reads the Streams application's committed output. Duplicates would show that its group restarted from scratch.
+     */
     private void follow(Reader group) {
         try (KafkaConsumer<byte[], byte[]> consumer = judge(STREAMED)) {
             while (works) {
@@ -427,7 +436,7 @@ final class Bystanders {
         }
     }
 
-    /** A reader of a topic's committed records, from the first on and outside any group. */
+    /** Returns a consumer without a group that reads a topic's committed records from the beginning. */
     private KafkaConsumer<byte[], byte[]> judge(String topic) {
         Properties config = consumer("judge", "judge");
         config.remove("group.id");
@@ -438,7 +447,7 @@ final class Bystanders {
         return consumer;
     }
 
-    /** All topics hold each record once, and in order. */
+    /** Checks that every topic contains each record exactly once and in order. */
     private void compare(long seconds) {
         for (String topic : List.of(FROM, TO, STREAMED)) {
             Map<Integer, Integer> next = new TreeMap<>();

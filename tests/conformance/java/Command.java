@@ -8,10 +8,11 @@ import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 
 /**
- * One command of {@link Peer}, on a thread and in a thread group of its own.
+ * One command of {@link Peer}, run on its own thread in its own thread group.
  *
- * The group tells what belongs to the command: what its threads print while it runs is its answer, and threads that live on after it are what
- * it has left behind. Clients of an earlier command go on logging all the while; that goes to the log of the JVM and into no answer.
+ * The thread group identifies what belongs to the command. Output that its threads print while it runs is its response,
+ * and threads that outlive it count as leaked. Clients started by earlier commands keep logging; their output goes to
+ * the JVM's log, not into a response.
  */
 final class Command extends ThreadGroup {
     /** A command's code. */
@@ -19,7 +20,7 @@ final class Command extends ThreadGroup {
         void run() throws Throwable;
     }
 
-    /** What a tool asked to exit with; an Error, so that a tool's own "catch (Exception)" lets it pass. */
+    /** Carries a tool's exit request. Extends Error so that a tool's "catch (Exception)" does not intercept it. */
     private static final class ExitAsked extends Error {
         final int code;
 
@@ -29,29 +30,32 @@ final class Command extends ThreadGroup {
         }
     }
 
-    /** The code of a command that threw. */
+    /** Exit code of a command that threw an exception. */
     private static final int THREW = 99;
-    /** Threads that the JVM starts once for everybody, in the group of the command that needs one first. */
+    /** Shared threads that the JVM starts once, in the group of the first command that needs them. */
     private static final String OF_THE_JVM = "ForkJoinPool.commonPool-worker-";
 
-    /** What was printed to stdout and stderr; null once it is taken. */
+    /** Captured stdout and stderr; null after they have been collected. */
     private ByteArrayOutputStream out = new ByteArrayOutputStream();
     private ByteArrayOutputStream err = new ByteArrayOutputStream();
     private ExitAsked asked;
-    /** What the command's tool wants done when its JVM ends, such as closing a producer. */
+    /** Shutdown hooks registered by the command's tool, such as closing a producer. */
     private final List<Runnable> hooks = new CopyOnWriteArrayList<>();
 
     Command(List<String> words) {
         super(String.join(" ", words));
     }
 
-    /** Lets System.out and System.err go to the command whose thread prints, or to `log` when that has been answered. */
+    /**
+     * Routes System.out and System.err to the command that owns the printing thread, or to `log` if that command has
+     * already responded.
+     */
     static void route(PrintStream log) {
         System.setOut(new PrintStream(new Routed(log, false), true, StandardCharsets.UTF_8));
         System.setErr(new PrintStream(new Routed(log, true), true, StandardCharsets.UTF_8));
     }
 
-    /** The command that started this thread, itself or through other threads; null for a thread of the JVM. */
+    /** Returns the command that directly or indirectly started this thread, or null for a JVM thread. */
     private static Command current() {
         ThreadGroup group = Thread.currentThread().getThreadGroup();
         while (group != null && !(group instanceof Command)) {
@@ -60,7 +64,10 @@ final class Command extends ThreadGroup {
         return (Command) group;
     }
 
-    /** In place of System.exit. Only the first exit of a command counts: a tool that catches every Throwable would have been gone by then. */
+    /**
+     * Replaces System.exit. Only a command's first exit counts: even a tool that catches every Throwable would have
+     * terminated at that point.
+     */
     static void exit(int code, String message) {
         ExitAsked exit = new ExitAsked(code, message);
         Command command = current();
@@ -71,7 +78,7 @@ final class Command extends ThreadGroup {
         throw first;
     }
 
-    /** In place of a shutdown hook of the JVM, which lives on when the command ends. */
+    /** Replaces a JVM shutdown hook, because the JVM keeps running after the command ends. */
     static void atEnd(String name, Runnable hook) {
         Command command = current();
         if (command == null) {
@@ -85,7 +92,10 @@ final class Command extends ThreadGroup {
         return asked;
     }
 
-    /** Runs to the end and writes the answer: a line "answer NUMBER CODE OUT ERR", then OUT bytes of stdout and ERR bytes of stderr. */
+    /**
+     * Runs the command and writes the response: a line "answer NUMBER CODE OUT ERR", then OUT bytes of stdout and ERR
+     * bytes of stderr.
+     */
     void answer(String number, Work work, OutputStream answers) throws IOException, InterruptedException {
         int[] code = {0};
         Thread thread = new Thread(this, () -> {
@@ -97,7 +107,7 @@ final class Command extends ThreadGroup {
         byte[] printed;
         byte[] logged;
         synchronized (this) {
-            // Taken whole before it is counted: a client that the command started may be printing at this moment.
+            // Copy the output before measuring it: a client that the command started may still be printing.
             printed = out.toByteArray();
             logged = err.toByteArray();
             out = null;
@@ -123,7 +133,7 @@ final class Command extends ThreadGroup {
         }
     }
 
-    /** Whether it took what was printed; after its answer it takes nothing. */
+    /** Captures output and returns true, or returns false if the command has already responded. */
     private synchronized boolean takes(boolean isError, byte[] bytes, int from, int len) {
         ByteArrayOutputStream into = isError ? err : out;
         if (into != null) {
@@ -132,14 +142,14 @@ final class Command extends ThreadGroup {
         return into != null;
     }
 
-    /** Its threads that live. */
+    /** Returns the command's live threads. */
     List<Thread> threads() {
         Thread[] threads = new Thread[activeCount() + 16];
         int count = enumerate(threads);
         return Arrays.stream(threads, 0, count).filter(thread -> thread.isAlive() && !thread.getName().startsWith(OF_THE_JVM)).toList();
     }
 
-    /** Asks at each write whose thread it is. */
+    /** Routes each write according to the calling thread. */
     private static final class Routed extends OutputStream {
         private final PrintStream log;
         private final boolean isError;

@@ -14,12 +14,12 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /**
- * One session of groups in which nothing depends on who is faster, so that two brokers must write the same records about it: a static
- * and a dynamic member that join, commit, come back and leave, offsets without members, their change and their deletion.
+ * A group scenario that does not depend on timing, so two brokers must write the same records for it. A static and a
+ * dynamic member join, commit, rejoin and leave; offsets are committed without members, altered and deleted.
  *
- * It leaves: "scripted" without members and with offsets, "simple" with one offset; "gone" is deleted, as is the topic "script-b". Of the
- * consumer protocol (KIP-848): "modern" without members and with offsets, "pattern" without members, "deleted" is deleted; "migrating" was
- * upgraded and downgraded under its members and is an empty classic group.
+ * Final state: "scripted" has offsets and no members, "simple" has one offset, and "gone" and the topic "script-b" are
+ * deleted. For the consumer protocol (KIP-848): "modern" has offsets and no members, "pattern" has no members, and
+ * "deleted" is deleted. "migrating" was upgraded and downgraded while it had members and is an empty classic group.
  */
 final class GroupScript {
     private static final Duration POLL = Duration.ofMillis(20);
@@ -44,7 +44,7 @@ final class GroupScript {
         one.subscribe(List.of(TOPIC));
         poll(one, 3, null, 0);
         one.commitSync(Map.of(at(TOPIC, 0), new OffsetAndMetadata(5, Optional.of(0), "first"), at(TOPIC, 1), new OffsetAndMetadata(7)));
-        // A static member that comes back has another member id and the same assignment (KIP-345, KIP-814).
+        // A static member that rejoins gets a new member ID and the same assignment (KIP-345, KIP-814).
         one.close();
         one = consumer(address, "scripted", "one", "static-one");
         one.subscribe(List.of(TOPIC));
@@ -77,7 +77,10 @@ final class GroupScript {
         }
     }
 
-    /** KIP-848: members that join, commit, leave for a while and come back, and leave; a pattern; a group that is deleted. */
+    /**
+     * KIP-848: members join, commit, leave temporarily, rejoin and leave. Also covers a pattern subscription and group
+     * deletion.
+     */
     private static void consumers(String address, Admin admin) throws Exception {
         KafkaConsumer<byte[], byte[]> one = modern(address, "modern", "m-one", "fixed");
         one.subscribe(List.of(TOPIC));
@@ -86,7 +89,7 @@ final class GroupScript {
         KafkaConsumer<byte[], byte[]> two = modern(address, "modern", "m-two", null);
         two.subscribe(List.of(TOPIC));
         poll(one, 2, two, 1);
-        // It goes for a while: nobody gets its partitions.
+        // The member leaves temporarily, so its partitions are not reassigned.
         one.close();
         one = modern(address, "modern", "m-one", "fixed");
         one.subscribe(List.of(TOPIC));
@@ -107,7 +110,7 @@ final class GroupScript {
         admin.deleteConsumerGroups(List.of("deleted")).all().get();
     }
 
-    /** A classic group that becomes a consumer group under its member, and a classic one again. */
+    /** Upgrades a classic group to a consumer group while it has a member, then downgrades it. */
     private static void migration(String address) {
         KafkaConsumer<byte[], byte[]> old = consumer(address, "migrating", "old", null);
         old.subscribe(List.of(TOPIC));
@@ -140,7 +143,7 @@ final class GroupScript {
         }
     }
 
-    /** Until both have so many partitions. */
+    /** Polls until both consumers have the given numbers of partitions. */
     private static void poll(KafkaConsumer<?, ?> one, int ones, KafkaConsumer<?, ?> two, int twos) {
         long deadline = deadline();
         while (one.assignment().size() != ones || (two != null && two.assignment().size() != twos)) {

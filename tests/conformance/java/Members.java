@@ -18,11 +18,13 @@ import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /**
- * Members of consumer groups, each on a thread of its own. A member tells in lines what it does, in the order in which it does it:
+ * Consumer group members, each on its own thread. A member reports one line per event, in order:
  *
- *   generation G | assigned P | read P FROM TO | committed P OFFSET | refused WHY | revoked P | lost P | end | failed WHY
+ *   generation G | assigned P | read P FROM TO | committed P OFFSET | refused WHY | revoked P | lost P | end
+ *   | failed WHY
  *
- * FROM is the first offset of what a poll gave, TO the one after the last. It commits after each poll, synchronously.
+ * FROM is the first offset that a poll returned and TO is one past the last. A member commits synchronously after each
+ * poll.
  */
 final class Members {
     private static final Map<String, Member> MEMBERS = new HashMap<>();
@@ -30,7 +32,10 @@ final class Members {
 
     private Members() {}
 
-    /** NAME ADDRESS GROUP TOPIC [key=value]: a member that runs until it is told to stop; `seek=MS` begins at that time. */
+    /**
+     * Starts a member that runs until stopped. Arguments: NAME ADDRESS GROUP TOPIC [key=value]. `seek=MS` starts
+     * reading at that timestamp.
+     */
     static void start(String[] words) {
         Properties config = new Properties();
         config.put("bootstrap.servers", words[1]);
@@ -52,7 +57,7 @@ final class Members {
         member.thread.start();
     }
 
-    /** NAME FROM SECONDS: the lines from number FROM on, when there is one or the time is over. */
+    /** Prints the member's lines starting at index {@code from}, once there is one or the timeout expires. */
     static void lines(String name, int from, long seconds) throws InterruptedException {
         Member member = MEMBERS.get(name);
         long deadline = System.nanoTime() + Duration.ofSeconds(seconds).toNanos();
@@ -66,7 +71,7 @@ final class Members {
         }
     }
 
-    /** NAME leave|vanish: it commits and says goodbye, or is gone without a word. */
+    /** Stops a member: `leave` commits and leaves the group; `vanish` stops without notifying the coordinator. */
     static void stop(String name, String how) throws InterruptedException {
         Member member = MEMBERS.get(name);
         member.vanishes = how.equals("vanish");
@@ -82,7 +87,7 @@ final class Members {
         private final KafkaConsumer<byte[], byte[]> consumer;
         private final String topic;
         private final Long seek;
-        /** What was read and not committed: a commit that is refused in a rebalance is repeated for the partitions that stay. */
+        /** Offsets read but not committed. A commit rejected in a rebalance is retried for the retained partitions. */
         private final Map<TopicPartition, OffsetAndMetadata> uncommitted = new HashMap<>();
 
         Member(Properties config, String topic, Long seek) {
@@ -156,7 +161,7 @@ final class Members {
 
         @Override
         public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
-            // Everything that poll gave is committed already; what was refused then is read again by the next owner.
+            // All polled records are already committed. If a commit was rejected, the next owner rereads them.
             partitions.forEach(partition -> gone("revoked ", partition));
         }
 

@@ -35,13 +35,13 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.utils.internals.Exit;
 
 /**
- * Kafka's own command line tools and clients behind one JVM, so that a test suite pays for one start and not for hundreds.
+ * Runs Kafka's command-line tools and clients in one JVM, so that a test suite starts one JVM instead of hundreds.
  *
- * A command is a line: its number, a tab, and URL-encoded words with tabs between. {@link Command} says what its answer is. Stdout is for answers
- * only. It knows nothing of what a right answer is.
+ * Each command is one line: its number, a tab, and tab-separated URL-encoded words. {@link Command} describes the
+ * response. Stdout carries only responses. This class does not know the expected responses.
  */
 public final class Peer {
-    /** Commands whose threads may still live. */
+    /** Commands whose threads may still be running. */
     private static final List<Command> STARTED = new ArrayList<>();
     private static Load load;
 
@@ -91,7 +91,7 @@ public final class Peer {
         }
     }
 
-    /** MS: a line for each earlier command that has threads which do not end within that time. */
+    /** Prints a line for each earlier command whose threads do not end within {@code ms}. */
     private static void left(long ms) throws InterruptedException {
         long deadline = System.nanoTime() + Duration.ofMillis(ms).toNanos();
         for (Command command : STARTED) {
@@ -142,7 +142,10 @@ public final class Peer {
         return new KafkaConsumer<>(config);
     }
 
-    /** ADDRESS TOPIC PARTITIONS REPLICAS [key=value]: a topic without the checks that kafka-topics makes itself. */
+    /**
+     * Creates a topic without the client-side checks of kafka-topics. Arguments: ADDRESS TOPIC PARTITIONS REPLICAS
+     * [key=value].
+     */
     private static void create(String[] words) throws Exception {
         Map<String, String> configs = new HashMap<>();
         for (int i = 4; i < words.length; i++) {
@@ -158,7 +161,9 @@ public final class Peer {
         return text.getBytes(StandardCharsets.UTF_8);
     }
 
-    /** Record i of a rich topic: a function of i alone, so that whoever wrote it, anyone can check it. */
+    /**
+     * Returns record i of a rich topic. It depends only on i, so any reader can verify it, whichever client wrote it.
+     */
     private static ProducerRecord<byte[], byte[]> rich(String topic, int partitions, int i) {
         byte[] key = i % 7 == 0 ? null : bytes("key-" + i % 97);
         byte[] value = i % 11 == 0 ? null : bytes(("value " + i + " ").repeat(1 + i % 40));
@@ -182,8 +187,9 @@ public final class Peer {
                 java.util.concurrent.Future<?> one = producer.send(rich(topic, partitions, i));
                 sent.add(one);
                 if (i < partitions) {
-                    // Kafka takes a second batch of a producer that it does not know where the first one came too early for a new
-                    // partition, and then refuses the first one for ever: so the first batch of each waits for its answer.
+                    // If a producer's first batch arrives before a new partition is ready, Kafka accepts the second
+                    // batch and then rejects the first forever. So wait for the response to each partition's first
+                    // batch.
                     one.get();
                 }
             }
@@ -257,7 +263,9 @@ public final class Peer {
         private volatile boolean stopping;
         private volatile long sent;
 
-        /** As fast as it can, or with `perSecond` records in each second; with so many requests in flight. */
+        /**
+         * Sends as fast as possible or at `perSecond` records per second, with the given number of in-flight requests.
+         */
         Load(String address, String topic, int partitions, long perSecond, String inFlight) {
             this.topic = topic;
             this.partitions = partitions;
@@ -287,7 +295,7 @@ public final class Peer {
                         }
                     });
                     if (number < partitions) {
-                        // As in produceRich: Kafka itself wants the first batch of each partition to be alone.
+                        // As in produceRich, Kafka needs each partition's first batch to be the only one in flight.
                         await(one);
                     }
                 }
@@ -297,7 +305,7 @@ public final class Peer {
             System.out.println("started");
         }
 
-        /** Until it is acked, or failed: the callback has counted it. */
+        /** Waits until the record is acknowledged or fails. The callback counts the outcome. */
         private static void await(java.util.concurrent.Future<?> one) {
             try {
                 one.get();
@@ -306,7 +314,7 @@ public final class Peer {
             }
         }
 
-        /** Until `more` further acks have come. */
+        /** Waits for `more` further acknowledgements. */
         void await(long more, long seconds) throws InterruptedException {
             long want = acked.get() + more;
             long deadline = System.nanoTime() + Duration.ofSeconds(seconds).toNanos();
@@ -326,7 +334,7 @@ public final class Peer {
             System.out.println("sent " + sent + " acked " + acked.get() + " failed " + failed.get());
         }
 
-        /** The negative control: with one ack more than was given, the check must find a loss. */
+        /** Negative control: with one fabricated acknowledgement, the check must report a lost record. */
         void control(String address) {
             Ack never = new Ack(0, Long.MAX_VALUE, sent + 1);
             acks.add(never);
@@ -341,7 +349,10 @@ public final class Peer {
             throw new IllegalStateException("a record that was never stored was taken for kept");
         }
 
-        /** Every acked record is at the offset that the ack named; nothing stands twice; each partition keeps the order sent. */
+        /**
+         * Checks that every acknowledged record is at its acknowledged offset, that there are no duplicates, and that
+         * each partition preserves the send order.
+         */
         void check(String address) {
             Map<Integer, List<ConsumerRecord<byte[], byte[]>>> read = readAll(address, topic, partitions);
             Map<String, String> at = new HashMap<>();

@@ -7,10 +7,10 @@ import org.apache.flink.formats.avro.registry.confluent.ConfluentRegistryAvroDes
 import org.apache.flink.formats.avro.registry.confluent.ConfluentRegistryAvroSerializationSchema;
 
 /**
- * Avro records with schemas by Apache Flink's serializer, which uses Confluent's Java client.
+ * Encodes and decodes Avro records with Apache Flink's serializer, which uses Confluent's Java client.
  *
- * <p>{@code Schemas REGISTRY encode WRITER TOPIC..} prints a line {@code TOPIC HEX} for each topic; {@code Schemas REGISTRY decode}
- * reads such lines, and prints each ride as JSON.
+ * <p>{@code Schemas REGISTRY encode WRITER TOPIC..} prints a line {@code TOPIC HEX} for each topic.
+ * {@code Schemas REGISTRY decode} reads such lines and prints each ride as JSON.
  */
 public final class Schemas {
     private static final Schema RIDE = new Schema.Parser().parse(

@@ -22,7 +22,7 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** The table's commands about share groups (see the README of tests/conformance). Each is answered by one line. */
+/** Share group commands of the scenario table (see tests/conformance/README.md). Each responds with one line. */
 final class SharePeer {
     private final Map<String, Member> members = new HashMap<>();
 

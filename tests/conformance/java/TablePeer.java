@@ -54,7 +54,8 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Kafka's Java clients as a peer of the table of scenarios: commands in, canonical lines out (see the README of tests/conformance).
+ * Scenario table peer for Kafka's Java clients. Reads commands and prints canonical output lines (see
+ * tests/conformance/README.md).
  */
 public final class TablePeer {
     private static final long DEADLINE_MS = 40_000;
@@ -91,7 +92,7 @@ public final class TablePeer {
         LINES.add(line);
     }
 
-    /** A broker's refusal by its name in the protocol. */
+    /** Returns the protocol name of a broker error. */
     private static String error(Throwable problem) {
         Throwable cause = problem;
         while ((cause instanceof ExecutionException || cause.getClass() == KafkaException.class) && cause.getCause() != null) {
@@ -263,7 +264,7 @@ public final class TablePeer {
         return URLDecoder.decode(word.replace("+", "%2B"), StandardCharsets.UTF_8);
     }
 
-    /** `~` is null, `*N` is N times x. */
+    /** Decodes a word: `~` is null, and `*N` is the letter x repeated N times. */
     private static byte[] bytes(String word) {
         if (word.equals("~")) {
             return null;
@@ -313,7 +314,7 @@ public final class TablePeer {
             + " ts=" + record.timestamp() + " headers=" + String.join(",", headers);
     }
 
-    /** A producer per set of options, kept: what a program would do. */
+    /** Returns a producer, cached per set of options as in a real application. */
     private static KafkaProducer<byte[], byte[]> producer(Map<String, String> options) {
         String acks = options.getOrDefault("acks", "all");
         String idempotent = options.getOrDefault("idempotent", acks.equals("all") ? "true" : "false");
@@ -333,7 +334,7 @@ public final class TablePeer {
         });
     }
 
-    /** A transaction of the producer with this name, which gets its transactional id with the first one. */
+    /** Begins a transaction on the named producer. Its first transaction sets the transactional ID. */
     private static void begin(String[] words) {
         KafkaProducer<byte[], byte[]> producer = TRANSACTIONS.get(words[0]);
         if (producer == null) {
@@ -347,7 +348,7 @@ public final class TablePeer {
         say("begun");
     }
 
-    /** The first records that a reader of committed ones gets. */
+    /** Reads the first records that a read_committed consumer receives. */
     private static void stable(String topic, int partition, int count) {
         TopicPartition of = new TopicPartition(topic, partition);
         List<ConsumerRecord<byte[], byte[]>> records = new ArrayList<>();
@@ -393,7 +394,7 @@ public final class TablePeer {
         return record;
     }
 
-    /** One after the other, each answered before the next is sent; a record has a `;` in it. */
+    /** Sends records one at a time, waiting for each response. Words that contain `;` are records. */
     private static void send(String[] words) throws Exception {
         KafkaProducer<byte[], byte[]> producer = producer(options(words));
         for (String word : Arrays.copyOfRange(words, 1, words.length)) {
@@ -491,7 +492,7 @@ public final class TablePeer {
         }
     }
 
-    /** A consumer with its records that were polled and not yet taken. */
+    /** A consumer and the records that it has polled but not yet delivered. */
     private static final class Member {
         final KafkaConsumer<byte[], byte[]> consumer;
         final String topic;
@@ -506,7 +507,7 @@ public final class TablePeer {
             return new TopicPartition(topic, Integer.parseInt(number));
         }
 
-        /** At most one record a poll, so that the position is right behind what was taken. */
+        /** Polls at most one record, so that the position is just after the last delivered record. */
         void poll(int ms) {
             ConsumerRecords<byte[], byte[]> polled = consumer.poll(Duration.ofMillis(ms));
             polled.forEach(buffer::add);
@@ -561,7 +562,7 @@ public final class TablePeer {
         say("joined");
     }
 
-    /** Until the members have so many partitions each, in any order, and none is had twice. */
+    /** Waits until the members have the expected partition counts, in any order, with no partition assigned twice. */
     private static void shares(String[] names, String wanted) {
         List<Integer> want = new ArrayList<>(Arrays.stream(wanted.split(",")).map(Integer::valueOf).sorted().toList());
         int all = want.stream().mapToInt(Integer::intValue).sum();

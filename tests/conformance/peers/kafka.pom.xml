@@ -1,4 +1,4 @@
-<!-- Apache Kafka 4.4.0, broker and tools, fetched as test peers only: nothing of it is linked into or shipped with Thalweg. -->
+<!-- The Apache Kafka 4.4.0 broker and tools. Used only in tests; not linked into or shipped with Thalweg. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>thalweg.conformance</groupId><artifactId>kafka</artifactId><version>1</version><packaging>pom</packaging>
@@ -15,7 +15,7 @@
     </dependency>
     <dependency>
       <groupId>org.apache.kafka</groupId><artifactId>kafka-streams</artifactId><version>4.4.0</version>
-      <!-- the application of the takeover has no stores, so it needs no RocksDB -->
+      <!-- the migration test's application has no state stores, so it does not need RocksDB -->
       <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
     </dependency>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-tools-api</artifactId><version>4.3.1</version></dependency>

@@ -1,9 +1,10 @@
-"""kcat as a peer of the table of scenarios (see the README of tests/conformance).
+"""Scenario table peer for kcat (see tests/conformance/README.md).
 
   kcat_table.py ADDRESS
 
-kcat is a command line over librdkafka: it sends, reads, and looks up offsets by time. Topics are made for it by a request of our own. A record's
-time it cannot set: rows whose lines show times that were set are beyond it, and say so.
+kcat is a command-line client built on librdkafka: it produces, consumes and looks up offsets by timestamp. This script
+creates topics with its own request. kcat cannot set record timestamps, so scenarios whose output depends on them are
+marked as unsupported.
 """
 import re
 import socket
@@ -14,9 +15,9 @@ import sys
 from python_table import Peer, Refused, record_line, serve
 
 DEADLINE = 40
-# What ends a message and a key on kcat's stdin: nothing in the table holds them.
+# Message and key delimiters on kcat's stdin. No scenario contains these characters.
 END, KEY_END = "\x1e", "\x1f"
-# In librdkafka's words, and in the protocol's.
+# Maps librdkafka's error messages to protocol error names.
 NAMES = {
     "Message size too large": "MESSAGE_TOO_LARGE",
     "Broker failed to validate record": "INVALID_RECORD",
@@ -48,7 +49,7 @@ class Kcat(Peer):
         return str(problem) if isinstance(problem, Refused) else None
 
     def create(self, name, partitions, replicas, configs):
-        """CreateTopics 2, by hand."""
+        """Sends a hand-encoded CreateTopics v2 request."""
         body = struct.pack(">i", 1) + string(name) + struct.pack(">ihi", partitions, replicas, 0) + struct.pack(">i", len(configs))
         body += b"".join(string(key) + string(value) for key, value in configs.items()) + struct.pack(">ib", 30_000, 0)
         frame = struct.pack(">hhi", 19, 2, 1) + string("kcat-table") + body
@@ -58,7 +59,7 @@ class Kcat(Peer):
             answer = stream.makefile("rb")
             (size,) = struct.unpack(">i", answer.read(4))
             answer = answer.read(size)
-        # Correlation id, throttle time, count, name.
+        # Skip the correlation ID, throttle time, topic count and name.
         (code,) = struct.unpack_from(">h", answer, 12 + 2 + len(name.encode()))
         if code:
             raise Refused(CODES.get(code, str(code)))

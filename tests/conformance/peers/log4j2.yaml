@@ -1,4 +1,5 @@
-# One line says that the broker serves; else only warnings. To stderr: a tool's stdout is its answer; `follow` lets the JVM that runs tools catch what they log.
+# Logs only warnings and the line that reports that the broker has started. Logs go to stderr because a tool's stdout is
+# its result. `follow` lets the JVM that runs the tools capture their logs.
 Configuration:
   Appenders:
     Console: { name: STDERR, target: SYSTEM_ERR, follow: true, PatternLayout: { pattern: "%d %p %c: %m%n" } }

@@ -1,9 +1,9 @@
-"""Logs in with the Python clients, sends a record and reads it back.
+"""Authenticates with a Python client, sends a record and reads it back.
 
   python_login.py CLIENT METHOD ADDRESS TOPIC FOLDER SECRET
 
-CLIENT is confluent (librdkafka) or pure (kafka-python). METHOD is tls (without a name), mtls, PLAIN, SCRAM-SHA-256,
-SCRAM-SHA-512 or OAUTHBEARER; SECRET is the password or the token of the user alice, whose certificate is FOLDER/alice.pem.
+CLIENT is confluent (librdkafka) or pure (kafka-python). METHOD is tls (anonymous), mtls, PLAIN, SCRAM-SHA-256,
+SCRAM-SHA-512 or OAUTHBEARER. SECRET is the password or token of the user alice, whose certificate is FOLDER/alice.pem.
 """
 import sys
 

@@ -1,12 +1,13 @@
-"""A member of a consumer group, by a Python client: confluent-kafka (librdkafka) or kafka-python (pure Python).
+"""A consumer group member that uses confluent-kafka (librdkafka) or kafka-python (pure Python).
 
   python_member.py confluent|pure ADDRESS GROUP TOPIC [KEY=VALUE]..
 
-It says in lines what it does, in the order in which it does it, and ends at SIGTERM after it has said goodbye to its group:
+Prints one line per event, in order. On SIGTERM, it leaves the group and exits.
 
   assigned P | read P FROM TO | committed P OFFSET | refused WHY | revoked P | lost P | end
 
-With seek=MS it begins at that time. FROM is the first offset of what a poll gave, TO the one after the last. It commits after each poll, synchronously.
+seek=MS starts reading at that timestamp. FROM is the first offset that a poll returned and TO is one past the last. The
+member commits synchronously after each poll.
 """
 import signal
 import sys
@@ -24,7 +25,7 @@ def say(*words):
 
 
 def ranges(records):
-    """Records by partition as (partition, first, end); a gap is a bug."""
+    """Returns each partition's offset range as (partition, first, end). A gap is a bug."""
     read = {}
     for partition, offset in records:
         first, end = read.get(partition, (offset, offset))
@@ -43,7 +44,7 @@ def confluent(address, group, topic, seek, options):
                          "fetch.wait.max.ms": 50, "fetch.error.backoff.ms": 20,
                          "topic.metadata.refresh.interval.ms": 3000, **options})
 
-    # What was read and not committed: a commit that is refused in a rebalance is repeated for the partitions that stay.
+    # Offsets read but not committed. A commit rejected in a rebalance is retried for the retained partitions.
     uncommitted = {}
 
     def tell(word):
@@ -92,9 +93,10 @@ def pure(address, group, topic, seek, options):
     from kafka.errors import KafkaError
 
     uncommitted = {}
-    # The client takes no questions in its callbacks.
+    # The client cannot send requests from its callbacks.
     to_seek = []
-    # Partitions that it has had. It may go on there at its own old position: findings/rejoin-reads-again.sh.
+    # Previously assigned partitions. The client may resume these at its own stale position:
+    # findings/rejoin-reads-again.sh.
     had = set()
 
     class Listener(ConsumerRebalanceListener):
@@ -129,7 +131,7 @@ def pure(address, group, topic, seek, options):
             polled = consumer.poll(timeout_ms=50)
             positions = find_positions() if to_seek else {}
         except KafkaError as problem:
-            # Of a broker that is away for a moment: the client says so and leaves it to its user to go on.
+            # The broker is briefly unavailable. The client reports this and leaves retrying to the caller.
             say("refused", problem)
             continue
         for one, offset in positions.items():

@@ -1,9 +1,9 @@
-"""Python clients as black boxes: confluent-kafka (librdkafka) and kafka-python (pure Python).
+"""Runs Python clients as black boxes: confluent-kafka (librdkafka) and kafka-python (pure Python).
 
-  python_peer.py CLIENT produce ADDRESS TOPIC CODEC FILE    each line of FILE becomes a record of partition 0
-  python_peer.py CLIENT consume ADDRESS FOLDER TOPIC..      writes partition 0 from its start to its end to FOLDER/TOPIC, a line a record
+  python_peer.py CLIENT produce ADDRESS TOPIC CODEC FILE  sends each line of FILE as a record to partition 0
+  python_peer.py CLIENT consume ADDRESS FOLDER TOPIC..    writes all of partition 0 to FOLDER/TOPIC, one record per line
 
-No consumer group: partitions are assigned and offsets are not committed.
+Uses no consumer group: partitions are assigned manually and offsets are not committed.
 """
 import sys
 

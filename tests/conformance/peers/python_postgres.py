@@ -1,4 +1,4 @@
-"""Reads a table over Postgres' protocol, with a parameter: python_postgres.py PORT"""
+"""Reads a table over the Postgres protocol with a parameterized query: python_postgres.py PORT"""
 
 import sys
 

@@ -1,9 +1,10 @@
-"""Records with schemas by confluent-kafka's serializers.
+"""Encodes and decodes records with confluent-kafka's serializers.
 
-python_schemas.py REGISTRY write|read BROKER TOPIC..: `write` sends one ride to each topic, in the format that ends its name; `read`
-prints the ride in each topic.
-python_schemas.py REGISTRY encode WRITER TOPIC..: prints a line `TOPIC HEX` for each topic; REGISTRY decode: reads such lines, and
-prints each ride."""
+  python_schemas.py REGISTRY write BROKER TOPIC..   sends one ride to each topic; its suffix selects the format
+  python_schemas.py REGISTRY read BROKER TOPIC..    prints the ride in each topic
+  python_schemas.py REGISTRY encode WRITER TOPIC..  prints a line `TOPIC HEX` for each topic
+  python_schemas.py REGISTRY decode                 reads such lines and prints each ride
+"""
 import json
 import sys
 

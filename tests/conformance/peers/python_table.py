@@ -1,8 +1,11 @@
-"""Python clients as peers of the table of scenarios: commands in, canonical lines out (see the README of tests/conformance).
+"""Scenario table peer for the Python clients.
+
+Reads commands and prints canonical output lines (see tests/conformance/README.md).
 
   python_table.py confluent|pure ADDRESS [partitioner=NAME]
 
-`confluent` is confluent-kafka (librdkafka), `pure` is kafka-python. A partitioner that is not Java's is for the tests of the rig.
+`confluent` is confluent-kafka (librdkafka), and `pure` is kafka-python. Partitioners that differ from Java's are used
+to test the harness.
 """
 import hashlib
 import re
@@ -21,11 +24,11 @@ def say(*words):
 
 
 class Refused(Exception):
-    """A broker's refusal by its name in the protocol."""
+    """A broker error, identified by its protocol name."""
 
 
 def unshown(word):
-    """`~` is null, `*N` is N times x."""
+    """Decodes a word: `~` is null, and `*N` is the letter x repeated N times."""
     if word == "~":
         return None
     if word.startswith("*"):
@@ -72,7 +75,7 @@ def until(what, done):
 
 
 class Peer:
-    """What both clients have in common: the commands in terms of a few steps that each client does in its own way."""
+    """Base class of both clients. Implements the commands in terms of a few client-specific operations."""
 
     def __init__(self, address, settings):
         self.address = address
@@ -148,7 +151,7 @@ class Peer:
         say("ended")
 
     def do_stable(self, topic, partition, count):
-        """The first records that a reader of committed ones gets."""
+        """Reads the first records that a read_committed consumer receives."""
         consumer = self.committed_reader(topic, int(partition))
         member = Member(consumer, topic)
 
@@ -229,7 +232,7 @@ class Peer:
 
 
 class Member:
-    """A consumer with its records that were polled and not yet taken, as (partition, line)."""
+    """A consumer and the records that it has polled but not yet delivered, as (partition, line)."""
 
     def __init__(self, consumer, topic):
         self.consumer = consumer
@@ -253,7 +256,7 @@ class Confluent(Peer):
             return None
         if error.code() == self.ck.KafkaError._AUTO_OFFSET_RESET:
             return "OFFSET_OUT_OF_RANGE"
-        # The client's own words for what the broker has a name for.
+        # Maps client-specific error codes to protocol error names.
         own = {self.ck.KafkaError._BAD_MSG: "CORRUPT_MESSAGE", self.ck.KafkaError.MSG_SIZE_TOO_LARGE: "MESSAGE_TOO_LARGE",
                self.ck.KafkaError.UNKNOWN_TOPIC_OR_PART: "UNKNOWN_TOPIC_OR_PARTITION",
                self.ck.KafkaError._UNKNOWN_PARTITION: "UNKNOWN_TOPIC_OR_PARTITION",
@@ -313,7 +316,7 @@ class Confluent(Peer):
         reports = []
         for _ in range(int(count)):
             producer.produce(topic, value, partition=0, timestamp=time_ms, on_delivery=lambda error, _: reports.append(error))
-        # A flush would send a part of them.
+        # A flush would send only some of the records.
         until("batch", lambda: producer.poll(0.05) >= 0 and len(reports) == int(count))
         if reports[0] is not None:
             raise self.ck.KafkaException(reports[0])
@@ -556,7 +559,7 @@ class Pure(Peer):
         return own.get(problem.message, problem.message) if isinstance(problem, BrokerResponseError) else None
 
     def told(self, answer):
-        """Raises what an admin call only tells, as the text or the name of an error."""
+        """Raises an error that an admin call only returns, as an error message or name."""
         from kafka import errors
 
         if answer == "OK":
@@ -638,7 +641,7 @@ class Pure(Peer):
             sent = producer.send(topic, value=record["value"], key=record["key"], headers=record["headers"], partition=record["partition"],
                                  timestamp_ms=record["ts"]).get(DEADLINE)
         except Exception:
-            # An idempotent producer of this client is of no more use after a refusal.
+            # This client's idempotent producer is unusable after a broker error.
             self.producers = {name: one for name, one in self.producers.items() if one is not producer}
             producer.close()
             raise
@@ -653,7 +656,8 @@ class Pure(Peer):
     def consumer(self, further):
         return self.kafka.KafkaConsumer(**{"bootstrap_servers": self.address, "group_id": None, "enable_auto_commit": False, "check_crcs": True,
                                            "auto_offset_reset": "none", "fetch_max_wait_ms": 50, "reconnect_backoff_ms": 20,
-                                           # A broker may not know a new topic yet, and this is how soon it is asked again.
+                                           # A broker may not know a new topic yet. This sets how soon metadata is
+                                           # requested again.
                                            "metadata_max_age_ms": 200, **further})
 
     def bounds(self, topic, partition):
@@ -722,7 +726,9 @@ class Pure(Peer):
         member.buffer = [one for one in member.buffer if one[0] in self.assigned(member)]
 
     def poll_all(self, members):
-        """All at once and not for short: this client forgets an assignment that comes when its poll is over."""
+        """Polls all members concurrently with a long timeout: this client loses an assignment that arrives after a
+        poll.
+        """
         with ThreadPoolExecutor(len(members)) as threads:
             list(threads.map(lambda member: self.poll(member, 1), members))
 
@@ -778,7 +784,7 @@ def main():
 
 
 def serve(peer):
-    """Answers the commands on stdin until they end."""
+    """Handles commands from stdin until EOF."""
     for command in sys.stdin:
         lines.clear()
         word, *words = command.rstrip("\n").split(" ")

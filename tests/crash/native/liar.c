@@ -1,6 +1,7 @@
 /* liar COMMAND ARGUMENTS...
- * Runs a command for which every sync is a lie: the system call returns 0 and does nothing. A seccomp filter rather than LD_PRELOAD,
- * because it also meets calls that do not go through libc. This is the negative control of the power cuts. */
+ * Runs a command with syncing disabled: every sync system call returns 0 and does nothing. Uses a seccomp filter rather
+ * than LD_PRELOAD to also intercept calls that bypass libc. This is the negative control for the power loss tests.
+ */
 #include <errno.h>
 #include <linux/audit.h>
 #include <linux/filter.h>

@@ -1,7 +1,8 @@
 /* powercut DIR FLAG [FILE OFFSET LENGTH]...
- * A real power cut of the ext4 file system that DIR is on: nothing written and not yet on the device gets there any more.
- * FLAG 2 (NOLOGFLUSH) also forgets the journal's running transaction, FLAG 1 (LOGFLUSH) commits it first. Ranges of files are
- * written back before the cut: a disk may have done so at any time, and a torn file is the result. */
+ * Simulates power loss on the ext4 file system that contains DIR: writes that have not reached the device are lost.
+ * FLAG 2 (NOLOGFLUSH) also discards the journal's running transaction; FLAG 1 (LOGFLUSH) commits it first. The given
+ * file ranges are written back beforehand, as could happen at any time, which produces torn files.
+ */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
@@ -20,7 +21,7 @@ int main(int argc, char **argv)
 		return 64;
 	for (int i = 3; i < argc; i += 3) {
 		int file = open(argv[i], O_RDWR);
-		/* A segment may be gone since the caller listed it. */
+		/* The segment may have been deleted since the caller listed it. */
 		if (file < 0)
 			continue;
 		sync_file_range(file, atoll(argv[i + 1]), atoll(argv[i + 2]),

@@ -1,52 +1,52 @@
-// Questions to the console's API.
+// Client for the console's HTTP API.
 
-export class Refused extends Error {
+export class ApiError extends Error {
   constructor(status, message) {
     super(message);
     this.status = status;
   }
 }
 
-/** An address with parameters; those without a value are left out. */
-export function address(path, parameters = {}) {
+/** Builds a URL with query parameters. Omits parameters that have no value. */
+export function buildUrl(path, parameters = {}) {
   const query = new URLSearchParams();
   for (const [name, value] of Object.entries(parameters)) {
-    for (const one of [value].flat()) if (one !== null && one !== undefined && one !== "" && one !== false) query.append(name, one);
+    for (const item of [value].flat()) if (item !== null && item !== undefined && item !== "" && item !== false) query.append(name, item);
   }
   return query.size ? `${path}?${query}` : path;
 }
 
-/** A path whose parts may have any letters. */
+/** Builds a path from URL-encoded segments. */
 export const path = (...parts) => "/" + parts.map(encodeURIComponent).join("/");
 
-async function ask(method, where, { body, signal } = {}) {
+async function request(method, url, { body, signal } = {}) {
   const headers = method === "GET" ? {} : { "X-Thalweg-Console": "1", "Content-Type": "application/json" };
   let response;
   try {
-    response = await fetch(where, { method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body) });
+    response = await fetch(url, { method, headers, signal, body: body === undefined ? undefined : JSON.stringify(body) });
   } catch (error) {
     if (error.name === "AbortError") throw error;
-    throw new Refused(0, "the console does not answer: its process may have ended");
+    throw new ApiError(0, "cannot reach the console server; check that it is running");
   }
   if (response.ok) return response;
   const { error } = await response.json().catch(() => ({}));
-  throw new Refused(response.status, error ?? `the console answers with status ${response.status}`);
+  throw new ApiError(response.status, error ?? `the console server returned HTTP status ${response.status}`);
 }
 
-export const get = async (where, parameters, signal) => (await ask("GET", address(where, parameters), { signal })).json();
-export const post = async (where, body) => (await ask("POST", where, { body })).json();
-export const remove = async (where) => (await ask("DELETE", where)).json();
+export const get = async (url, parameters, signal) => (await request("GET", buildUrl(url, parameters), { signal })).json();
+export const post = async (url, body) => (await request("POST", url, { body })).json();
+export const remove = async (url) => (await request("DELETE", url)).json();
 
-/** Calls `take` with each line of an answer as it comes. */
-export async function lines(where, parameters, take, signal) {
-  const response = await ask("GET", address(where, parameters), { signal });
+/** Streams a JSON lines response and calls `onLine` for each line as it arrives. */
+export async function lines(url, parameters, onLine, signal) {
+  const response = await request("GET", buildUrl(url, parameters), { signal });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = "";
+  let remainder = "";
   for (;;) {
     const { done, value } = await reader.read();
     if (done) return;
-    const parts = (rest + value).split("\n");
-    rest = parts.pop();
-    for (const part of parts) take(JSON.parse(part));
+    const parts = (remainder + value).split("\n");
+    remainder = parts.pop();
+    for (const part of parts) onLine(JSON.parse(part));
   }
 }

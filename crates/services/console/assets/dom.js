@@ -1,25 +1,25 @@
-// Elements, and how a page changes: a view is a function that makes all elements anew, and `morph` changes only what
-// differs in the page. So the focus, the place in a list and a text that is being typed stay where they are.
+// DOM helpers. A view is a function that builds all of its elements from scratch, and `morph` applies only the
+// differences to the page. This preserves focus, scroll position and partially typed input.
 
 const SVG = "http://www.w3.org/2000/svg";
 const HANDLERS = ["onclick", "oninput", "onchange", "onsubmit", "onscroll", "onkeydown", "onclose"];
 const FIELDS = ["INPUT", "SELECT", "TEXTAREA"];
 
-/** The values that views have given to fields. */
-const given = new WeakMap();
+/** The value that a view last assigned to each form field. */
+const assignedValues = new WeakMap();
 
 function fill(element, properties, children) {
   for (const [name, value] of Object.entries(properties ?? {})) {
     if (value === null || value === undefined || value === false || name === "value") continue;
     if (name.startsWith("on") || name === "checked") element[name] = value;
-    else if (name === "style") for (const [key, one] of Object.entries(value)) element.style.setProperty(key, one);
+    else if (name === "style") for (const [key, item] of Object.entries(value)) element.style.setProperty(key, item);
     else element.setAttribute(name, value === true ? "" : value);
   }
   add(element, children);
-  // A choice has its value only when its options are there.
+  // A select element accepts a value only after its options have been added.
   if (properties?.value !== undefined && properties.value !== null) {
     element.value = properties.value;
-    given.set(element, element.value);
+    assignedValues.set(element, element.value);
   }
   return element;
 }
@@ -31,7 +31,7 @@ function add(element, children) {
   }
 }
 
-/** An element: `h("a.quiet", {href}, "text")`. */
+/** Creates an HTML element, for example `h("a.muted", {href}, "text")`. */
 export function h(tag, properties, ...children) {
   const [name, ...classes] = tag.split(".");
   const element = document.createElement(name);
@@ -39,7 +39,7 @@ export function h(tag, properties, ...children) {
   return fill(element, properties, children);
 }
 
-/** The same of a drawing. */
+/** Creates an SVG element. */
 export function svg(tag, properties, ...children) {
   return fill(document.createElementNS(SVG, tag), properties, children);
 }
@@ -47,28 +47,28 @@ export function svg(tag, properties, ...children) {
 const key = (node) => node.dataset?.key;
 const isSame = (a, b) => a.nodeName === b.nodeName && key(a) === key(b);
 
-/** Makes `from` look like `to`. */
+/** Updates `from` in place to match `to`. */
 export function morph(from, to) {
   if (from.nodeType === Node.TEXT_NODE) {
     if (from.data !== to.data) from.data = to.data;
     return;
   }
-  const keeps = (name) => name === "style" || (name === "open" && from.nodeName === "DIALOG");
-  for (const { name } of [...from.attributes]) if (!to.hasAttribute(name) && !keeps(name)) from.removeAttribute(name);
+  const isPreserved = (name) => name === "style" || (name === "open" && from.nodeName === "DIALOG");
+  for (const { name } of [...from.attributes]) if (!to.hasAttribute(name) && !isPreserved(name)) from.removeAttribute(name);
   for (const { name, value } of to.attributes) {
-    if (!keeps(name) && from.getAttribute(name) !== value) from.setAttribute(name, value);
+    if (!isPreserved(name) && from.getAttribute(name) !== value) from.setAttribute(name, value);
   }
-  // The content policy allows no attribute with styles, but styles that a script sets.
+  // The content security policy blocks style attributes, but allows styles set from a script.
   if (from.style.cssText !== to.style.cssText) from.style.cssText = to.style.cssText;
   for (const name of HANDLERS) if (from[name] !== to[name]) from[name] = to[name];
   children(from, to);
-  // A form has its fields as properties, also one of the name `value`.
+  // A form exposes its fields as properties, so `value` on a form could be a field with that name.
   if (!FIELDS.includes(from.nodeName)) return;
-  // What a person has typed stays until the view gives another value than before.
-  const value = given.get(to);
-  if (value !== undefined && value !== given.get(from)) {
+  // Keep the user's input until the view assigns a different value.
+  const value = assignedValues.get(to);
+  if (value !== undefined && value !== assignedValues.get(from)) {
     if (from.value !== value) from.value = value;
-    given.set(from, value);
+    assignedValues.set(from, value);
   }
   if (from.checked !== to.checked) from.checked = to.checked;
 }
@@ -76,104 +76,104 @@ export function morph(from, to) {
 function children(from, to) {
   const keyed = new Map();
   for (const child of from.childNodes) if (key(child)) keyed.set(key(child), child);
-  let at = from.firstChild;
+  let position = from.firstChild;
   for (const next of [...to.childNodes]) {
-    const match = key(next) ? keyed.get(key(next)) : at;
+    const match = key(next) ? keyed.get(key(next)) : position;
     if (match && isSame(match, next)) {
-      if (match === at) at = at.nextSibling;
-      else from.insertBefore(match, at);
+      if (match === position) position = position.nextSibling;
+      else from.insertBefore(match, position);
       morph(match, next);
     } else {
-      from.insertBefore(next, at);
+      from.insertBefore(next, position);
     }
   }
-  while (at) {
-    const next = at.nextSibling;
-    at.remove();
-    at = next;
+  while (position) {
+    const next = position.nextSibling;
+    position.remove();
+    position = next;
   }
 }
 
-const ROW = 35;
-const BEYOND = 12;
+const ROW_HEIGHT = 35;
+const OVERSCAN_ROWS = 12;
 
 /**
- * A table of any length, of which only the rows in sight are made. A column is `{name, of, by?, kind?, width?}`: `of` makes
- * the cell, `by` is what rows are sorted by.
+ * Creates a virtualized table that renders only the visible rows. A column is `{name, render, sortBy?, kind?, width?}`:
+ * `render` returns a cell's content, and `sortBy` returns a row's sort key.
  */
-export function table(page, { label, columns, id, by = 0, down = false, empty }) {
-  const state = { top: 0, tall: 900, by, down, shown: [] };
-  const scrolled = (event) => {
+export function table(page, { label, columns, id, sortColumn = 0, descending = false, empty }) {
+  const state = { top: 0, height: 900, sortColumn, descending, visibleRows: [] };
+  const onScroll = (event) => {
     state.top = event.target.scrollTop;
-    state.tall = event.target.clientHeight;
+    state.height = event.target.clientHeight;
     page.update();
   };
-  const heading = (column, at) => {
-    if (!column.by) return h("th", { class: column.kind, scope: "col" }, column.name);
-    const order = state.by === at ? (state.down ? "descending" : "ascending") : null;
-    const choose = () => {
-      state.down = state.by === at ? !state.down : column.kind === "number";
-      state.by = at;
+  const heading = (column, position) => {
+    if (!column.sortBy) return h("th", { class: column.kind, scope: "col" }, column.name);
+    const order = state.sortColumn === position ? (state.descending ? "descending" : "ascending") : null;
+    const toggleSort = () => {
+      state.descending = state.sortColumn === position ? !state.descending : column.kind === "number";
+      state.sortColumn = position;
       page.update();
     };
-    return h("th", { class: column.kind, scope: "col", "aria-sort": order }, h("button.sort", { type: "button", onclick: choose }, column.name));
+    return h("th", { class: column.kind, scope: "col", "aria-sort": order }, h("button.sort", { type: "button", onclick: toggleSort }, column.name));
   };
   const compare = (a, b) => {
     if (a === b) return 0;
-    // What is not known comes last, whatever the order is.
+    // Unknown values sort last in both directions.
     if (a === null || a === undefined) return 1;
     if (b === null || b === undefined) return -1;
-    // A collator would take a tenth of a second for ten thousand names.
-    return a < b === state.down ? 1 : -1;
+    // Intl.Collator would take about 100 ms for 10,000 names.
+    return a < b === state.descending ? 1 : -1;
   };
-  const gap = (rows) => rows > 0 && h("tr.gap", { "aria-hidden": "true" }, h("td", { colspan: columns.length, style: { height: `${rows * ROW}px` } }));
+  const gap = (rows) => rows > 0 && h("tr.gap", { "aria-hidden": "true" }, h("td", { colspan: columns.length, style: { height: `${rows * ROW_HEIGHT}px` } }));
   const sort = (rows) => {
-    const value = columns[state.by].by;
-    const how = `${state.by} ${state.down}`;
-    if (rows !== state.rows || how !== state.how) {
+    const value = columns[state.sortColumn].sortBy;
+    const sortKey = `${state.sortColumn} ${state.descending}`;
+    if (rows !== state.rows || sortKey !== state.sortKey) {
       const sorted = value ? rows.map((row) => [value(row), row]).sort((a, b) => compare(a[0], b[0])).map((pair) => pair[1]) : rows;
-      Object.assign(state, { rows, how, sorted });
+      Object.assign(state, { rows, sortKey, sorted });
     }
     return state.sorted;
   };
-  /** The same list of rows is sorted once, however often it is drawn. */
+  /** Renders the table. The sort order is cached while `rows` is the same array. */
   const view = (rows) => {
     const sorted = sort(rows);
-    const first = Math.max(0, Math.min(Math.floor(state.top / ROW) - BEYOND, sorted.length - 1));
-    const last = Math.min(sorted.length, first + Math.ceil(state.tall / ROW) + 2 * BEYOND);
-    state.shown = sorted.slice(first, last);
-    const row = (one, at) => h("tr", { "data-key": id(one), "aria-rowindex": first + at + 2 }, columns.map((column) => h("td", { class: column.kind }, column.of(one))));
-    return h("div.scroller", { tabindex: 0, role: "region", "aria-label": label, onscroll: scrolled },
+    const first = Math.max(0, Math.min(Math.floor(state.top / ROW_HEIGHT) - OVERSCAN_ROWS, sorted.length - 1));
+    const last = Math.min(sorted.length, first + Math.ceil(state.height / ROW_HEIGHT) + 2 * OVERSCAN_ROWS);
+    state.visibleRows = sorted.slice(first, last);
+    const row = (item, position) => h("tr", { "data-key": id(item), "aria-rowindex": first + position + 2 }, columns.map((column) => h("td", { class: column.kind }, column.render(item))));
+    return h("div.scroller", { tabindex: 0, role: "region", "aria-label": label, onscroll: onScroll },
       h("table.rows", { "aria-rowcount": sorted.length + 1 },
         h("colgroup", null, columns.map((column) => h("col", { class: column.kind, style: column.width ? { width: column.width } : {} }))),
         h("thead", null, h("tr", { "aria-rowindex": 1 }, columns.map(heading))),
-        h("tbody", null, gap(first), state.shown.map(row), gap(sorted.length - last))),
-      sorted.length === 0 && h("p.empty", null, empty ?? "Nothing is here."));
+        h("tbody", null, gap(first), state.visibleRows.map(row), gap(sorted.length - last))),
+      sorted.length === 0 && h("p.empty", null, empty ?? "No data."));
   };
-  return { view, shown: () => state.shown };
+  return { view, visibleRows: () => state.visibleRows };
 }
 
-/** A question before something is deleted: its name has to be typed. `open` begins it, and `view` is a part of the page. */
-export function deletion(page, { what, name, act, then }) {
+/** Creates a confirmation dialog in which the user must type the resource's name. `open` shows it; `view` renders it. */
+export function deleteDialog(page, { what, name, act, then }) {
   let state = null;
   const set = (next) => {
     state = next;
     page.update();
   };
-  const send = async (event) => {
+  const submit = async (event) => {
     event.preventDefault();
-    if (new FormData(event.target).get("name") !== name) return set({ why: `That is not the name of the ${what}.` });
+    if (new FormData(event.target).get("name") !== name) return set({ errorMessage: `The name does not match the ${what} name.` });
     try {
       await act();
       then();
     } catch (error) {
-      set({ why: error.message });
+      set({ errorMessage: error.message });
     }
   };
   const view = () => state && h("dialog", { "aria-labelledby": "delete", onclose: () => set(null) },
-    h("form", { onsubmit: send }, h("h2", { id: "delete" }, `Delete the ${what} ${name}?`),
-      h("label", null, "This cannot be taken back. Type its name to delete it", h("input", { name: "name", autocomplete: "off", autofocus: true })),
-      h("p.bad", { role: "alert" }, state.why),
+    h("form", { onsubmit: submit }, h("h2", { id: "delete" }, `Delete ${what} ${name}?`),
+      h("label", null, "This cannot be undone. Type the name to confirm.", h("input", { name: "name", autocomplete: "off", autofocus: true })),
+      h("p.bad", { role: "alert" }, state.errorMessage),
       h("div.buttons", null, h("button.danger", null, "Delete"), h("button", { type: "button", onclick: () => set(null) }, "Cancel"))));
   return { open: () => set({}), view };
 }

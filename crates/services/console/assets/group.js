@@ -1,21 +1,29 @@
-// One group: how far it is behind and what holds it up, its members, why it rebalanced, and its offsets, which can be moved.
+// Consumer group page: lag, members, rebalance history and offset reset.
 
 import { get, path, post, remove } from "./ask.js";
 import { chart } from "./chart.js";
-import { deletion, h, table } from "./dom.js";
-import { count, duration, plural, time, toRead } from "./words.js";
+import { deleteDialog, h, table } from "./dom.js";
+import { count, duration, plural, time, formatLag } from "./words.js";
 
-const STATES = {
+/** Labels for the partition states that the server reports. */
+const STATE_LABELS = {
+  nothing_committed: "no committed offset",
+  reader_decides: "negative offset",
+  past_end: "offset out of range",
+  unreachable: "leader unavailable",
+};
+
+const STATE_DESCRIPTIONS = {
   committed: "",
-  nothing_committed: "nothing committed: counted from the first record",
-  reader_decides: "a negative offset is committed: its readers decide where they begin",
-  past_end: "the commit is past the end",
-  unreachable: "no leader answers",
+  nothing_committed: "No offset is committed. Lag is counted from the log start offset.",
+  reader_decides: "The committed offset is negative. The consumer's auto.offset.reset determines where it starts.",
+  past_end: "The committed offset is beyond the log end offset.",
+  unreachable: "The partition leader is not responding.",
 };
 
 export function group(page) {
   const [, name] = page.parts;
-  const state = { group: null, move: null, undo: null, said: null };
+  const state = { group: null, reset: null, undo: null, statusMessage: null };
   const load = async () => {
     state.group = await get(path("api", "groups", name), { since: 86400000 }, page.signal);
   };
@@ -26,133 +34,133 @@ export function group(page) {
   };
   const list = table(page, {
     label: "Partitions",
-    id: (one) => `${one.topic} ${one.partition}`,
-    by: 2,
-    down: true,
-    empty: "The group has neither members nor offsets.",
+    id: (item) => `${item.topic} ${item.partition}`,
+    sortColumn: 2,
+    descending: true,
+    empty: "The group has no members and no committed offsets.",
     columns: [
-      { name: "Topic", by: (one) => one.topic, of: (one) => [h("a", { href: path("topics", one.topic) }, one.topic), one.state !== "committed" && h("span.tag", { title: STATES[one.state] }, one.state.replaceAll("_", " "))] },
-      { name: "Partition", kind: "number", width: "6.5rem", by: (one) => one.partition, of: (one) => String(one.partition) },
-      { name: "To read", kind: "number", width: "8rem", by: (one) => one.records, of: toRead },
-      { name: "Oldest waits", kind: "number", width: "8rem", by: (one) => one.seconds, of: (one) => duration(one.seconds) },
-      { name: "Lost", kind: "number wide", width: "6rem", by: (one) => one.lost, of: (one) => (one.lost ? h("span.warn", { title: "deleted before the group has read them" }, count(one.lost)) : "") },
-      { name: "Committed", kind: "number wide", width: "9rem", by: (one) => one.committed, of: (one) => count(one.committed) },
-      { name: "End", kind: "number wide", width: "9rem", by: (one) => one.log_end, of: (one) => count(one.log_end) },
-      { name: "Read by", kind: "wide", of: (one) => one.member && h("span.quiet", { title: one.member }, clientOf(state.group, one.member)) },
+      { name: "Topic", sortBy: (item) => item.topic, render: (item) => [h("a", { href: path("topics", item.topic) }, item.topic), item.state !== "committed" && h("span.tag", { title: STATE_DESCRIPTIONS[item.state] }, STATE_LABELS[item.state] ?? item.state.replaceAll("_", " "))] },
+      { name: "Partition", kind: "number", width: "6.5rem", sortBy: (item) => item.partition, render: (item) => String(item.partition) },
+      { name: "Lag", kind: "number", width: "8rem", sortBy: (item) => item.records, render: formatLag },
+      { name: "Time lag", kind: "number", width: "8rem", sortBy: (item) => item.seconds, render: (item) => duration(item.seconds) },
+      { name: "Lost", kind: "number wide", width: "6rem", sortBy: (item) => item.lost, render: (item) => (item.lost ? h("span.warn", { title: "Records deleted before the group consumed them" }, count(item.lost)) : "") },
+      { name: "Committed", kind: "number wide", width: "9rem", sortBy: (item) => item.committed, render: (item) => count(item.committed) },
+      { name: "End offset", kind: "number wide", width: "9rem", sortBy: (item) => item.log_end, render: (item) => count(item.log_end) },
+      { name: "Consumer", kind: "wide", render: (item) => item.member && h("span.muted", { title: item.member }, clientOf(state.group, item.member)) },
     ],
   });
-  const end = deletion(page, { what: "group", name, act: () => remove(path("api", "groups", name)), then: () => page.go("/groups") });
+  const deleteConfirmation = deleteDialog(page, { what: "group", name, act: () => remove(path("api", "groups", name)), then: () => page.go("/groups") });
   const view = () => {
-    const { group: found } = state;
-    const head = h("div.head", null, h("h1", null, name), found && h("span.quiet", null, `${found.type} group, ${found.state}, ${plural(found.members.length, "member")}`),
-      found && !page.session?.read_only && h("button", { type: "button", onclick: begin }, "Move offsets"),
-      found?.members.length === 0 && !page.session?.read_only && h("button", { type: "button", onclick: end.open }, "Delete"));
-    if (!found) return [head, h("p.quiet", null, page.trouble ? "Nothing is known yet." : "Asking the cluster …")];
+    const { group: data } = state;
+    const head = h("div.head", null, h("h1", null, name), data && h("span.muted", null, `${data.type} group, ${data.state}, ${plural(data.members.length, "member")}`),
+      data && !page.session?.read_only && h("button", { type: "button", onclick: openResetDialog }, "Reset offsets"),
+      data?.members.length === 0 && !page.session?.read_only && h("button", { type: "button", onclick: deleteConfirmation.open }, "Delete"));
+    if (!data) return [head, h("p.muted", null, page.errorMessage ? "No data available." : "Loading …")];
     return [head,
-      state.said && h("p.fine", { role: "status" }, state.said, state.undo && h("button.quiet", { type: "button", onclick: takeBack }, "Take it back")),
-      story(found.lag), history(found.lag),
-      h("h2", null, "Partitions"), list.view(found.lag.partitions),
-      h("h2", null, "Members"), members(found.members),
-      h("h2", null, "Rebalances"), rebalances(found.rebalances),
-      state.move && mover(), end.view()];
+      state.statusMessage && h("p.success", { role: "status" }, state.statusMessage, state.undo && h("button.muted", { type: "button", onclick: undoReset }, "Undo")),
+      lagSummary(data.lag), history(data.lag),
+      h("h2", null, "Partitions"), list.view(data.lag.partitions),
+      h("h2", null, "Members"), members(data.members),
+      h("h2", null, "Rebalances"), rebalances(data.rebalances),
+      state.reset && resetDialog(), deleteConfirmation.view()];
   };
 
-  /** What most want to see is shown at once: an hour back, in all topics. */
-  const begin = () => {
-    set({ move: { why: null, plan: null } });
-    propose("ago", "60", []);
+  /** Opens the reset dialog with a preview of the most common reset: back one hour on all topics. */
+  const openResetDialog = () => {
+    set({ reset: { errorMessage: null, plan: null } });
+    previewReset("ago", "60", []);
   };
   const plan = (event) => {
     event.preventDefault();
     const fields = new FormData(event.target);
-    propose(fields.get("to"), fields.get("value"), fields.get("topics").split(/[\s,]+/).filter(Boolean));
+    previewReset(fields.get("to"), fields.get("value"), fields.get("topics").split(/[\s,]+/).filter(Boolean));
   };
-  async function propose(kind, value, topics) {
+  async function previewReset(kind, value, topics) {
     const to = { earliest: "earliest", latest: "latest", ago: { time: Date.now() - Number(value) * 60000 }, time: { time: new Date(value).getTime() }, offset: { offset: Number(value) }, shift: { shift: Number(value) }, group: { group: value } }[kind];
     try {
-      const found = await post(path("api", "groups", name, "plan"), { to, topics: topics.length ? topics : null });
-      set({ move: { ...state.move, plan: found, why: null } });
+      const data = await post(path("api", "groups", name, "plan"), { to, topics: topics.length ? topics : null });
+      set({ reset: { ...state.reset, plan: data, errorMessage: null } });
     } catch (error) {
-      set({ move: { ...state.move, plan: null, why: error.message } });
+      set({ reset: { ...state.reset, plan: null, errorMessage: error.message } });
     }
   }
-  async function carryOut() {
-    const moves = state.move.plan.moves.filter((one) => one.to !== null && one.to !== one.from);
+  async function applyReset() {
+    const moves = state.reset.plan.moves.filter((item) => item.to !== null && item.to !== item.from);
     try {
       await post(path("api", "groups", name, "offsets"), { offsets: moves.map(({ topic, partition, to }) => ({ topic, partition, to })) });
       const undo = moves.map(({ topic, partition, from }) => ({ topic, partition, to: from }));
-      set({ move: null, undo, said: `The offsets of ${plural(moves.length, "partition")} were moved. ` });
+      set({ reset: null, undo, statusMessage: `Offsets were reset for ${plural(moves.length, "partition")}. ` });
       page.attempt(load);
     } catch (error) {
-      set({ move: { ...state.move, why: error.message } });
+      set({ reset: { ...state.reset, errorMessage: error.message } });
     }
   }
-  async function takeBack() {
+  async function undoReset() {
     try {
       await post(path("api", "groups", name, "offsets"), { offsets: state.undo });
-      set({ undo: null, said: "The offsets are where they were before." });
+      set({ undo: null, statusMessage: "The previous offsets were restored." });
       page.attempt(load);
     } catch (error) {
-      set({ said: `The offsets were not moved back: ${error.message}. ` });
+      set({ statusMessage: `Failed to restore the previous offsets: ${error.message}. ` });
     }
   }
-  const WAYS = [["ago", "Back by minutes", "number"], ["time", "To a time", "datetime-local"], ["earliest", "To the first record"], ["latest", "To the end"], ["offset", "To an offset", "number"], ["shift", "By so many records (back: -100)", "number"], ["group", "To where another group is", "text"]];
-  const mover = () => {
-    const { plan: planned, why, way = "ago" } = state.move;
-    const type = WAYS.find(([key]) => key === way)[2];
-    const changed = planned?.moves.filter((one) => one.to !== null && one.to !== one.from) ?? [];
-    const again = changed.reduce((sum, one) => sum + Math.max(0, (one.from ?? one.to) - one.to), 0);
-    const skipped = changed.reduce((sum, one) => sum + Math.max(0, one.to - (one.from ?? one.to)), 0);
-    const choose = (event) => set({ move: { way: event.target.value, plan: null, why: null } });
-    return h("dialog.broad", { "aria-labelledby": "move", onclose: () => set({ move: null }) },
-      h("form", { onsubmit: plan }, h("h2", { id: "move" }, `Move the offsets of ${name}`),
+  const RESET_MODES = [["ago", "Minutes ago", "number"], ["time", "Timestamp", "datetime-local"], ["earliest", "Earliest"], ["latest", "Latest"], ["offset", "Specific offset", "number"], ["shift", "Shift by (negative to rewind)", "number"], ["group", "Another group's offsets", "text"]];
+  const resetDialog = () => {
+    const { plan: planned, errorMessage, mode = "ago" } = state.reset;
+    const type = RESET_MODES.find(([key]) => key === mode)[2];
+    const changed = planned?.moves.filter((item) => item.to !== null && item.to !== item.from) ?? [];
+    const replayed = changed.reduce((sum, item) => sum + Math.max(0, (item.from ?? item.to) - item.to), 0);
+    const skipped = changed.reduce((sum, item) => sum + Math.max(0, item.to - (item.from ?? item.to)), 0);
+    const selectMode = (event) => set({ reset: { mode: event.target.value, plan: null, errorMessage: null } });
+    return h("dialog.wide-dialog", { "aria-labelledby": "move", onclose: () => set({ reset: null }) },
+      h("form", { onsubmit: plan }, h("h2", { id: "move" }, `Reset offsets of ${name}`),
         h("div.tools", null,
-          h("label", null, "Where to", h("select", { name: "to", value: way, onchange: choose }, WAYS.map(([key, title]) => h("option", { value: key }, title)))),
-          type && h("label", { "data-key": way }, "Value", h("input", { name: "value", type, required: true, step: type === "datetime-local" ? 1 : null, value: way === "ago" ? "60" : "" })),
-          h("label", null, "Topics", h("input", { name: "topics", placeholder: "all that it has read" }))),
-        h("div.buttons", null, h("button", null, "Show what would change"))),
+          h("label", null, "Reset to", h("select", { name: "to", value: mode, onchange: selectMode }, RESET_MODES.map(([key, title]) => h("option", { value: key }, title)))),
+          type && h("label", { "data-key": mode }, "Value", h("input", { name: "value", type, required: true, step: type === "datetime-local" ? 1 : null, value: mode === "ago" ? "60" : "" })),
+          h("label", null, "Topics", h("input", { name: "topics", placeholder: "All consumed topics" }))),
+        h("div.buttons", null, h("button", null, "Preview"))),
       planned && [
-        h("p", { role: "status" }, changed.length === 0 ? "Nothing would change." : `${plural(changed.length, "partition")} would move: ${count(again)} records are read again, ${count(skipped)} are skipped.`),
-        h("div.scroller.low", { tabindex: 0, role: "region", "aria-label": "Plan" }, h("table.rows", null,
-          h("thead", null, h("tr", null, ["Partition", "From", "To"].map((title, at) => h("th", { scope: "col", class: at ? "number" : null }, title)))),
-          h("tbody", null, planned.moves.map((one) => h("tr", { "data-key": `${one.topic} ${one.partition}` }, h("td", null, `${one.topic}-${one.partition}`), h("td.number", null, count(one.from)), h("td.number", null, one.to === one.from ? h("span.quiet", null, "stays") : count(one.to))))))),
-        planned.why_not && h("p.bad", null, `Not now: ${planned.why_not}.`)],
-      h("p.bad", { role: "alert" }, why),
-      h("div.buttons", null, planned && changed.length > 0 && !planned.why_not && h("button.primary", { type: "button", onclick: carryOut }, "Move them"),
-        h("button", { type: "button", onclick: () => set({ move: null }) }, "Cancel")));
+        h("p", { role: "status" }, changed.length === 0 ? "No offsets will change." : `${plural(changed.length, "partition")} will be reset: ${count(replayed)} records will be consumed again and ${count(skipped)} skipped.`),
+        h("div.scroller.compact", { tabindex: 0, role: "region", "aria-label": "Plan" }, h("table.rows", null,
+          h("thead", null, h("tr", null, ["Partition", "Current offset", "New offset"].map((title, index) => h("th", { scope: "col", class: index ? "number" : null }, title)))),
+          h("tbody", null, planned.moves.map((item) => h("tr", { "data-key": `${item.topic} ${item.partition}` }, h("td", null, `${item.topic}-${item.partition}`), h("td.number", null, count(item.from)), h("td.number", null, item.to === item.from ? h("span.muted", null, "unchanged") : count(item.to))))))),
+        planned.why_not && h("p.bad", null, `Cannot reset offsets: ${planned.why_not}.`)],
+      h("p.bad", { role: "alert" }, errorMessage),
+      h("div.buttons", null, planned && changed.length > 0 && !planned.why_not && h("button.primary", { type: "button", onclick: applyReset }, "Apply reset"),
+        h("button", { type: "button", onclick: () => set({ reset: null }) }, "Cancel")));
   };
   return { title: name, view };
 }
 
 const clientOf = (group, id) => group.members.find((member) => member.id === id)?.client ?? id;
 
-/** How it stands, in sentences. */
-function story(lag) {
-  const held = lag.held_up_by;
-  const first = lag.records === null ? "How much there is to read is not known."
-    : lag.records === 0 ? "The group has read everything that can be read."
-      : `${lag.at_most ? "At most " : ""}${plural(lag.records, "record")} to read${lag.seconds === null ? "" : `; the oldest waits for ${duration(lag.seconds)}`}${lag.trend && lag.trend.state !== "unknown" ? `; ${lag.trend.text}` : ""}.`;
-  return h("div.story", null, h("p.large", null, first),
-    held && lag.records > 0 && h("p", null, `${held.topic}-${held.partition} holds it up${held.member ? `, which ${held.member} reads` : ", which no member reads"}.`),
-    lag.lost > 0 && h("p.warn", null, `${plural(lag.lost, "record")} were deleted before the group has read them.`),
-    lag.in_transactions > 0 && h("p.quiet", null, `${plural(lag.in_transactions, "record")} more are in transactions that are still open.`),
-    lag.trend === null && h("p.quiet", null, "This broker counts no records for groups: differences of offsets are shown, which count markers and compacted records too, and no history."));
+/** Renders a summary of the group's lag. */
+function lagSummary(lag) {
+  const slowest = lag.held_up_by;
+  const first = lag.records === null ? "Lag is unknown."
+    : lag.records === 0 ? "No lag: the group is caught up."
+      : `Lag: ${lag.at_most ? "at most " : ""}${plural(lag.records, "record")}${lag.seconds === null ? "" : `; time lag ${duration(lag.seconds)}`}${lag.trend && lag.trend.state !== "unknown" ? `; ${lag.trend.text}` : ""}.`;
+  return h("div.lag-summary", null, h("p.large", null, first),
+    slowest && lag.records > 0 && h("p", null, `Most lag: partition ${slowest.topic}-${slowest.partition} (${slowest.member ? `consumer ${slowest.member}` : "no consumer assigned"})`),
+    lag.lost > 0 && h("p.warn", null, `${plural(lag.lost, "record")} were deleted before the group consumed them.`),
+    lag.in_transactions > 0 && h("p.muted", null, `Open transactions contain another ${plural(lag.in_transactions, "record")}.`),
+    lag.trend === null && h("p.muted", null, "This broker does not track consumer lag. Lag is calculated from offsets, so it includes transaction markers and records removed by compaction. No history is available."));
 }
 
 function history(lag) {
-  const whole = lag.history.filter((one) => one.partition === null);
-  return whole.map((one) => h("div", { "data-key": one.topic }, chart({ ...one, values: one.seconds }, { label: `${one.topic}: how long the oldest record waited`, show: duration })));
+  const topicSeries = lag.history.filter((item) => item.partition === null);
+  return topicSeries.map((item) => h("div", { "data-key": item.topic }, chart({ ...item, values: item.seconds }, { label: `${item.topic}: time lag`, format: duration })));
 }
 
 function members(all) {
-  if (!all.length) return h("p.quiet", null, "It has none now.");
-  const of = (partitions) => (partitions ? Object.entries(partitions).map(([topic, numbers]) => `${topic} ${ranges(numbers)}`).join(", ") : "");
-  return h("div.scroller.low", { tabindex: 0, role: "region", "aria-label": "Members" }, h("table.rows", null,
-    h("thead", null, h("tr", null, ["Client", "Address", "Partitions"].map((title) => h("th", { scope: "col" }, title)))),
-    h("tbody", null, all.map((one) => h("tr", { "data-key": one.id }, h("td", { title: one.id }, one.client, one.instance && h("span.tag", { title: "a static member" }, one.instance)), h("td", null, one.host), h("td", null, of(one.partitions) || h("em", null, "none")))))));
+  if (!all.length) return h("p.muted", null, "No active members.");
+  const formatAssignment = (partitions) => (partitions ? Object.entries(partitions).map(([topic, numbers]) => `${topic} ${ranges(numbers)}`).join(", ") : "");
+  return h("div.scroller.compact", { tabindex: 0, role: "region", "aria-label": "Members" }, h("table.rows", null,
+    h("thead", null, h("tr", null, ["Client ID", "Host", "Assigned partitions"].map((title) => h("th", { scope: "col" }, title)))),
+    h("tbody", null, all.map((item) => h("tr", { "data-key": item.id }, h("td", { title: item.id }, item.client, item.instance && h("span.tag", { title: "Static member (group.instance.id)" }, item.instance)), h("td", null, item.host), h("td", null, formatAssignment(item.partitions) || h("em", null, "none")))))));
 }
 
-/** `0-3, 7` */
+/** Formats numbers as ranges, such as `0-3, 7`. */
 function ranges(numbers) {
   const sorted = [...numbers].sort((a, b) => a - b);
   const parts = [];
@@ -165,9 +173,9 @@ function ranges(numbers) {
 }
 
 function rebalances(all) {
-  if (all === null) return h("p.quiet", null, "This broker keeps no journal of rebalances: Apache Kafka has none.");
-  if (!all.length) return h("p.quiet", null, "None since its coordinator started.");
-  return h("ol.journal", null, all.slice(0, 10).map((one) => h("li", { "data-key": String(one.began_ms) },
-    h("p", null, h("strong", null, time(one.began_ms, false)), ` ${one.took_ms === null ? "a rebalance that has not ended" : one.is_rebalance === false ? "no rebalance" : `${plural(one.members, "member")}, took ${count(one.took_ms)} ms`}`),
-    h("ul", null, (one.events ?? []).map((event) => h("li", null, h("span.quiet", null, time(event.at_ms)), ` ${event.what}`))))));
+  if (all === null) return h("p.muted", null, "Rebalance history is unavailable: Apache Kafka brokers do not record it.");
+  if (!all.length) return h("p.muted", null, "No rebalances since the group coordinator started.");
+  return h("ol.rebalances", null, all.slice(0, 10).map((item) => h("li", { "data-key": String(item.began_ms) },
+    h("p", null, h("strong", null, time(item.began_ms, false)), ` ${item.took_ms === null ? "rebalance in progress" : item.is_rebalance === false ? "no rebalance" : `${plural(item.members, "member")}, took ${count(item.took_ms)} ms`}`),
+    h("ul", null, (item.events ?? []).map((event) => h("li", null, h("span.muted", null, time(event.at_ms)), ` ${event.what}`))))));
 }

@@ -1,6 +1,6 @@
-// The frame around all pages: where one is, who one is, and whether what is shown is of now.
+// Application layout: routing, login, keyboard shortcuts and the stale data warning.
 
-import { Refused, address, get, post, remove } from "./ask.js";
+import { ApiError, buildUrl, get, post, remove } from "./ask.js";
 import { access } from "./access.js";
 import { cluster } from "./cluster.js";
 import { h, morph } from "./dom.js";
@@ -12,7 +12,7 @@ import { topic } from "./topic.js";
 import { topics } from "./topics.js";
 import { time } from "./words.js";
 
-const PLACES = [
+const NAV_ITEMS = [
   ["", "Overview", "o"],
   ["topics", "Topics", "t"],
   ["groups", "Groups", "g"],
@@ -21,45 +21,45 @@ const PLACES = [
   ["access", "Access", "a"],
 ];
 const PAGES = { "": overview, topics, groups, sql, cluster, access };
-const PAGES_OF_ONE = { topics: topic, groups: group };
+const DETAIL_PAGES = { topics: topic, groups: group };
 
-/** A job rests so many times as long as it has worked. A page may have two jobs. */
-const SHARE = 200;
-const REST_MAX_MS = 30_000;
+/** A polling job waits this many times as long as its last run took. A page can have two jobs. */
+const BACKOFF_FACTOR = 200;
+const BACKOFF_MAX_MS = 30_000;
 
 const app = document.getElementById("app");
-const state = { session: null, ways: null, login: null, help: false };
+const state = { session: null, loginMethods: null, login: null, help: false };
 let page = null;
-let isDue = false;
+let isRenderScheduled = false;
 
-/** What a page has: its address, jobs that repeat while it is looked at, and a way to say that it has changed. */
+/** The current page: its URL, the jobs that poll while it is visible, and a way to request a redraw. */
 class Page {
-  #ended = new AbortController();
+  #abortController = new AbortController();
   #timers = new Set();
-  /** Jobs that fail now, each with the reason and the time at which it last did not. */
-  #troubles = new Map();
-  #done = new Map();
+  /** Jobs that are currently failing, each with its error message and the time of its last success. */
+  #failures = new Map();
+  #lastSuccess = new Map();
 
   constructor(parts, query) {
     this.parts = parts;
     this.query = query;
   }
 
-  /** Until it is known who the user is, nothing is offered that he may not do. */
+  /** The user's session. Read-only until it has loaded, so that no forbidden action is offered. */
   get session() {
     return state.session ?? { read_only: true };
   }
 
   get signal() {
-    return this.#ended.signal;
+    return this.#abortController.signal;
   }
 
-  get trouble() {
-    return this.#troubles.values().next().value?.why ?? null;
+  get errorMessage() {
+    return this.#failures.values().next().value?.errorMessage ?? null;
   }
 
   get since() {
-    return this.#troubles.values().next().value?.since ?? null;
+    return this.#failures.values().next().value?.since ?? null;
   }
 
   update() {
@@ -67,87 +67,87 @@ class Page {
   }
 
   /**
-   * Does a job now and again and again; a tab that nobody looks at rests. So does one whose answers take long: a page
-   * that is open asks for a hundredth of a core at most.
+   * Runs a job now and then repeatedly. Polling pauses while the tab is hidden and backs off when responses are slow,
+   * so that an open page uses at most 1% of a server core.
    */
   every(millis, job) {
-    const round = async () => {
+    const poll = async () => {
       if (this.signal.aborted) return;
-      const began = performance.now();
+      const startedAt = performance.now();
       if (!document.hidden) await this.attempt(job);
-      const rest = Math.min(REST_MAX_MS, SHARE * (performance.now() - began));
-      if (!this.signal.aborted) this.#timers.add(setTimeout(round, Math.max(millis, rest)));
+      const remaining = Math.min(BACKOFF_MAX_MS, BACKOFF_FACTOR * (performance.now() - startedAt));
+      if (!this.signal.aborted) this.#timers.add(setTimeout(poll, Math.max(millis, remaining)));
     };
-    // The page is still being made.
-    queueMicrotask(round);
+    // Defer the first run until the page has been constructed.
+    queueMicrotask(poll);
   }
 
-  /** Does a job, and keeps the reason when it fails. */
+  /** Runs a job once and records its error if it fails. */
   async attempt(job) {
     try {
       await job();
-      this.#troubles.delete(job);
-      this.#done.set(job, Date.now());
+      this.#failures.delete(job);
+      this.#lastSuccess.set(job, Date.now());
     } catch (error) {
       if (error.name === "AbortError" || this.signal.aborted) return;
-      if (error instanceof Refused && error.status === 401) state.login ?? askLogin(null);
-      else if (!(error instanceof Refused)) console.error(error);
-      this.#troubles.set(job, { why: error.message, since: this.#done.get(job) ?? null });
+      if (error instanceof ApiError && error.status === 401) state.login ?? showLogin(null);
+      else if (!(error instanceof ApiError)) console.error(error);
+      this.#failures.set(job, { errorMessage: error.message, since: this.#lastSuccess.get(job) ?? null });
     }
     this.update();
   }
 
-  /** To another page. */
-  go(where) {
-    go(where);
+  /** Navigates to another page. */
+  go(url) {
+    go(url);
   }
 
-  /** Puts parameters into the address, which a colleague can be sent. */
-  remember(parameters) {
+  /** Stores parameters in the URL, so that the view can be shared. */
+  setQuery(parameters) {
     const query = new URLSearchParams();
     for (const [name, value] of Object.entries(parameters)) if (value) query.set(name, value);
-    const where = query.size ? `${location.pathname}?${query}` : location.pathname;
-    if (where !== location.pathname + location.search) history.pushState(null, "", where);
+    const url = query.size ? `${location.pathname}?${query}` : location.pathname;
+    if (url !== location.pathname + location.search) history.pushState(null, "", url);
     this.query = query;
   }
 
-  end() {
-    this.#ended.abort();
+  dispose() {
+    this.#abortController.abort();
     this.#timers.forEach(clearTimeout);
   }
 }
 
 function draw() {
-  if (isDue) return;
-  isDue = true;
+  if (isRenderScheduled) return;
+  isRenderScheduled = true;
   requestAnimationFrame(() => {
-    isDue = false;
+    isRenderScheduled = false;
     morph(app, h("div", { id: "app" }, state.login ? loginPage() : frame()));
     for (const dialog of app.querySelectorAll("dialog:not([open])")) dialog.showModal();
   });
 }
 
 function frame() {
-  const here = page.parts[0] ?? "";
-  const link = ([name, title, key]) => h("a", { href: `/${name}`, "aria-current": name === here ? "page" : null, title: `${title} (g, then ${key})` }, title);
+  const current = page.parts[0] ?? "";
+  const link = ([name, title, key]) => h("a", { href: `/${name}`, "aria-current": name === current ? "page" : null, title: `${title} (g, then ${key})` }, title);
   return [
-    h("a.skip", { href: "#main" }, "To the page"),
+    h("a.skip", { href: "#main" }, "Skip to content"),
     h("header.side", null,
       h("a.brand", { href: "/" }, h("img", { src: "/assets/icon.svg", alt: "", width: 22, height: 22 }), "Thalweg"),
-      h("nav", { "aria-label": "Pages" }, PLACES.filter(([name]) => name !== "sql" || state.session?.has_sql).map(link)),
-      who()),
+      h("nav", { "aria-label": "Pages" }, NAV_ITEMS.filter(([name]) => name !== "sql" || state.session?.has_sql).map(link)),
+      accountMenu()),
     h("main", { id: "main", tabindex: -1 }, notice(), page.view()),
     state.help && help(),
   ];
 }
 
-/** Says when what is shown is not of now. */
+/** Renders a warning when the displayed data is stale. */
 function notice() {
-  return h("div.notice", { role: "status" }, page.trouble && h("p", null,
-    page.since ? `Nothing is new since ${time(page.since, false)}: ` : "", page.trouble));
+  return h("div.notice", { role: "status" }, page.errorMessage && h("p", null,
+    page.since ? `Last updated at ${time(page.since, false)}: ` : "", page.errorMessage));
 }
 
-function who() {
+function accountMenu() {
   const { session } = state;
   const theme = document.documentElement.dataset.theme;
   const next = { undefined: "light", light: "dark", dark: undefined }[theme];
@@ -155,12 +155,12 @@ function who() {
     setTheme(next);
     draw();
   };
-  return h("div.who", null,
-    session?.read_only && h("span.tag", { title: "The one who started the console has said so" }, "read-only"),
+  return h("div.account", null,
+    session?.read_only && h("span.tag", { title: "The console was started with --console-read-only" }, "read-only"),
     session && h("span.user", { title: session.user }, session.user.replace(/^User:/, "")),
-    session?.can_log_in && h("button.quiet", { type: "button", onclick: session.user === "User:ANONYMOUS" ? () => askLogin(null) : logOut }, session.user === "User:ANONYMOUS" ? "Log in" : "Log out"),
-    h("button.quiet", { type: "button", onclick: change, title: "Colours" }, { undefined: "Colours: system", light: "Colours: light", dark: "Colours: dark" }[theme]),
-    h("button.quiet.keys", { type: "button", onclick: () => showHelp(true) }, "Keys: ?"));
+    session?.can_log_in && h("button.muted", { type: "button", onclick: session.user === "User:ANONYMOUS" ? () => showLogin(null) : logOut }, session.user === "User:ANONYMOUS" ? "Log in" : "Log out"),
+    h("button.muted", { type: "button", onclick: change, title: "Theme" }, { undefined: "Theme: system", light: "Theme: light", dark: "Theme: dark" }[theme]),
+    h("button.muted.keys", { type: "button", onclick: () => showHelp(true) }, "Shortcuts: ?"));
 }
 
 function setTheme(theme) {
@@ -169,12 +169,12 @@ function setTheme(theme) {
   try {
     localStorage.setItem("theme", theme ?? "");
   } catch {
-    // A browser that keeps nothing keeps the choice for this page alone.
+    // Without local storage, the theme applies only until the page is reloaded.
   }
 }
 
 function loginPage() {
-  const send = async (event) => {
+  const submit = async (event) => {
     event.preventDefault();
     const fields = new FormData(event.target);
     try {
@@ -182,26 +182,26 @@ function loginPage() {
       state.login = null;
       await start();
     } catch (error) {
-      askLogin(error.message);
+      showLogin(error.message);
     }
   };
   const head = [
     h("h1", null, h("img", { src: "/assets/icon.svg", alt: "", width: 28, height: 28 }), "Thalweg"),
-    h("p.quiet", null, "Log in as to the cluster: you see and do here what you may there."),
-    state.ways.provider && h("a.button.primary", { href: address("/api/login", { then: location.pathname + location.search }) }, "Log in with your organisation"),
+    h("p.muted", null, "Log in with your Kafka credentials. Your ACLs determine what you can see and do."),
+    state.loginMethods.provider && h("a.button.primary", { href: buildUrl("/api/login", { then: location.pathname + location.search }) }, "Log in with SSO"),
   ];
-  if (!state.ways.password) return h("main.login", { id: "main" }, h("div.form", null, head, h("p.bad", { role: "alert" }, state.login.why)));
+  if (!state.loginMethods.password) return h("main.login", { id: "main" }, h("div.form", null, head, h("p.bad", { role: "alert" }, state.login.errorMessage)));
   return h("main.login", { id: "main" },
-    h("form", { onsubmit: send }, head,
-      h("label", null, "User", h("input", { name: "user", autocomplete: "username", required: true, autofocus: true })),
+    h("form", { onsubmit: submit }, head,
+      h("label", null, "Username", h("input", { name: "user", autocomplete: "username", required: true, autofocus: true })),
       h("label", null, "Password", h("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
-      h("p.bad", { role: "alert" }, state.login.why),
+      h("p.bad", { role: "alert" }, state.login.errorMessage),
       h("button.primary", null, "Log in")));
 }
 
-async function askLogin(why) {
-  state.ways ??= await get("/api/logins").catch(() => ({ password: true }));
-  state.login = { why };
+async function showLogin(errorMessage) {
+  state.loginMethods ??= await get("/api/logins").catch(() => ({ password: true }));
+  state.login = { errorMessage };
   draw();
 }
 
@@ -210,41 +210,41 @@ async function logOut() {
   await start();
 }
 
-const KEYS = [
-  ["/", "to the search or filter of the page"],
-  ["g, then o t g s c a", "to Overview, Topics, Groups, SQL, Cluster, Access"],
-  ["j, k", "to the next and the previous row"],
-  ["Enter", "opens the row"],
-  ["Escape", "closes what is open"],
-  ["?", "shows these keys"],
+const SHORTCUTS = [
+  ["/", "Focus the search or filter field"],
+  ["g, then o t g s c a", "Go to Overview, Topics, Groups, SQL, Cluster, Access"],
+  ["j, k", "Next row, previous row"],
+  ["Enter", "Open the selected row"],
+  ["Escape", "Close the dialog or panel"],
+  ["?", "Show keyboard shortcuts"],
 ];
 
 function help() {
   return h("dialog", { "aria-labelledby": "keys", onclose: () => showHelp(false) },
-    h("h2", { id: "keys" }, "Keys"),
-    h("dl.keys", null, KEYS.map(([key, what]) => h("div", null, h("dt", null, h("kbd", null, key)), h("dd", null, what)))),
+    h("h2", { id: "keys" }, "Keyboard shortcuts"),
+    h("dl.keys", null, SHORTCUTS.map(([key, description]) => h("div", null, h("dt", null, h("kbd", null, key)), h("dd", null, description)))),
     h("form", { method: "dialog" }, h("button", null, "Close")));
 }
 
-function showHelp(is) {
-  state.help = is;
+function showHelp(isVisible) {
+  state.help = isVisible;
   draw();
 }
 
 function open() {
-  page?.end();
-  const parts = partsOf(location.pathname);
-  const [place = "", ...rest] = parts;
-  const make = (rest.length && PAGES_OF_ONE[place]) || PAGES[place] || missing;
+  page?.dispose();
+  const parts = pathSegments(location.pathname);
+  const [section = "", ...remaining] = parts;
+  const createPage = (remaining.length && DETAIL_PAGES[section]) || PAGES[section] || notFound;
   page = new Page(parts, new URLSearchParams(location.search));
-  const made = make(page);
-  page.view = made.view;
-  document.title = `${made.title} · Thalweg`;
+  const created = createPage(page);
+  page.view = created.view;
+  document.title = `${created.title} · Thalweg`;
   draw();
 }
 
-/** The parts of an address; none of a page when one cannot be read. */
-function partsOf(pathname) {
+/** Splits a path into decoded segments. A path that cannot be decoded matches no page. */
+function pathSegments(pathname) {
   try {
     return pathname.split("/").filter(Boolean).map(decodeURIComponent);
   } catch {
@@ -252,27 +252,27 @@ function partsOf(pathname) {
   }
 }
 
-function missing() {
-  return { title: "Not found", view: () => [h("h1", null, "There is no such page"), h("p", null, h("a", { href: "/" }, "To the overview"))] };
+function notFound() {
+  return { title: "Not found", view: () => [h("h1", null, "Page not found"), h("p", null, h("a", { href: "/" }, "Go to Overview"))] };
 }
 
-function go(where) {
-  history.pushState(null, "", where);
+function go(url) {
+  history.pushState(null, "", url);
   open();
   scrollTo(0, 0);
-  // A screen reader begins to read the new page.
+  // Move the focus so that a screen reader starts reading the new page.
   document.getElementById("main")?.focus({ preventScroll: true });
 }
 
-/** The page is drawn at once; who its user is comes with the first answers. */
+/** Renders the page immediately, then loads the session. */
 async function start() {
   open();
   try {
     state.session = await get("/api/session");
     draw();
   } catch (error) {
-    if (error.status === 401) return state.login ?? askLogin(null);
-    // The page itself says what is wrong, and tries again.
+    if (error.status === 401) return state.login ?? showLogin(null);
+    // The page displays the error itself. Retry later.
     setTimeout(() => state.session || start(), 3000);
   }
 }
@@ -285,28 +285,28 @@ document.addEventListener("click", (event) => {
   go(link.getAttribute("href"));
 });
 
-let isGoing = false;
+let isPrefixPending = false;
 document.addEventListener("keydown", (event) => {
   if (event.metaKey || event.ctrlKey || event.altKey || state.login) return;
   if (event.target.matches("input, textarea, select")) return;
-  const isNext = isGoing;
-  isGoing = event.key === "g" && !isNext;
-  const place = isNext && PLACES.find(([, , key]) => key === event.key);
-  if (place) return go(`/${place[0]}`);
+  const hadPrefix = isPrefixPending;
+  isPrefixPending = event.key === "g" && !hadPrefix;
+  const section = hadPrefix && NAV_ITEMS.find(([, , key]) => key === event.key);
+  if (section) return go(`/${section[0]}`);
   if (event.key === "Escape" && !document.querySelector("dialog[open]")) document.querySelector("aside.record .head button")?.click();
   if (event.key === "?") showHelp(true);
   if (event.key === "/") {
     event.preventDefault();
     document.querySelector("main input[type=search], main input")?.focus();
   }
-  if (event.key === "j" || event.key === "k") step(event.key === "j" ? 1 : -1);
+  if (event.key === "j" || event.key === "k") focusRow(event.key === "j" ? 1 : -1);
 });
 
-/** To another row of the table: its first link or button takes the focus. */
-function step(by) {
+/** Moves the focus to the first link or button of the next or previous table row. */
+function focusRow(delta) {
   const rows = [...document.querySelectorAll("main tbody tr[data-key]")];
-  const at = rows.findIndex((row) => row.contains(document.activeElement));
-  const next = rows[at < 0 ? 0 : at + by]?.querySelector("a, button");
+  const index = rows.findIndex((row) => row.contains(document.activeElement));
+  const next = rows[index < 0 ? 0 : index + delta]?.querySelector("a, button");
   next?.focus();
   next?.scrollIntoView({ block: "nearest" });
 }
@@ -317,6 +317,6 @@ try {
   const theme = localStorage.getItem("theme");
   if (theme) document.documentElement.dataset.theme = theme;
 } catch {
-  // Nothing was kept.
+  // Local storage is unavailable; use the system theme.
 }
 start();

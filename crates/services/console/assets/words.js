@@ -1,4 +1,4 @@
-// Numbers, times and sizes as people read them. What is not known is said to be so.
+// Formats numbers, times and sizes for display. Unknown values are shown as a dash.
 
 export const UNKNOWN = "–";
 
@@ -7,7 +7,7 @@ const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 
 export const count = (number) => (number === null || number === undefined ? UNKNOWN : plain.format(number));
 
-export const plural = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`;
+export const plural = (number, singular, many = `${singular}s`) => `${count(number)} ${number === 1 ? singular : many}`;
 
 export function size(bytes) {
   if (bytes === null || bytes === undefined) return UNKNOWN;
@@ -28,32 +28,32 @@ export function duration(seconds) {
   const units = [[86400, "d", "h", 3600], [3600, "h", "min", 60], [60, "min", "s", 1]];
   for (const [large, name, next, small] of units) {
     if (seconds >= large) {
-      const rest = Math.floor((seconds % large) / small);
-      return `${Math.floor(seconds / large)} ${name}${rest ? ` ${rest} ${next}` : ""}`;
+      const remainder = Math.floor((seconds % large) / small);
+      return `${Math.floor(seconds / large)} ${name}${remainder ? ` ${remainder} ${next}` : ""}`;
     }
   }
   return `${Math.floor(seconds)} s`;
 }
 
-const two = (number) => String(number).padStart(2, "0");
-const isDay = (a, b) => a.toDateString() === b.toDateString();
+const padTwoDigits = (number) => String(number).padStart(2, "0");
+const isSameDay = (a, b) => a.toDateString() === b.toDateString();
 
-/** A time of this place, with the date unless it is today. */
+/** Formats a timestamp in local time. Includes the date unless it is today. */
 export function time(millis, withMillis = true) {
-  const at = new Date(Number(millis));
-  if (Number.isNaN(at.getTime()) || Number(millis) < 0) return String(millis);
-  const clock = `${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}`;
-  const exact = withMillis ? `${clock}.${String(at.getMilliseconds()).padStart(3, "0")}` : clock;
-  return isDay(at, new Date()) ? exact : `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())} ${exact}`;
+  const date = new Date(Number(millis));
+  if (Number.isNaN(date.getTime()) || Number(millis) < 0) return String(millis);
+  const clock = `${padTwoDigits(date.getHours())}:${padTwoDigits(date.getMinutes())}:${padTwoDigits(date.getSeconds())}`;
+  const exact = withMillis ? `${clock}.${String(date.getMilliseconds()).padStart(3, "0")}` : clock;
+  return isSameDay(date, new Date()) ? exact : `${date.getFullYear()}-${padTwoDigits(date.getMonth() + 1)}-${padTwoDigits(date.getDate())} ${exact}`;
 }
 
 export function iso(millis) {
-  const at = new Date(Number(millis));
-  return Number.isNaN(at.getTime()) ? `${millis}, which is no time` : at.toISOString();
+  const date = new Date(Number(millis));
+  return Number.isNaN(date.getTime()) ? `${millis} (invalid timestamp)` : date.toISOString();
 }
 
-/** The records that a group has to read, as its coordinator counts them. */
-export function toRead(lag) {
+/** Formats a group's lag in records. An upper bound is prefixed with "≤". */
+export function formatLag(lag) {
   if (!lag || lag.records === null || lag.records === undefined) return UNKNOWN;
   return `${lag.at_most && lag.records > 0 ? "≤ " : ""}${count(lag.records)}`;
 }

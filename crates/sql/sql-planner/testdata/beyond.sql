@@ -1,4 +1,4 @@
--- What ksqlDB refuses and people ask for. Written as queries.sql.
+-- Features that users request and ksqlDB rejects. Same format as queries.sql.
 
 # a stream with itself, into a topic
 CREATE STREAM clicks (who STRING KEY, page STRING) WITH (KAFKA_TOPIC = 'clicks', VALUE_FORMAT = 'JSON');

@@ -1,4 +1,4 @@
--- Cases of tests/cases.rs, which says how they are written.
+-- Test cases for tests/cases.rs, which describes the format.
 
 # a projection and a condition
 CREATE STREAM orders (id INT KEY, item STRING, price DOUBLE) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON');

@@ -1,4 +1,4 @@
--- What is refused, and what is said then.
+-- Rejected statements and their error messages.
 
 # an unknown column
 CREATE STREAM s (price INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');

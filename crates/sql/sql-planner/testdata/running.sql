@@ -1,4 +1,4 @@
--- Subqueries, UNION and DISTINCT in queries that keep running. Written as queries.sql.
+-- Subqueries, UNION and DISTINCT in continuous queries. Same format as queries.sql.
 
 # events look up the keys of a table as it is now, and keep their own key
 CREATE STREAM orders (id INT KEY, customer STRING) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON');

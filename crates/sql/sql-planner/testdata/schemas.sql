@@ -1,4 +1,4 @@
--- Avro, JSON Schema and Protobuf. Written as queries.sql.
+-- Avro, JSON Schema and Protobuf. Same format as queries.sql.
 
 # Avro declares the columns
 = rides-key AVRO "long"

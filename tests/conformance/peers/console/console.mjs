@@ -1,239 +1,242 @@
-// The console's pages in a browser, as people use them:
-//   node console.mjs ADDRESS READ_ONLY ONE_WITH_USERS ONE_OF_THREE_NODES PROVIDER [FOLDER_FOR_PICTURES]
+// Browser test of the web console:
+//   node console.mjs URL READ_ONLY_URL SECURED_URL THREE_NODE_URL ISSUER_URL [SCREENSHOT_DIR]
 //
-// Each page has to be without findings of the accessibility checker, and without errors in the browser's own log. Nodes are
-// killed from outside after the lines `sees ..`: of three one, which the page has to tell of, and a cluster's only one, whose page then has to say that it is not of now.
+// Every page must pass the accessibility checker and log no errors in the browser.
+//
+// tests/conformance/src/scenarios/console.rs reads this script's output. After `sees three nodes` it kills one of three
+// nodes, which the page must report. After `sees one node` it kills a cluster's only node, and the page must report
+// stale data. It also depends on `done`, `failed` and the prefix `looked`.
 
 import { chromium } from "playwright-core";
 import { createRequire } from "node:module";
 import { readFileSync } from "node:fs";
 
-const [base, other, secured, several, issuer, pictures] = process.argv.slice(2);
+const [base, readOnly, secured, threeNodes, issuer, screenshotDir] = process.argv.slice(2);
 const DEADLINE = 30_000;
-const checker = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
+const axeSource = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
 const context = await browser.newContext({ viewport: { width: 1180, height: 700 }, colorScheme: "light", ignoreHTTPSErrors: true });
 context.setDefaultTimeout(DEADLINE);
 const page = await context.newPage();
-const faults = [];
-page.on("pageerror", (error) => faults.push(`an error in a page: ${error.message}`));
-// A browser logs each answer that is no success, also those that are meant.
-let expectsRefusals = false;
-page.on("console", (message) => message.type() === "error" && !expectsRefusals && faults.push(`an error in the browser's log: ${message.text()}`));
+const failures = [];
+page.on("pageerror", (error) => failures.push(`uncaught page error: ${error.message}`));
+// The browser logs every failed request, including those that the test expects to fail.
+let expectsFailedRequests = false;
+page.on("console", (message) => message.type() === "error" && !expectsFailedRequests && failures.push(`browser console error: ${message.text()}`));
 
-function ensure(holds, what) {
-  if (!holds) throw new Error(what);
+function ensure(condition, description) {
+  if (!condition) throw new Error(description);
 }
 
-/** Waits for a text in the page. */
-const sees = (text, where = "main") => page.locator(where).getByText(text).first().waitFor();
+/** Waits until the text appears on the page. */
+const waitForText = (text, selector = "main") => page.locator(selector).getByText(text).first().waitFor();
 
 async function check(name) {
-  // Run as a value of the driver, which the page's content policy does not stand in the way of.
-  const found = await page.evaluate(`(() => { var module, exports, define; ${checker}; return window.axe.run(document, { resultTypes: ["violations"] }).then((run) => run.violations.map((one) => one.id + ": " + one.nodes.map((node) => node.html).join(" ")));})()`);
-  faults.push(...found.map((one) => `${name}: ${one}`));
-  if (pictures && !name.includes(" ")) await page.screenshot({ path: `${pictures}/${name}.png` });
+  // Evaluate through the driver, because the page's content security policy would block an injected script.
+  const result = await page.evaluate(`(() => { var module, exports, define; ${axeSource}; return window.axe.run(document, { resultTypes: ["violations"] }).then((run) => run.violations.map((one) => one.id + ": " + one.nodes.map((node) => node.html).join(" ")));})()`);
+  failures.push(...result.map((item) => `${name}: ${item}`));
+  if (screenshotDir && !name.includes(" ")) await page.screenshot({ path: `${screenshotDir}/${name}.png` });
   console.log(`looked at ${name}`);
 }
 
 async function pages() {
   await page.goto(base);
-  await sees("What needs attention");
-  await sees(/no member that reads them/);
+  await waitForText(/^Problems$/);
+  await waitForText(/no member that reads them/);
   await check("overview");
   await page.keyboard.press("/");
   await page.keyboard.type("pric");
-  await sees(/to read/, ".found");
+  await waitForText(/, lag /, ".search-results");
   await page.keyboard.press("Enter");
-  await sees(/records to read/);
+  await waitForText(/^Lag: (at most )?[\d,]+ records/);
   await page.goBack();
 
   await page.keyboard.press("g");
   await page.keyboard.press("t");
-  await sees("orders-dlt");
+  await waitForText("orders-dlt");
   await page.keyboard.press("/");
   await page.keyboard.type("RID");
   await page.getByText("1 topic", { exact: true }).waitFor();
-  await sees("pricing");
+  await waitForText("pricing");
   await check("topics");
   await page.getByRole("link", { name: "rides" }).click();
-  await sees(/^50 records, the newest first/);
+  await waitForText(/^50 records, newest first/);
   await check("topic");
 }
 
 async function records() {
   await page.goto(`${base}/topics/rides?in=where&find=value.ride+%3D+9007199254740995`);
-  await sees(/^1 record,/);
+  await waitForText(/^1 record,/);
   await page.locator("tbody button").first().click();
-  await sees("9007199254740995", "aside pre");
-  ensure(page.url().includes("open="), "the record has no address");
+  await waitForText("9007199254740995", "aside pre");
+  ensure(page.url().includes("open="), "the URL does not identify the open record");
   await page.keyboard.press("Escape");
   await page.locator("aside").waitFor({ state: "detached" });
   await page.locator("tbody button").first().click();
-  await sees("9007199254740995", "aside pre");
+  await waitForText("9007199254740995", "aside pre");
   await check("record");
-  await page.getByRole("button", { name: "Edit and send" }).click();
+  await page.getByRole("button", { name: "Edit and produce" }).click();
   await page.getByRole("textbox", { name: "Value" }).fill('{"ride":9007199254740995,"city":"edited"}');
   await check("the editor");
-  await page.getByRole("button", { name: "Send", exact: true }).click();
-  await sees(/^Written: partition/, "dialog");
+  await page.getByRole("button", { name: "Produce", exact: true }).click();
+  await waitForText(/^Produced to partition/, "dialog");
   await page.goto(`${base}/topics/rides?in=value&find=edited`);
-  await sees(/^1 record,/);
+  await waitForText(/^1 record,/);
 
   await page.goto(`${base}/topics/orders-dlt`);
-  await page.getByRole("button", { name: "Choose all 4 dead letters" }).click();
-  await page.getByRole("button", { name: "Send 4 dead letters back" }).click();
-  await sees("to orders, partition 0", "dialog");
-  await page.getByRole("button", { name: "Send back" }).click();
-  await sees("4 records sent back", "dialog");
+  await page.getByRole("button", { name: "Select all 4 dead letters" }).click();
+  await page.getByRole("button", { name: "Redrive 4 dead letters" }).click();
+  await waitForText("to orders, partition 0", "dialog");
+  await page.getByRole("button", { name: "Confirm redrive" }).click();
+  await waitForText("4 records redriven", "dialog");
   await page.goto(`${base}/topics/orders`);
-  await sees("a lost order");
-  const ask = async (path) => (await context.request.get(`${base}/api/topics/orders/records${path}`)).text();
-  const orders = (await ask("")).split("\n").filter((line) => line.includes('"record"')).map((line) => JSON.parse(line).record);
-  ensure(orders.map(({ partition }) => partition).sort().join() === "0,0,1,2,2", `the orders are ${JSON.stringify(orders)}`);
-  ensure(orders.find(({ partition }) => partition === 1).timestamp === 1700000000000, "Spring's letter has the time of its failure");
+  await waitForText("a lost order");
+  const send = async (path) => (await context.request.get(`${base}/api/topics/orders/records${path}`)).text();
+  const orders = (await send("")).split("\n").filter((line) => line.includes('"record"')).map((line) => JSON.parse(line).record);
+  ensure(orders.map(({ partition }) => partition).sort().join() === "0,0,1,2,2", `unexpected records in orders: ${JSON.stringify(orders)}`);
+  ensure(orders.find(({ partition }) => partition === 1).timestamp === 1700000000000, "the redriven Spring record does not have its original timestamp");
   for (const { partition, offset } of orders) {
-    const { headers } = JSON.parse(await ask(`/${partition}/${offset}`));
-    ensure(headers.length === 1 && headers[0].name === "trace", `a record has the headers ${JSON.stringify(headers)}`);
+    const { headers } = JSON.parse(await send(`/${partition}/${offset}`));
+    ensure(headers.length === 1 && headers[0].name === "trace", `unexpected record headers: ${JSON.stringify(headers)}`);
   }
   await page.goto(`${base}/topics/orders/settings`);
-  await sees("retention.ms");
+  await waitForText("retention.ms");
   await check("the settings");
   await page.goto(`${base}/topics/orders/partitions`);
-  await sees("broker 1");
+  await waitForText("broker 1");
   await check("the partitions");
 }
 
 async function groups() {
   await page.goto(`${base}/groups`);
-  await sees("pricing");
+  await waitForText("pricing");
   await check("groups");
   await page.getByRole("link", { name: "pricing" }).click();
-  await sees(/to read/);
+  await waitForText(/^Lag: (at most )?[\d,]+ record/);
   await check("group");
-  await page.getByRole("button", { name: "Move offsets" }).click();
-  await page.getByRole("combobox", { name: "Where to" }).selectOption("latest");
-  await page.getByRole("button", { name: "Show what would change" }).click();
-  await sees(/would move/, "dialog");
+  await page.getByRole("button", { name: "Reset offsets" }).click();
+  await page.getByRole("combobox", { name: "Reset to" }).selectOption("latest");
+  await page.getByRole("button", { name: "Preview" }).click();
+  await waitForText(/will be reset/, "dialog");
   await check("the plan");
-  await page.getByRole("button", { name: "Move them" }).click();
-  await sees(/The group has read everything/);
-  await page.getByRole("button", { name: "Take it back" }).click();
-  await sees("The offsets are where they were before.");
+  await page.getByRole("button", { name: "Apply reset" }).click();
+  await waitForText(/No lag: the group is caught up/);
+  await page.getByRole("button", { name: "Undo" }).click();
+  await waitForText("The previous offsets were restored.");
   await page.goto(`${base}/sql?statement=SELECT+city,+COUNT(*)+AS+rides+FROM+rides+GROUP+BY+city`);
-  await sees("nairobi");
+  await waitForText("nairobi");
   await check("sql");
-  for (const [path, text] of [["cluster", "Controllers"], ["access", /rules are not shown/]]) {
+  for (const [path, text] of [["cluster", "Controllers"], ["access", /ACLs are unavailable/]]) {
     await page.goto(`${base}/${path}`);
-    await sees(text);
+    await waitForText(text);
     await check(path);
   }
 }
 
-async function otherWays() {
+async function darkModeAndPhone() {
   await page.emulateMedia({ colorScheme: "dark" });
   await page.goto(`${base}/topics/rides`);
-  await sees(/^50 records, the newest first/);
+  await waitForText(/^50 records, newest first/);
   await check("topic-dark");
   await page.setViewportSize({ width: 390, height: 780 });
   const isWide = await page.evaluate(() => document.documentElement.scrollWidth > innerWidth);
-  ensure(!isWide, "a page is wider than a phone");
-  await check("a phone");
+  ensure(!isWide, "the page overflows a phone-sized viewport");
+  await check("phone layout");
 }
 
-/** What was typed stays where a login has failed. */
+/** Tests password login. The user name stays in the form after a failed attempt. */
 async function login() {
-  expectsRefusals = true;
+  expectsFailedRequests = true;
   await page.goto(`${secured}/topics`);
-  await page.getByLabel("User").fill("alice");
+  await page.getByLabel("Username").fill("alice");
   await page.getByLabel("Password").fill("wrong");
   await page.keyboard.press("Enter");
-  await sees(/knows no user/);
+  await waitForText(/knows no user/);
   await page.getByLabel("Password").fill("ali");
   await page.keyboard.press("Enter");
-  await sees("0 topics");
+  await waitForText("0 topics");
   await page.goto(`${secured}/access`);
-  await sees(/rules are not shown/);
+  await waitForText(/ACLs are unavailable/);
   await page.getByRole("button", { name: "Log out" }).click();
-  await page.getByLabel("User").waitFor();
+  await page.getByLabel("Username").waitFor();
   await check("the login");
-  await page.getByLabel("User").fill("admin");
+  await page.getByLabel("Username").fill("admin");
   await page.getByLabel("Password").fill("a:dmin");
   await page.keyboard.press("Enter");
-  // What alice was refused stands in the audit log.
-  await sees("Audit log");
+  // The audit log lists alice's denied requests.
+  await waitForText("Audit log");
   await page.getByLabel("Filter the audit log").fill("alice");
-  await sees("refused");
+  await waitForText("denied");
   await check("access with users");
 }
 
-/** Without a password: the identity provider says who it is, and the console gets new tokens from it. */
-async function provided() {
+/** Tests single sign-on: the identity provider authenticates the user, and the console refreshes the token. */
+async function singleSignOn() {
   await page.getByRole("button", { name: "Log out" }).click();
   await page.goto(`${secured}/groups?find=a`);
-  await page.getByRole("link", { name: "Log in with your organisation" }).click();
-  await sees("0 groups");
+  await page.getByRole("link", { name: "Log in with SSO" }).click();
+  await waitForText("0 groups");
   await page.getByText("carol", { exact: true }).waitFor();
-  ensure(page.url() === `${secured}/groups?find=a`, `a login leads to ${page.url()}`);
+  ensure(page.url() === `${secured}/groups?find=a`, `login redirected to ${page.url()}`);
   await page.goto(`${secured}/topics`);
-  await sees("0 topics");
+  await waitForText("0 topics");
   const renewals = await (await context.request.get(`${issuer}/renewals`)).json();
-  ensure(renewals > 0, "a token that ends was not renewed");
-  // A link with somebody else's code logs nobody in.
+  ensure(renewals > 0, "the expiring token was not refreshed");
+  // A callback with another browser's authorization code must be rejected.
   const forged = await context.request.get(`${secured}/api/login/done?state=other&code=other`);
-  ensure(forged.status() === 403, `another browser's login is taken: ${forged.status()}`);
+  ensure(forged.status() === 403, `another browser's login was not rejected: status ${forged.status()}`);
 }
 
-/** A request of another site, or without the console's header, changes nothing. */
-async function forgery() {
-  const ask = (headers) => context.request.post(`${base}/api/topics`, { headers, data: { name: "forged" } });
-  ensure((await ask({})).status() === 403, "a request without the header is taken");
-  ensure((await ask({ "X-Thalweg-Console": "1", "Sec-Fetch-Site": "cross-site" })).status() === 403, "another site may ask");
-  ensure((await ask({ "X-Thalweg-Console": "1" })).status() === 200, "a request of the page itself is refused");
+/** Tests that cross-site requests and requests without the console's header are rejected. */
+async function crossSiteRequests() {
+  const send = (headers) => context.request.post(`${base}/api/topics`, { headers, data: { name: "forged" } });
+  ensure((await send({})).status() === 403, "a request without the console header was not rejected");
+  ensure((await send({ "X-Thalweg-Console": "1", "Sec-Fetch-Site": "cross-site" })).status() === 403, "a cross-site request was not rejected");
+  ensure((await send({ "X-Thalweg-Console": "1" })).status() === 200, "a same-origin request was rejected");
   const policy = (await context.request.get(base)).headers()["content-security-policy"];
-  ensure(policy?.includes("default-src 'none'"), `the content policy is ${policy}`);
+  ensure(policy?.includes("default-src 'none'"), `unexpected content security policy: ${policy}`);
 }
 
-/** The operator's choices hold for all; the console of the node itself is the control. */
-async function choices() {
-  const found = async (console, query) => (await context.request.get(`${console}/api/topics/rides/records?${query}`)).text();
-  for (const [console, sees] of [[base, true], [other, false]]) {
-    const first = await found(console, "limit=5");
-    ensure(first.includes("driver") && first.includes("(hidden)") !== sees, `${console} shows ${first}`);
-    ensure((await found(console, "text=Kofi")).includes('"record"') === sees, `a search at ${console} guesses what is hidden`);
-    const file = await (await context.request.get(`${console}/api/topics/rides/download`)).text();
-    ensure(file.includes("Kofi") === sees, `a download from ${console} has what is hidden, or lacks what is not`);
-    const change = await context.request.post(`${console}/api/topics`, { headers: { "X-Thalweg-Console": "1" }, data: { name: "made" } });
-    ensure(change.status() === (sees ? 200 : 403), `${console} answers a change with ${change.status()}`);
+/** Tests read-only mode and masking. The node's own console, which has neither, is the control. */
+async function readOnlyAndMasking() {
+  const result = async (consoleUrl, query) => (await context.request.get(`${consoleUrl}/api/topics/rides/records?${query}`)).text();
+  for (const [consoleUrl, isUnrestricted] of [[base, true], [readOnly, false]]) {
+    const first = await result(consoleUrl, "limit=5");
+    ensure(first.includes("driver") && first.includes("(hidden)") !== isUnrestricted, `incorrect masking at ${consoleUrl}: ${first}`);
+    ensure((await result(consoleUrl, "text=Kofi")).includes('"record"') === isUnrestricted, `incorrect masking in a search at ${consoleUrl}`);
+    const file = await (await context.request.get(`${consoleUrl}/api/topics/rides/download`)).text();
+    ensure(file.includes("Kofi") === isUnrestricted, `incorrect masking in a download from ${consoleUrl}`);
+    const change = await context.request.post(`${consoleUrl}/api/topics`, { headers: { "X-Thalweg-Console": "1" }, data: { name: "made" } });
+    ensure(change.status() === (isUnrestricted ? 200 : 403), `${consoleUrl} responded to a write request with status ${change.status()}`);
   }
 }
 
-/** A node of three is killed while the page is open. */
-async function fallen() {
-  await page.goto(several);
-  await page.locator(".figure", { hasText: "brokers" }).getByText("3", { exact: true }).waitFor();
-  expectsRefusals = true;
+/** Tests that an open page reports the failure of one of three nodes. */
+async function nodeFailure() {
+  await page.goto(threeNodes);
+  await page.locator(".stat", { hasText: "brokers" }).getByText("3", { exact: true }).waitFor();
+  expectsFailedRequests = true;
   console.log("sees three nodes");
   await page.getByText(/broker 3 does not serve/).first().waitFor({ timeout: 2 * DEADLINE });
-  await check("a cluster without a node");
+  await check("cluster with an offline node");
 }
 
-async function ended() {
-  await page.goto(other);
-  await sees("What needs attention");
+async function staleData() {
+  await page.goto(readOnly);
+  await waitForText(/^Problems$/);
   await page.getByText("partitions", { exact: true }).waitFor();
-  expectsRefusals = true;
+  expectsFailedRequests = true;
   console.log("sees one node");
-  await page.getByText(/^Nothing is new since/).waitFor({ timeout: 2 * DEADLINE });
+  await page.getByText(/^Last updated at/).waitFor({ timeout: 2 * DEADLINE });
 }
 
 try {
-  for (const part of [pages, records, groups, otherWays, forgery, choices, login, provided, fallen, ended]) await part();
+  for (const part of [pages, records, groups, darkModeAndPhone, crossSiteRequests, readOnlyAndMasking, login, singleSignOn, nodeFailure, staleData]) await part();
 } catch (error) {
-  faults.push(`${error.message}\nat ${page.url()}, which shows: ${await page.locator("main").innerText().catch(() => "nothing")}`);
+  failures.push(`${error.message}\nat ${page.url()}; page content: ${await page.locator("main").innerText().catch(() => "nothing")}`);
 }
 await browser.close();
-faults.forEach((fault) => console.log(`fault: ${fault}`));
-console.log(faults.length ? "failed" : "done");
-process.exit(faults.length ? 1 : 0);
+failures.forEach((failure) => console.log(`failure: ${failure}`));
+console.log(failures.length ? "failed" : "done");
+process.exit(failures.length ? 1 : 0);

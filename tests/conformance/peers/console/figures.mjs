@@ -1,7 +1,7 @@
-// What the console costs: node figures.mjs THALWEG [PART..] prints a table. Parts: page, memory, list, search, beside, many.
+// Console benchmarks: node figures.mjs THALWEG [PART..] prints a table. Parts: page, memory, list, search, beside, many.
 //
-// THALWEG is an optimised build of the program. Everything runs on this machine, in a folder that is removed again; time
-// is judged only where nothing else is at work. docs/bench/console.md says how it is called.
+// THALWEG is a release build of the binary. Everything runs locally in a temporary directory. Timings are meaningful
+// only on an otherwise idle machine. See docs/bench/console.md for usage.
 
 import { execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, readdirSync, rmSync } from "node:fs";
@@ -11,39 +11,39 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { chromium } from "playwright-core";
 
-const [program, ...wanted] = process.argv.slice(2);
+const [binary, ...selectedParts] = process.argv.slice(2);
 const TOPICS = 10_000;
 const GROUPS = 1_000;
 const RECORDS = Number(process.env.RECORDS ?? 20_000_000);
 const SECONDS = Number(process.env.SECONDS ?? 60);
 const TICK_MS = 10;
-/** How often each p99 is taken. Single ones differ by a factor of 5 on a shared host. */
-const TURNS = 21;
+/** Number of samples per p99. Individual samples vary by a factor of 5 on a shared host. */
+const SAMPLES = 21;
 
-const folder = mkdtempSync(join(tmpdir(), "thalweg-console-"));
+const directory = mkdtempSync(join(tmpdir(), "thalweg-console-"));
 const rows = [];
-const figure = (what, measured, allowed) => {
-  rows.push([what, measured, allowed]);
-  console.error(`${what}: ${measured} (${allowed})`);
+const report = (metric, measured, limit) => {
+  rows.push([metric, measured, limit]);
+  console.error(`${metric}: ${measured} (${limit})`);
 };
 const median = (numbers) => [...numbers].sort((a, b) => a - b)[Math.floor(numbers.length / 2)];
-const rest = (ms) => new Promise((done) => setTimeout(done, ms));
+const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
 
-/** A port that was free a moment ago. */
-const free = () => new Promise((done) => {
+/** Returns a port that was free a moment ago. */
+const freePort = () => new Promise((done) => {
   const server = createServer().listen(0, "127.0.0.1", () => {
     const { port } = server.address();
     server.close(() => done(port));
   });
 });
 
-/** A node with a console. `ready` is when it said that it serves. */
-async function start(name, wantedPort) {
-  const [port, web] = [await free(), wantedPort ?? await free()];
-  const child = spawn(program, ["server", "--data", join(folder, name), "--listen", `127.0.0.1:${port}`, "--console", `127.0.0.1:${web}`], { stdio: ["ignore", "pipe", "ignore"] });
+/** Starts a node with a console. `ready` is the time at which the node reported that it was ready. */
+async function start(name, requestedPort) {
+  const [port, web] = [await freePort(), requestedPort ?? await freePort()];
+  const child = spawn(binary, ["server", "--data", join(directory, name), "--listen", `127.0.0.1:${port}`, "--console", `127.0.0.1:${web}`], { stdio: ["ignore", "pipe", "ignore"] });
   const ready = await new Promise((done, failed) => {
     child.stdout.on("data", (text) => String(text).includes("ready") && done(performance.now()));
-    child.on("exit", (code) => failed(new Error(`the node ended with ${code}`)));
+    child.on("exit", (code) => failed(new Error(`the node exited with code ${code}`)));
   });
   const stop = () => new Promise((done) => {
     child.removeAllListeners("exit").on("exit", done);
@@ -52,22 +52,22 @@ async function start(name, wantedPort) {
   return { pid: child.pid, address: `127.0.0.1:${port}`, base: `http://127.0.0.1:${web}`, ready, stop };
 }
 
-const thalweg = (node, ...args) => execFileSync(program, [...args, "-b", node.address], { maxBuffer: 1 << 28, stdio: ["ignore", "pipe", "ignore"] }).toString();
+const thalweg = (node, ...args) => execFileSync(binary, [...args, "-b", node.address], { maxBuffer: 1 << 28, stdio: ["ignore", "pipe", "ignore"] }).toString();
 const post = async (node, path, body) => {
   const response = await fetch(`${node.base}${path}`, { method: "POST", headers: { "x-thalweg-console": "1" }, body: JSON.stringify(body) });
   if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
 };
-/** Milliseconds of processor time that a process, or its threads of a name, have had. */
+/** Returns the CPU time in milliseconds of a process, or of its threads with the given name. */
 function cpu({ pid }, thread) {
   if (!thread) {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1].split(" ");
     return (Number(stat[11]) + Number(stat[12])) * TICK_MS;
   }
   const threads = readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`);
-  const own = threads.filter((path) => readFileSync(`${path}/comm`, "utf8").trim() === thread);
-  return own.reduce((sum, path) => sum + Number(readFileSync(`${path}/schedstat`, "utf8").split(" ")[0]) / 1e6, 0);
+  const matching = threads.filter((path) => readFileSync(`${path}/comm`, "utf8").trim() === thread);
+  return matching.reduce((sum, path) => sum + Number(readFileSync(`${path}/schedstat`, "utf8").split(" ")[0]) / 1e6, 0);
 }
-/** Megabytes of a line of the process's status, such as `VmRSS`. */
+/** Returns a field of the process status, such as `VmRSS`, in megabytes. */
 const megabytes = ({ pid }, line) => (Number(new RegExp(`${line}:\\s+(\\d+)`).exec(readFileSync(`/proc/${pid}/status`, "utf8"))[1]) * 1024 / 1e6).toFixed(1);
 const core = (ms, seconds) => `${(ms / seconds / 10).toFixed(2)} % of a core`;
 
@@ -77,37 +77,37 @@ async function painted(page) {
 }
 
 /**
- * Lets a tab show an empty page at a port, as if a node had served it before. The console's opener policy makes the
- * browser start a process for a tab that comes from elsewhere, which takes longer than the page does.
+ * Loads an empty page from the port, as if a node had served it earlier. Because of the console's opener policy, the
+ * browser starts a new process for a tab that comes from another origin, which takes longer than loading the page.
  */
 async function visit(page, port) {
   const server = createHttpServer((_, response) => response.writeHead(200, { "content-type": "text/html", "cross-origin-opener-policy": "same-origin" }).end("<!doctype html>."));
   await new Promise((done) => server.listen(port, "127.0.0.1", done));
   await page.goto(`http://127.0.0.1:${port}/before`, { waitUntil: "commit" });
-  await rest(500);
-  const shown = await painted(page);
+  await sleep(500);
+  const paintedAt = await painted(page);
   server.closeAllConnections();
   await new Promise((done) => server.close(done));
-  return shown;
+  return paintedAt;
 }
 
-/** A new node's first page in a new tab. With `hasProcess` the tab has the process that it needs by then. */
+/** Measures a new node's first page load in a new tab. With `hasProcess`, the tab's renderer process is already running. */
 async function firstPaint(browser, name, hasProcess) {
-  const [page, web] = [await browser.newPage(), await free()];
-  await page.addInitScript(() => new MutationObserver(() => (window.filledAt ||= document.querySelector(".figure") && performance.now())).observe(document, { childList: true, subtree: true }));
-  await rest(500);
+  const [page, web] = [await browser.newPage(), await freePort()];
+  await page.addInitScript(() => new MutationObserver(() => (window.filledAt ||= document.querySelector(".stat") && performance.now())).observe(document, { childList: true, subtree: true }));
+  await sleep(500);
   const empty = hasProcess ? await visit(page, web) : undefined;
   const node = await start(name, web);
   await page.goto(node.base, { waitUntil: "commit" });
-  // Questions to the page would take the cores from it.
-  await rest(500);
-  const shown = await painted(page);
+  // Polling the page now would compete with it for CPU.
+  await sleep(500);
+  const paintedAt = await painted(page);
   const filled = await (await page.waitForFunction(() => window.filledAt)).jsonValue();
-  const since = await page.evaluate(() => performance.timeOrigin) + shown - (performance.timeOrigin + node.ready);
+  const since = await page.evaluate(() => performance.timeOrigin) + paintedAt - (performance.timeOrigin + node.ready);
   const bytes = await page.evaluate(() => performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0));
   await page.close();
   await node.stop();
-  return { empty, shown, since, filled, bytes };
+  return { empty, paintedAt, since, filled, bytes };
 }
 
 async function firstPage(browser) {
@@ -116,12 +116,12 @@ async function firstPage(browser) {
     warm.push(await firstPaint(browser, `warm-${round}`, true));
     cold.push(await firstPaint(browser, `cold-${round}`, false));
   }
-  const ms = (all, name) => `${median(all.map((one) => one[name])).toFixed(0)} ms`;
-  figure("first paint of a new node's page, from the node's word that it serves on", ms(warm, "since"), "100 ms");
-  figure("the overview with its figures, from its address on", ms(warm, "filled"), "");
-  figure("first paint in a tab for which the browser has to start a process", ms(cold, "since"), "");
-  figure("the same of an empty page from a bare server", ms(warm, "empty"), "");
-  figure("the page with everything, as it is sent", `${(cold[0].bytes / 1024).toFixed(0)} KB`, "150 KB");
+  const ms = (all, name) => `${median(all.map((item) => item[name])).toFixed(0)} ms`;
+  report("time from node ready to first paint", ms(warm, "since"), "100 ms");
+  report("time from navigation to the rendered overview", ms(warm, "filled"), "");
+  report("time to first paint when the browser must start a renderer process", ms(cold, "since"), "");
+  report("time to first paint of an empty page from a minimal server", ms(warm, "empty"), "");
+  report("transfer size of the page with all assets", `${(cold[0].bytes / 1024).toFixed(0)} KB`, "150 KB");
 }
 
 async function memory(browser) {
@@ -132,14 +132,14 @@ async function memory(browser) {
   for (const path of ["", "topics", "topics/rides", "groups", "cluster", "access"]) {
     await page.goto(`${node.base}/${path}`);
     await page.locator("h1").waitFor();
-    await rest(1000);
+    await sleep(1000);
   }
-  figure("a node with its console, after a look at each page: resident", `${megabytes(node, "VmRSS")} MB, of which ${megabytes(node, "RssFile")} are pages of the program`, "25 MB");
+  report("resident memory of a node with its console, after visiting each page", `${megabytes(node, "VmRSS")} MB, of which ${megabytes(node, "RssFile")} MB are mapped from the binary`, "25 MB");
   await page.close();
   await node.stop();
 }
 
-/** Bytes a second that a search reads, as it says itself in its last line. */
+/** Runs a search and returns its throughput in GB/s, as reported in the last line of the response. */
 async function search(node, query) {
   const text = await (await fetch(`${node.base}/api/topics/load/records?${new URLSearchParams(query)}`)).text();
   const { end } = JSON.parse(text.trim().split("\n").at(-1));
@@ -156,37 +156,37 @@ async function searches() {
   const node = await start("search");
   await fill(node);
   const consume = () => {
-    const began = performance.now();
-    execFileSync("sh", ["-c", `"${program}" consume load -b ${node.address} > /dev/null 2>&1`]);
-    return performance.now() - began;
+    const startedAt = performance.now();
+    execFileSync("sh", ["-c", `"${binary}" consume load -b ${node.address} > /dev/null 2>&1`]);
+    return performance.now() - startedAt;
   };
   const queries = { text: { text: "no record has this" }, key: { key: "nobody" }, "an expression": { where: "value contains 'no record' or size > 100000" } };
-  const found = Object.fromEntries(Object.keys(queries).map((name) => [name, []]));
+  const throughputs = Object.fromEntries(Object.keys(queries).map((name) => [name, []]));
   const consumed = [];
   for (let round = 0; round < 3; round += 1) {
     consumed.push(consume());
-    for (const [name, query] of Object.entries(queries)) found[name].push(await search(node, query));
+    for (const [name, query] of Object.entries(queries)) throughputs[name].push(await search(node, query));
   }
-  // Both read the same batches: the search says how many bytes they have.
+  // The consumer and the search read the same batches, so use the byte count that the search reports.
   const text = await (await fetch(`${node.base}/api/topics/load/records?text=nothing+at+all`)).text();
   const { bytes } = JSON.parse(text.trim().split("\n").at(-1)).end;
   const rate = bytes / median(consumed) / 1e6;
-  for (const [name, rates] of Object.entries(found)) {
-    figure(`search for ${name} in ${(bytes / 1e9).toFixed(1)} GB, of what \`thalweg consume\` reads`, `${(median(rates) / rate).toFixed(2)} (${median(rates).toFixed(2)} and ${rate.toFixed(2)} GB/s)`, "at least 0.7");
+  for (const [name, rates] of Object.entries(throughputs)) {
+    report(`search throughput for ${name} in ${(bytes / 1e9).toFixed(1)} GB, relative to \`thalweg consume\``, `${(median(rates) / rate).toFixed(2)} (${median(rates).toFixed(2)} and ${rate.toFixed(2)} GB/s)`, "at least 0.7");
   }
   await node.stop();
 }
 
-/** The p99 of a producer that sends 4,000 records a second for a second, in milliseconds. */
+/** Returns the p99 latency in milliseconds of a producer that sends 4,000 records per second for one second. */
 async function p99(node, options) {
-  const child = spawn(program, ["bench", "produce", "other", "-n", "4000", "--rate", "4000", "--size", "100", ...options, "--output", "json", "-b", node.address]);
+  const child = spawn(binary, ["bench", "produce", "other", "-n", "4000", "--rate", "4000", "--size", "100", ...options, "--output", "json", "-b", node.address]);
   let text = "";
-  child.stdout.on("data", (piece) => (text += piece));
+  child.stdout.on("data", (chunk) => (text += chunk));
   await new Promise((done) => child.on("close", done));
   return JSON.parse(text).latency_ms["99%"];
 }
 
-/** Runs `measure` while one search follows the other. */
+/** Runs `measure` while searches run back to back. */
 async function whileSearching(node, measure) {
   let isOver = false;
   const searching = (async () => {
@@ -198,40 +198,40 @@ async function whileSearching(node, measure) {
   return measured;
 }
 
-/** Runs `measure` beside a process of the lowest priority that only counts: the least that any work can disturb. */
-async function whileCounting(measure) {
+/** Runs `measure` alongside a lowest-priority busy loop, as a baseline for the interference of any background work. */
+async function withBusyLoop(measure) {
   const child = spawn("nice", ["-n", "19", "sh", "-c", "while :; do :; done"]);
   const measured = await measure();
   await new Promise((done) => child.on("exit", done).kill());
   return measured;
 }
 
-/** Producers alone, beside a search, and beside an empty loop, in turns. */
-async function beside() {
+/** Measures producer latency in rotation: with no other load, during a search, and with a busy loop. */
+async function producerLatency() {
   const node = await start("beside");
   await fill(node);
   thalweg(node, "topic", "create", "other");
-  const producers = { "with its defaults": [], "that never lingers": ["--linger", "0"] };
+  const producers = { "with default settings": [], "with linger 0": ["--linger", "0"] };
   for (const [name, options] of Object.entries(producers)) {
     const measure = () => p99(node, options);
     await measure();
-    const [alone, searching, counting] = [[], [], []];
-    for (let round = 0; round < TURNS; round += 1) {
-      alone.push(await measure());
+    const [baseline, searching, busyLoop] = [[], [], []];
+    for (let round = 0; round < SAMPLES; round += 1) {
+      baseline.push(await measure());
       searching.push(await whileSearching(node, measure));
-      counting.push(await whileCounting(measure));
+      busyLoop.push(await withBusyLoop(measure));
     }
-    const ratio = (all) => `${(median(all) / median(alone)).toFixed(2)} (${median(all).toFixed(2)} and ${median(alone).toFixed(2)} ms)`;
-    figure(`p99 of a producer ${name} beside a search, of that alone`, ratio(searching), "at most 1.2");
-    figure("the same beside an empty loop of the lowest priority", ratio(counting), "");
+    const ratio = (all) => `${(median(all) / median(baseline)).toFixed(2)} (${median(all).toFixed(2)} and ${median(baseline).toFixed(2)} ms)`;
+    report(`p99 of a producer ${name} during a search, relative to no load`, ratio(searching), "at most 1.2");
+    report("p99 with a lowest-priority busy loop, relative to no load", ratio(busyLoop), "");
   }
   await node.stop();
 }
 
 async function withTopics(name) {
   const node = await start(name);
-  const names = Array.from({ length: TOPICS - 10 }, (_, at) => `orders-${at}`);
-  for (let at = 0; at < names.length; at += 1000) thalweg(node, "topic", "create", ...names.slice(at, at + 1000), "--partitions", "1");
+  const names = Array.from({ length: TOPICS - 10 }, (_, index) => `orders-${index}`);
+  for (let index = 0; index < names.length; index += 1000) thalweg(node, "topic", "create", ...names.slice(index, index + 1000), "--partitions", "1");
   return node;
 }
 
@@ -241,52 +241,52 @@ async function topicList(browser) {
   const times = [];
   for (let round = 0; round < 7; round += 1) {
     await page.goto(node.base);
-    await page.locator(".figure").first().waitFor();
-    await rest(500);
+    await page.locator(".stat").first().waitFor();
+    await sleep(500);
     times.push(await page.evaluate(() => new Promise((done) => {
-      const began = performance.now();
-      const look = () => document.querySelector("main tbody tr[data-key]") && requestAnimationFrame(() => (seen.disconnect(), done(performance.now() - began)));
-      const seen = new MutationObserver(look);
-      seen.observe(document.body, { childList: true, subtree: true });
+      const startedAt = performance.now();
+      const checkRows = () => document.querySelector("main tbody tr[data-key]") && requestAnimationFrame(() => (observer.disconnect(), done(performance.now() - startedAt)));
+      const observer = new MutationObserver(checkRows);
+      observer.observe(document.body, { childList: true, subtree: true });
       document.querySelector("nav a[href='/topics']").click();
     })));
   }
-  figure("the list of 10,000 topics, from the click to its rows", `${median(times).toFixed(0)} ms`, "200 ms");
+  report("time from click to the rendered list of 10,000 topics", `${median(times).toFixed(0)} ms`, "200 ms");
   await page.close();
   await node.stop();
 }
 
 async function many(browser) {
   const node = await withTopics("many");
-  const read = Array.from({ length: 10 }, (_, at) => `read-${at}`);
+  const read = Array.from({ length: 10 }, (_, index) => `read-${index}`);
   thalweg(node, "topic", "create", ...read, "--partitions", "10");
   for (const topic of read) thalweg(node, "bench", "produce", topic, "-n", "2000", "--size", "100");
   const offsets = (to) => read.flatMap((topic) => Array.from({ length: 10 }, (_, partition) => ({ topic, partition, to })));
   for (let group = 0; group < GROUPS; group += 1) await post(node, `/api/groups/group-${group}/offsets`, { offsets: offsets(group % 2 ? 0 : 100) });
-  // The first minute reads what there is of a history, and the first sample of each group is no ordinary one.
-  await rest(70_000);
+  // Skip the first minute, in which the node loads the lag history and takes each group's atypical first sample.
+  await sleep(70_000);
   const before = [cpu(node), cpu(node, "lag")];
-  await rest(2 * SECONDS * 1000);
+  await sleep(2 * SECONDS * 1000);
   const [all, lag] = [cpu(node) - before[0], cpu(node, "lag") - before[1]];
-  figure("counting the lag of 1,000 groups in 100 partitions each, with their history", core(lag, 2 * SECONDS), "1 %");
+  report("CPU for tracking lag and lag history of 1,000 groups with 100 partitions each", core(lag, 2 * SECONDS), "1 %");
   for (const [path, name] of [["", "overview"], ["topics", "topics"], ["groups", "groups"]]) {
     const page = await browser.newPage();
     await page.goto(`${node.base}/${path}`);
-    await rest(5000);
-    const begun = cpu(node);
-    await rest(SECONDS * 1000);
-    figure(`an open page beside them and 10,000 topics: ${name}`, core(Math.max(0, cpu(node) - begun - all / 2), SECONDS), "1 %");
+    await sleep(5000);
+    const cpuBefore = cpu(node);
+    await sleep(SECONDS * 1000);
+    report(`CPU for an open page with 1,000 groups and 10,000 topics: ${name}`, core(Math.max(0, cpu(node) - cpuBefore - all / 2), SECONDS), "1 %");
     await page.close();
   }
   await node.stop();
 }
 
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
-const parts = { page: firstPage, memory, list: topicList, search: searches, beside, many };
+const parts = { page: firstPage, memory, list: topicList, search: searches, beside: producerLatency, many };
 try {
-  for (const [name, part] of Object.entries(parts)) if (!wanted.length || wanted.includes(name)) await part(browser);
+  for (const [name, part] of Object.entries(parts)) if (!selectedParts.length || selectedParts.includes(name)) await part(browser);
 } finally {
   await browser.close();
-  rmSync(folder, { recursive: true, force: true });
+  rmSync(directory, { recursive: true, force: true });
 }
-console.log(["| what | measured | allowed |", "|---|---|---|", ...rows.map((row) => `| ${row.join(" | ")} |`)].join("\n"));
+console.log(["| metric | measured | limit |", "|---|---|---|", ...rows.map((row) => `| ${row.join(" | ")} |`)].join("\n"));

@@ -1,4 +1,4 @@
-// Says how many records groups have to read as the console's page tells it: node lags.mjs ADDRESS GROUP..
+// Prints each group's lag as displayed by the console: node lags.mjs URL GROUP..
 
 import { chromium } from "playwright-core";
 
@@ -7,8 +7,8 @@ const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", arg
 const page = await browser.newPage();
 for (const group of groups) {
   await page.goto(`${base}/groups/${group}`);
-  const story = await page.locator(".story .large").innerText();
-  const records = story === "The group has read everything that can be read." ? "0" : /^(?:At most )?([\d,]+) records? to read/.exec(story)?.[1].replaceAll(",", "");
-  console.log(`${group} ${records ?? story}`);
+  const summary = await page.locator(".lag-summary .large").innerText();
+  const records = summary === "No lag: the group is caught up." ? "0" : /^Lag: (?:at most )?([\d,]+) records?[;.]/.exec(summary)?.[1].replaceAll(",", "");
+  console.log(`${group} ${records ?? summary}`);
 }
 await browser.close();

@@ -1,14 +1,14 @@
-// A small identity provider for tests: node provider.mjs FOLDER ISSUER_PORT. Who comes to its page is carol, and is sent
-// back at once. FOLDER has the provider's certificate, and gets its public keys.
+// Minimal OpenID Connect provider for tests: node provider.mjs DIRECTORY ISSUER_PORT. It logs every visitor in as carol
+// and redirects back immediately. It reads its certificate from DIRECTORY and writes its public keys there.
 
 import { createHash, generateKeyPairSync, randomUUID, sign } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:https";
 
-const [folder, port] = process.argv.slice(2);
+const [directory, port] = process.argv.slice(2);
 const issuer = `https://localhost:${port}`;
 const { privateKey, publicKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
-writeFileSync(`${folder}/keys.json`, JSON.stringify({ keys: [{ ...publicKey.export({ format: "jwk" }), kid: "one", use: "sig", alg: "ES256" }] }));
+writeFileSync(`${directory}/keys.json`, JSON.stringify({ keys: [{ ...publicKey.export({ format: "jwk" }), kid: "one", use: "sig", alg: "ES256" }] }));
 
 const encoded = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
 function token(claims) {
@@ -17,48 +17,48 @@ function token(claims) {
   return `${signed}.${sign("sha256", Buffer.from(signed), { key: privateKey, dsaEncoding: "ieee-p1363" }).toString("base64url")}`;
 }
 
-/** Logins by their codes; each is good for one token. */
+/** Pending logins by authorization code. Each code can be used once. */
 const logins = new Map();
 let renewals = 0;
 
-function give({ nonce }) {
-  // At once, so that the next request of the console gets another one.
+function issueTokens({ nonce }) {
+  // The token expires almost immediately, so the console's next request refreshes it.
   return { access_token: token({ aud: "kafka" }), id_token: token({ aud: "console", nonce }), refresh_token: "again", expires_in: 1, token_type: "Bearer" };
 }
 
 function exchange(form, authorization) {
-  if (authorization !== `Basic ${Buffer.from("console:a%20secret").toString("base64")}`) throw new Error("another client");
+  if (authorization !== `Basic ${Buffer.from("console:a%20secret").toString("base64")}`) throw new Error("invalid client credentials");
   if (form.get("grant_type") === "refresh_token") {
-    if (form.get("refresh_token") !== "again") throw new Error("another token");
+    if (form.get("refresh_token") !== "again") throw new Error("invalid refresh token");
     renewals += 1;
-    return give({});
+    return issueTokens({});
   }
   const login = logins.get(form.get("code"));
   logins.delete(form.get("code"));
   const challenge = createHash("sha256").update(form.get("code_verifier") ?? "").digest("base64url");
-  if (!login || login.challenge !== challenge || login.back !== form.get("redirect_uri")) throw new Error("another login");
-  return give(login);
+  if (!login || login.challenge !== challenge || login.redirectUri !== form.get("redirect_uri")) throw new Error("invalid authorization code, code verifier or redirect URI");
+  return issueTokens(login);
 }
 
-const server = createServer({ key: readFileSync(`${folder}/node-1.pem`), cert: readFileSync(`${folder}/node-1.pem`) }, async (request, response) => {
+const server = createServer({ key: readFileSync(`${directory}/node-1.pem`), cert: readFileSync(`${directory}/node-1.pem`) }, async (request, response) => {
   const { pathname, searchParams } = new URL(request.url, issuer);
-  const say = (value) => response.end(JSON.stringify(value));
-  if (pathname === "/.well-known/openid-configuration") return say({ issuer, authorization_endpoint: `${issuer}/login`, token_endpoint: `${issuer}/token` });
-  if (pathname === "/renewals") return say(renewals);
+  const respond = (value) => response.end(JSON.stringify(value));
+  if (pathname === "/.well-known/openid-configuration") return respond({ issuer, authorization_endpoint: `${issuer}/login`, token_endpoint: `${issuer}/token` });
+  if (pathname === "/renewals") return respond(renewals);
   if (pathname === "/login") {
     const code = randomUUID();
-    const back = searchParams.get("redirect_uri");
-    logins.set(code, { back, challenge: searchParams.get("code_challenge"), nonce: searchParams.get("nonce") });
-    response.writeHead(302, { location: `${back}?${new URLSearchParams({ code, state: searchParams.get("state") })}` });
+    const redirectUri = searchParams.get("redirect_uri");
+    logins.set(code, { redirectUri, challenge: searchParams.get("code_challenge"), nonce: searchParams.get("nonce") });
+    response.writeHead(302, { location: `${redirectUri}?${new URLSearchParams({ code, state: searchParams.get("state") })}` });
     return response.end();
   }
   let body = "";
-  for await (const piece of request) body += piece;
+  for await (const chunk of request) body += chunk;
   try {
-    say(exchange(new URLSearchParams(body), request.headers.authorization));
+    respond(exchange(new URLSearchParams(body), request.headers.authorization));
   } catch (error) {
     response.statusCode = 400;
-    say({ error: error.message });
+    respond({ error: error.message });
   }
 });
 server.listen(port, "127.0.0.1", () => console.log("ready"));

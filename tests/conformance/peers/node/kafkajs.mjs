@@ -1,4 +1,4 @@
-// kafkajs as a peer of the rows about transactions (see the README of tests/conformance).
+// Scenario table peer for kafkajs, for the transaction scenarios (see tests/conformance/README.md).
 //
 //   node kafkajs.mjs ADDRESS
 import kafkajs from 'kafkajs'
@@ -17,7 +17,7 @@ const transactions = new Map()
 await admin.connect()
 await plain.connect()
 
-/** A refusal stands in the error or, where the client has tried again, in its cause. */
+/** Returns the broker error's name from the error or, if the client retried, from its cause. */
 const named = error => error.type ?? (error.cause ? named(error.cause) : undefined)
 
 function parsed (word) {
@@ -32,7 +32,7 @@ function parsed (word) {
   return record
 }
 
-/** One after the other, each answered before the next is sent. */
+/** Sends records one at a time, waiting for each response. */
 async function send (by, topic, words) {
   for (const word of words) {
     const [sent] = await by.send({ topic, messages: [parsed(word)] })
@@ -44,7 +44,7 @@ const COMMANDS = {
   async create (topic, partitions, ...words) {
     const { replicas, ...configs } = optionsOf(words)
     const configEntries = Object.entries(configs).map(([name, value]) => ({ name, value }))
-    // The rig waits for the leaders. The client would give up where a broker has yet to hear of the topic.
+    // The test harness waits for the leaders. The client would fail if a broker did not know the topic yet.
     await admin.createTopics({ waitForLeaders: false, topics: [{ topic, numPartitions: Number(partitions), replicationFactor: Number(replicas ?? 1), configEntries }] })
     say('created')
   },
@@ -85,7 +85,7 @@ const COMMANDS = {
     await (outcome === 'commit' ? current.commit() : current.abort())
     say('ended')
   },
-  /** Commits -2, which leaves it to the consumer where it begins. */
+  /** Commits offset -2, which lets the consumer choose its starting position. */
   async rewind (groupId, topic) {
     await admin.resetOffsets({ groupId, topic, earliest: true })
     say('rewound')
@@ -97,7 +97,7 @@ const COMMANDS = {
       say('committed', partition, !one || Number(one.offset) < 0 ? 'none' : one.offset)
     }
   },
-  /** The first records that a reader of committed ones gets. It has no reader without a group. */
+  /** Reads the first records that a read_committed consumer receives. This client cannot consume without a group. */
   async stable (topic, wanted, count) {
     const found = []
     const consumer = kafka.consumer({ groupId: `${topic}-${wanted}-reader`, readUncommitted: false, maxWaitTimeInMs: 50 })

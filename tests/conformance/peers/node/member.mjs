@@ -1,12 +1,12 @@
-// A member of a consumer group, by the Node client: node member.mjs ADDRESS GROUP TOPIC [KEY=VALUE]..
+// A consumer group member that uses the Node client: node member.mjs ADDRESS GROUP TOPIC [KEY=VALUE]..
 //
-// It says in lines what it does, in the order in which it does it, and ends at SIGTERM after it has said goodbye to its group:
+// Prints one line per event, in order. On SIGTERM, it leaves the group and exits.
 //
 //   generation G | assigned P | read P FROM TO | committed P OFFSET | refused WHY | end
 //
-// With seek=MS it begins at that time. The client joins, heartbeats and leaves; records are fetched with explicit offsets, from what the group has committed on. The
-// client commits anew, in the next generation, what was refused in a rebalance: so a commit of its own may be of a partition that
-// another member has by then.
+// seek=MS starts reading at that timestamp. The client joins, heartbeats and leaves; this script fetches with explicit
+// offsets, starting from the group's committed offsets. The client retries a commit that was rejected in a rebalance in
+// the next generation, so it may commit for a partition that another member owns by then.
 import { Consumer } from '@platformatic/kafka'
 
 const [address, groupId, topic, ...options] = process.argv.slice(2)
@@ -21,11 +21,11 @@ const consumer = new Consumer({
   rebalanceTimeout: 30000, ...settings
 })
 consumer.on('error', error => say('refused', error.message))
-// The generation is known when the member has joined, its partitions only when the group has synced: this event comes then.
+// The generation is known after the join, but the assignment only after the sync, when this event fires.
 let joined = null
 consumer.on('consumer:group:join', event => { joined = event })
 
-/** Where the group has committed, and the start where it has not; or what is found at the time. */
+/** Returns the committed offsets (the log start offset if there is none), or the offsets for the seek timestamp. */
 async function positions (partitions) {
   if (seek !== undefined) {
     const found = (await consumer.listOffsets({ topics: [topic], partitions: { [topic]: partitions }, timestamp: BigInt(seek) })).get(topic)
@@ -67,7 +67,7 @@ async function turn (known, at) {
 
 consumer.topics.trackAll(topic)
 
-/** Until it works: the broker may be away for a moment. */
+/** Retries until `work` succeeds, because the broker may be briefly unavailable. */
 async function insist (work) {
   for (;;) {
     try {
@@ -91,7 +91,7 @@ while (!stopping) {
       say('generation', current.generationId)
       mine.forEach(partition => say('assigned', partition))
     }
-    // A member without partitions has nothing to ask for: the loop takes a breath.
+    // A member without partitions has nothing to fetch, so it sleeps briefly.
     await (at.size > 0 ? turn(known, at) : new Promise(resolve => setTimeout(resolve, 20)))
   } catch (error) {
     say('refused', error.message.replaceAll('\n', ' '))

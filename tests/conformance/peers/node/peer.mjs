@@ -1,14 +1,14 @@
-// A Node client as a black box.
+// Runs a Node client as a black box.
 //
-//   node peer.mjs produce ADDRESS TOPIC CODEC FILE    each line of FILE becomes a record of partition 0
-//   node peer.mjs consume ADDRESS FOLDER TOPIC..      writes partition 0 from its start to its end to FOLDER/TOPIC, a line a record
+//   node peer.mjs produce ADDRESS TOPIC CODEC FILE    sends each line of FILE as a record to partition 0
+//   node peer.mjs consume ADDRESS FOLDER TOPIC..      writes all of partition 0 to FOLDER/TOPIC, one record per line
 //
-// No consumer group: it fetches with explicit offsets.
+// Fetches with explicit offsets, without a consumer group.
 import fs from 'node:fs'
 import zlib from 'node:zlib'
 import { compress, decompress, init } from '@bokuweb/zstd-wasm'
 
-// Node has zstd only from version 22 on; the client takes it from node:zlib when it is loaded.
+// Node supports zstd only from version 22. The client reads it from node:zlib at load time.
 if (!zlib.zstdCompressSync) {
   await init()
   zlib.zstdCompressSync = data => Buffer.from(compress(data))

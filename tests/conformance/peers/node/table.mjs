@@ -1,14 +1,15 @@
-// The Node client as a peer of the table of scenarios: commands in, canonical lines out (see the README of tests/conformance).
+// Scenario table peer for the Node client. Reads commands and prints canonical output lines (see
+// tests/conformance/README.md).
 //
 //   node table.mjs ADDRESS [partitioner=default]
 //
-// Records are fetched with explicit offsets; joining, heartbeats, commits and everything else are the client's. Its default partitioner is not
-// Java's, its compatible one is: the first is for the tests of the rig.
+// Records are fetched with explicit offsets; the client handles joining, heartbeats, commits and everything else. The
+// client's compatible partitioner matches Java's. Its default partitioner does not, and is used to test the harness.
 import zlib from 'node:zlib'
 import { compress, decompress, init } from '@bokuweb/zstd-wasm'
 import { optionsOf, say, serve, sha256, shown, unshown, until } from './words.mjs'
 
-// Node has zstd only from version 22 on; the client takes it from node:zlib when it is loaded.
+// Node supports zstd only from version 22. The client reads it from node:zlib at load time.
 if (!zlib.zstdCompressSync) {
   await init()
   zlib.zstdCompressSync = data => Buffer.from(compress(data))
@@ -26,13 +27,13 @@ const producers = new Map()
 const members = new Map()
 const transactions = new Map()
 
-/** The names of refusals that stand in what the client throws, at any depth. */
+/** Returns the names of the broker errors nested at any depth in a client error. */
 function namesIn (error) {
   const deeper = [error.cause, ...(error.errors ?? [])].filter(one => one instanceof Error)
   return [error.apiId, ...deeper.flatMap(namesIn)].filter(Boolean)
 }
 
-/** A broker's refusal by its name in the protocol; what is said of single records comes as an unknown error beside it. */
+/** Returns the protocol name of a broker error. Per-record errors accompany it as an unknown error. */
 function named (error) {
   const names = namesIn(error)
   if (names.length > 0) return names.find(name => name !== 'UNKNOWN_SERVER_ERROR') ?? names[0]
@@ -65,7 +66,7 @@ function producer (options) {
   return producers.get(name)
 }
 
-/** The record lines of a fetch from `from` on, with the offset after the last. */
+/** Fetches starting at `from`. Returns the record lines and the next offset. */
 async function fetch (consumer, topic, wanted) {
   const known = (await consumer.metadata({ topics: [topic] })).topics.get(topic)
   const partitions = [...wanted].map(([partition, fetchOffset]) =>
@@ -74,7 +75,7 @@ async function fetch (consumer, topic, wanted) {
   const answer = await consumer.fetch({ node, topics: [{ topicId: known.id, partitions }], maxWaitTime: 50, minBytes: 1, maxBytes: 1 << 22 })
   const found = []
   for (const one of answer.responses.flatMap(response => response.partitions)) {
-    // As in the client's own stream, markers of transactions are no records.
+    // Skip transaction markers, as the client's own stream does.
     for (const batch of (one.records ?? []).filter(batch => (batch.attributes & 32) === 0)) {
       for (const record of batch.records) {
         const offset = batch.firstOffset + BigInt(record.offsetDelta)
@@ -89,7 +90,7 @@ async function fetch (consumer, topic, wanted) {
   return found
 }
 
-/** The first records that a reader of committed ones gets. */
+/** Reads the first records that a read_committed consumer receives. */
 async function stable (topic, partition, count) {
   const found = []
   const consumer = new Consumer({ ...common, groupId: `${topic}-${Date.now()}`, autocommit: false, isolationLevel: 1 })
@@ -122,13 +123,13 @@ async function listed (topic, partition, timestamp) {
 
 const bounds = async (topic, partition) => [await listed(topic, partition, -2n), await listed(topic, partition, -1n)]
 
-/** Where the group has committed, and the start where it has not. */
+/** Returns the group's committed offsets, or the log start offset where there is none. */
 async function positions (consumer, topic, partitions) {
   const committed = (await consumer.listCommittedOffsets({ topics: [{ topic, partitions }] })).get(topic) ?? []
   return new Map(partitions.map(partition => [partition, (committed[partition] ?? -1n) < 0n ? 0n : committed[partition]]))
 }
 
-/** Takes what the group says, and at most one more record. */
+/** Applies group updates and fetches at most one more record. */
 async function poll (member) {
   if (member.stream) return await pollStream(member)
   if (member.consumer && member.joined !== member.current) {
@@ -149,7 +150,7 @@ async function poll (member) {
   }
 }
 
-/** By the consumer protocol the client joins only for a stream, which fetches by itself. */
+/** With the consumer protocol, the client joins only when a stream is opened, and the stream does its own fetching. */
 async function joinForStream (member) {
   const options = { topics: [member.topic], mode: 'committed', fallbackMode: 'earliest', maxWaitTime: 50 }
   member.stream = await member.consumer.consume(options)
@@ -182,7 +183,7 @@ async function join (name, groupId, topic, ...words) {
   if (options.protocol === 'consumer') {
     await joinForStream(member)
   } else {
-    // The generation is known when the member has joined, its partitions only when the group has synced: this event comes then.
+    // The generation is known after the join, but the assignment only after the sync, when this event fires.
     consumer.on('consumer:group:join', event => { member.joined = event })
     consumer.topics.trackAll(topic)
     await consumer.joinGroup({})
@@ -396,7 +397,7 @@ const COMMANDS = {
   }
 }
 
-/** The client has its states in capitals. */
+/** Converts the client's uppercase state names to Kafka's spelling. */
 const stateOf = state => state.toLowerCase().replace(/(^|_)(.)/g, (_, __, first) => first.toUpperCase())
 
 await serve(COMMANDS, named)

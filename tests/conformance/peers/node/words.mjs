@@ -1,11 +1,12 @@
-// What the Node peers of the table have in common: commands in, canonical lines out (see the README of tests/conformance).
+// Code shared by the Node peers of the scenario table. Reads commands and prints canonical output lines (see
+// tests/conformance/README.md).
 import crypto from 'node:crypto'
 import readline from 'node:readline'
 
 const DEADLINE_MS = 40_000
 let lines = []
 
-/** Adds a line to the answer. */
+/** Adds a line to the response. */
 export const say = (...words) => { lines.push(words.join(' ')) }
 
 export const sha256 = bytes => crypto.createHash('sha256').update(bytes).digest('hex')
@@ -17,7 +18,7 @@ export async function until (what, done) {
   }
 }
 
-/** `~` is null, `*N` is N times x. */
+/** Decodes a word: `~` is null, and `*N` is the letter x repeated N times. */
 export function unshown (word) {
   if (word === '~') return null
   if (word.startsWith('*')) return Buffer.alloc(Number(word.slice(1)), 'x')
@@ -32,7 +33,7 @@ export function shown (bytes) {
     : '%' + byte.toString(16).toUpperCase().padStart(2, '0')).join('')
 }
 
-/** The words `NAME=VALUE`; one with a `;` is a record. */
+/** Parses the `NAME=VALUE` words. Words that contain `;` are records, not options. */
 export function optionsOf (words) {
   return Object.fromEntries(words.filter(word => word.includes('=') && !word.includes(';')).map(word => {
     const at = word.indexOf('=')
@@ -40,7 +41,7 @@ export function optionsOf (words) {
   }))
 }
 
-/** Answers commands until stdin ends; `named` knows a broker's refusal by its name in the protocol. */
+/** Handles commands until stdin ends. `named` returns the protocol name of a broker error. */
 export async function serve (commands, named) {
   for await (const line of readline.createInterface({ input: process.stdin })) {
     lines = []

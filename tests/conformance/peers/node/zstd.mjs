@@ -1,4 +1,4 @@
-// Gives Node 20 the zstd that the client looks for in node:zlib: node --import ./zstd.mjs PROGRAM
+// Adds the zstd functions that the client expects in node:zlib to Node 20: node --import ./zstd.mjs PROGRAM
 import zlib from 'node:zlib'
 import { compress, decompress, init } from '@bokuweb/zstd-wasm'
 

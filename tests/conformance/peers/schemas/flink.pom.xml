@@ -1,4 +1,5 @@
-<!-- Apache Flink's Avro format for schema registries, fetched as a test peer only: Confluent publishes its own serializers outside of Maven Central. -->
+<!-- Apache Flink's Avro format for schema registries; for tests only. Used because Confluent does not publish its own
+     serializers on Maven Central. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>thalweg.conformance</groupId><artifactId>schemas</artifactId><version>1</version><packaging>pom</packaging>

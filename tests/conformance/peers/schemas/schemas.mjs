@@ -1,7 +1,7 @@
-// Records with schemas by Confluent's serializers for Node; see `records_with_schemas_go_between_all_clients`.
+// Encodes and decodes records with Confluent's Node serializers; see `records_with_schemas_go_between_all_clients`.
 //
-//   node schemas.mjs REGISTRY encode WRITER TOPIC..    prints a line `TOPIC HEX` for each topic, in the format that ends its name
-//   node schemas.mjs REGISTRY decode                   reads such lines, and prints each ride as JSON
+//   node schemas.mjs REGISTRY encode WRITER TOPIC..    prints `TOPIC HEX` per topic; its suffix selects the format
+//   node schemas.mjs REGISTRY decode                   reads such lines and prints each ride as JSON
 import fs from 'node:fs'
 import registry from '@confluentinc/schemaregistry'
 

@@ -1,6 +1,7 @@
-"""azure.py URL ACCOUNT KEY CONTAINER make|list: makes a container, or prints the names of its blobs.
+"""azure.py URL ACCOUNT KEY CONTAINER make|list: creates a container, or prints the names of its blobs.
 
-Requests are signed as Microsoft describes it for shared keys; the client library would be a hundred packages."""
+Signs requests with Microsoft's Shared Key scheme directly, because the client library needs a hundred packages.
+"""
 
 import base64
 import hashlib
@@ -17,7 +18,7 @@ if what == "list":
 headers = {"x-ms-date": formatdate(usegmt=True), "x-ms-version": "2021-08-06"}
 kind = "text/plain"
 signed = [method, "", "", "", "", kind] + [""] * 6 + [f"{name}:{value}" for name, value in sorted(headers.items())]
-# The account stands in the path as well, for it is no part of the host here.
+# The account appears twice: it is also in the URL path, because it is not part of the host name here.
 signed += [f"/{account}/{account}/{container}"] + [f"{name}:{value}" for name, value in sorted(query.items())]
 digest = hmac.new(base64.b64decode(key), "\n".join(signed).encode(), hashlib.sha256).digest()
 headers["Content-Type"] = kind

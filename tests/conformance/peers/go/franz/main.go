@@ -1,4 +1,4 @@
-// franz-go as a peer of the table of scenarios: commands in, canonical lines out (see the README of tests/conformance).
+// Scenario table peer for franz-go. Reads commands and prints canonical output lines (see tests/conformance/README.md).
 package main
 
 import (
@@ -53,7 +53,7 @@ func main() {
 	words.Serve(run, refusal)
 }
 
-// A broker's refusal by its name in the protocol.
+// Returns the protocol name of a broker error.
 func refusal(err error) string {
 	var known *kerr.Error
 	if errors.As(err, &known) {
@@ -316,7 +316,7 @@ func shown(r *kgo.Record) string {
 	return record.String()
 }
 
-// A producer per set of options, kept: what a program would do.
+// Returns a producer, cached per set of options as in a real application.
 func producer(w []string, manual bool) *kgo.Client {
 	options := map[string]string{"acks": "all", "codec": "none"}
 	for _, word := range w {
@@ -356,7 +356,7 @@ func parsed(topic, word string) *kgo.Record {
 	return record
 }
 
-// One after the other, each answered before the next is sent; a record has a `;` in it.
+// Sends records one at a time, waiting for each response. Words that contain `;` are records.
 func send(ctx context.Context, w []string) error {
 	for _, word := range w[1:] {
 		if !strings.Contains(word, ";") {
@@ -442,7 +442,7 @@ func read(ctx context.Context, topic string, partition int32, from, to int64) ([
 	return records, nil
 }
 
-// A transaction of the producer with this name, which gets its transactional id with the first one.
+// Begins a transaction on the named producer. Its first transaction sets the transactional ID.
 func begin(ctx context.Context, w []string) error {
 	made := transactional[w[0]]
 	if made == nil {
@@ -458,7 +458,8 @@ func begin(ctx context.Context, w []string) error {
 		if err != nil {
 			return err
 		}
-		// The client asks for its producer id with the first record: another producer of the same id is to be fenced now.
+		// The client normally requests its producer ID with the first record. Request it now to fence any other producer with
+		// the same transactional ID.
 		if _, _, err := made.ProducerID(ctx); err != nil {
 			return err
 		}
@@ -467,7 +468,7 @@ func begin(ctx context.Context, w []string) error {
 	return done(made.BeginTransaction(), func() error { return nil }, "begun")
 }
 
-// The first records that a reader of committed ones gets.
+// Reads the first records that a read_committed consumer receives.
 func stable(ctx context.Context, topic string, partition int32, count int) error {
 	start := map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(0)}}
 	reader, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.MetadataMinAge(10*time.Millisecond), kgo.ConsumePartitions(start),
@@ -514,7 +515,7 @@ func (m *member) partition(word string) map[string][]int32 {
 	return map[string][]int32{m.topic: {int32(words.Number(word))}}
 }
 
-// Polls at most one record, so that the position is right behind what was taken.
+// Polls at most one record, so that the position is just after the last delivered record.
 func (m *member) poll(ctx context.Context, wait time.Duration) error {
 	short, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -630,7 +631,7 @@ func join(w []string) error {
 	return nil
 }
 
-// Until the members have so many partitions each, in any order, and none is had twice.
+// Waits until the members have the expected partition counts, in any order, with no partition assigned twice.
 func shares(ctx context.Context, names []string, wanted string) error {
 	var want []int
 	all := 0

@@ -1,4 +1,4 @@
-// The table's commands about share groups.
+// Share group commands of the scenario table.
 package main
 
 import (
@@ -20,7 +20,7 @@ type sharer struct {
 	client *kgo.Client
 	topic  string
 	held   []*kgo.Record
-	// Why the last acknowledgements were refused. It is read after a flush, which waits for the callback.
+	// The error of the last acknowledgements. Read after a flush, which waits for the callback.
 	refused error
 }
 
@@ -107,7 +107,7 @@ func batch(ctx context.Context, topic string, count int, value, at string) error
 
 func newSharer(group, topic string, options map[string]string) (s *sharer, err error) {
 	s = &sharer{topic: topic}
-	// It fetches only while it is polled, as Java's does.
+	// Fetch only during a poll, as the Java client does.
 	all := []kgo.Opt{kgo.SeedBrokers(address), kgo.ShareGroup(group), kgo.ConsumeTopics(topic), kgo.MaxConcurrentFetches(0),
 		kgo.FetchMaxWait(50 * time.Millisecond), kgo.MetadataMinAge(10 * time.Millisecond),
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) { s.refused = results.Error() })}
@@ -121,7 +121,7 @@ func newSharer(group, topic string, options map[string]string) (s *sharer, err e
 	return s, err
 }
 
-// Polls until it has records, for as long as `goesOn` says so before each poll.
+// Polls until records arrive or `goesOn`, which is called before each poll, returns false.
 func (s *sharer) acquire(ctx context.Context, goesOn func(polls int) (bool, error)) error {
 	s.held = nil
 	for polls := 0; len(s.held) == 0; polls++ {

@@ -1,15 +1,16 @@
-// An application that reads, works and writes in transactions, for the scenarios in which it and its cluster are killed.
+// A transactional consume-transform-produce application, for scenarios that kill it and its cluster.
 //
-//	mover ADDRESSES make                 the topics `in`, `out` and `accounts`
-//	mover ADDRESSES fill FROM TO         the records FROM to TO of `in`, each once
-//	mover ADDRESSES move once|apart LOG  until it is told to end
+//	mover ADDRESSES make                 creates the topics `in`, `out` and `accounts`
+//	mover ADDRESSES fill FROM TO         writes the records FROM to TO to `in`, once each
+//	mover ADDRESSES move once|apart LOG  processes records until it is stopped
 //
-// A record is a number, and orders money to be moved: the application writes the number to `out`, to the partition that it came from, takes an
-// amount from one account and gives it to another. The offsets that it has read up to belong to the same transaction. With `apart` they do not:
-// the application commits them every now and then, as consumers do by default. That is the mistake that a test has to notice.
+// Each record is a number that represents a money transfer. The application writes the number to the same partition of
+// `out`, debits one account and credits another. It commits the consumed offsets in the same transaction. With `apart`,
+// it instead commits them periodically, as consumers do by default. A test must detect this deliberate bug.
 //
-// The key of each record is the ID of its transaction. The file LOG gets the line `ID RECORDS` before a transaction writes, and `ID committed` or
-// `ID aborted` once its outcome is acknowledged. With `once`, every seventh transaction is aborted on purpose.
+// Each record's key is the ID of its transaction. The application appends `ID RECORDS` to the file LOG before a
+// transaction writes, and `ID committed` or `ID aborted` once the outcome is acknowledged. With `once`, every seventh
+// transaction is aborted on purpose.
 package main
 
 import (
@@ -29,7 +30,7 @@ import (
 const (
 	partitions = 3
 	accounts   = 100
-	// Records of a transaction, at most.
+	// Maximum number of records per transaction.
 	polled = 10
 	name   = "mover"
 )
@@ -46,7 +47,7 @@ func main() {
 func run(ctx context.Context, addresses []string, w []string) error {
 	common := []kgo.Opt{kgo.SeedBrokers(addresses...), kgo.MetadataMinAge(100 * time.Millisecond),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		// By default each request to a silent node takes 10 to 20 s, and a run of 50 cuts an hour.
+		// With the defaults, each request to an unresponsive node takes 10 to 20 s, and 50 power cuts take an hour.
 		kgo.DialTimeout(time.Second), kgo.RequestTimeoutOverhead(time.Second), kgo.ProduceRequestTimeout(2 * time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond })}
 	switch w[0] {
@@ -90,7 +91,7 @@ func fill(ctx context.Context, opts []kgo.Opt, from, to string) error {
 	return client.ProduceSync(ctx, records...).FirstErr()
 }
 
-// The client's two ways: one session for both sides, or a consumer and a producer that know nothing of each other.
+// Uses one of the client's two modes: a combined session, or an independent consumer and producer.
 type application struct {
 	consumer, producer *kgo.Client
 	begin              func() error
@@ -98,7 +99,7 @@ type application struct {
 }
 
 func start(opts []kgo.Opt, apart bool) (*application, error) {
-	// As a static member it takes its partitions over at once from the process that was killed.
+	// As a static member, it immediately takes over the partitions of the killed process.
 	reads := []kgo.Opt{kgo.ConsumerGroup(name), kgo.InstanceID(name), kgo.ConsumeTopics("in"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(50 * time.Millisecond)}
 	writes := kgo.TransactionalID(name)
@@ -132,7 +133,7 @@ func move(ctx context.Context, opts []kgo.Opt, apart bool, path string) error {
 	if err != nil {
 		return err
 	}
-	// It aborts what an earlier process has left open, whose offsets are not known before.
+	// Aborts any transaction that an earlier process left open. The committed offsets are unknown until then.
 	if _, _, err := app.producer.ProducerID(ctx); err != nil {
 		return err
 	}
@@ -151,7 +152,7 @@ func move(ctx context.Context, opts []kgo.Opt, apart bool, path string) error {
 		if _, err := fmt.Fprintln(log, id, 3*fetches.NumRecords()); err != nil {
 			return err
 		}
-		// A transaction that has begun is ended, also when the application is told to.
+		// Always finish a started transaction, even when the application is stopping.
 		try := kgo.TransactionEndTry(apart || count%7 != 0)
 		if err := write(context.Background(), app.producer, []byte(id), fetches.Records()); err != nil {
 			fmt.Println("aborting:", err)
@@ -168,7 +169,7 @@ func move(ctx context.Context, opts []kgo.Opt, apart bool, path string) error {
 	return nil
 }
 
-// Takes the money, and gives it when that is on its way: a reader of everything sees it missing.
+// Writes the debits, then the credits once the debits are in flight. A read_uncommitted consumer sees money missing.
 func write(ctx context.Context, producer *kgo.Client, id []byte, records []*kgo.Record) error {
 	var taken, given []*kgo.Record
 	for _, record := range records {

@@ -1,4 +1,4 @@
-// IBM/sarama as a peer of the rows about transactions (see the README of tests/conformance).
+// Scenario table peer for IBM/sarama, for the transaction scenarios (see tests/conformance/README.md).
 package main
 
 import (
@@ -118,7 +118,7 @@ func create(w []string) error {
 	return said(admin.CreateTopic(w[0], detail, false), "created")
 }
 
-// One after the other, each answered before the next is sent.
+// Sends records one at a time, waiting for each response.
 func send(producer sarama.SyncProducer, w []string) error {
 	for _, word := range w[1:] {
 		record := words.Parse(word)
@@ -141,7 +141,7 @@ func offsets(topic string, partition int32) error {
 	return said(err, fmt.Sprintf("offsets %d %d %d", partition, first, end))
 }
 
-// A transaction of the producer with this name, which gets its transactional id with the first one.
+// Begins a transaction on the named producer. Its first transaction sets the transactional ID.
 func begin(w []string) error {
 	if transactional[w[0]] == nil {
 		config := settings()
@@ -162,7 +162,7 @@ func begin(w []string) error {
 	return said(transactional[w[0]].BeginTxn(), "begun")
 }
 
-// The first records that a reader of committed ones gets.
+// Reads the first records that a read_committed consumer receives.
 func stable(ctx context.Context, topic string, partition int32, count int) error {
 	consumer, err := sarama.NewConsumerFromClient(client)
 	if err != nil {

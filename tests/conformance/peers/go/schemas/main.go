@@ -1,7 +1,7 @@
-// Records with schemas by franz-go's client of schema registries.
+// Encodes and decodes records with franz-go's schema registry client.
 //
-//	schemas REGISTRY encode WRITER TOPIC..    prints a line `TOPIC HEX` for each topic, in the format that ends its name
-//	schemas REGISTRY decode                   reads such lines, and prints each ride as JSON
+//	schemas REGISTRY encode WRITER TOPIC..    prints `TOPIC HEX` per topic; the topic's suffix selects the format
+//	schemas REGISTRY decode                   reads such lines and prints each ride as JSON
 package main
 
 import (
@@ -70,7 +70,7 @@ func main() {
 		serde := sr.NewSerde()
 		id, _, err := serde.DecodeID(value)
 		check(err)
-		// The schema that the writer had has to be there.
+		// The writer's schema must exist in the registry.
 		_, err = client.SchemaByID(ctx, id)
 		check(err)
 		_, encoding := format(topic)

@@ -1,4 +1,5 @@
-// Package words is what the Go peers of the table have in common: commands in, canonical lines out (see the README of tests/conformance).
+// Package words contains the code shared by the Go peers of the scenario table. Reads commands and prints canonical
+// output lines (see tests/conformance/README.md).
 package words
 
 import (
@@ -17,10 +18,11 @@ const deadline = 40 * time.Second
 
 var lines []string
 
-// Say adds a line to the answer.
+// Say adds a line to the response.
 func Say(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 
-// Serve answers commands from stdin until it ends. What `run` returns is a broker's refusal when `refusal` knows its name in the protocol.
+// Serve handles commands from stdin until EOF. An error from `run` counts as a broker error if `refusal` returns its
+// protocol name.
 func Serve(run func(ctx context.Context, command string, w []string) error, refusal func(error) string) {
 	in := bufio.NewScanner(os.Stdin)
 	in.Buffer(nil, 1<<20)
@@ -45,7 +47,7 @@ func Serve(run func(ctx context.Context, command string, w []string) error, refu
 	}
 }
 
-// Number reads a number; the table has no wrong ones.
+// Number parses a number. The scenario table contains no invalid numbers.
 func Number(word string) int64 {
 	n, err := strconv.ParseInt(word, 10, 64)
 	if err != nil {
@@ -54,7 +56,7 @@ func Number(word string) int64 {
 	return n
 }
 
-// Text is a word with its `%XX` undone.
+// Text decodes the `%XX` escapes in a word.
 func Text(word string) string {
 	plain, err := url.PathUnescape(word)
 	if err != nil {
@@ -63,13 +65,13 @@ func Text(word string) string {
 	return plain
 }
 
-// Header of a record.
+// Header is a record header.
 type Header struct {
 	Key   string
 	Value []byte
 }
 
-// Record as a row names it, or as an answer shows it.
+// Record is a record as written in a scenario or printed in a response.
 type Record struct {
 	Partition int32
 	Offset    int64
@@ -79,7 +81,7 @@ type Record struct {
 	Headers   []Header
 }
 
-// Parse reads a record of a row; its partition is -1 where it names none.
+// Parse parses a record from a scenario. The partition is -1 if none is specified.
 func Parse(word string) Record {
 	record := Record{Partition: -1}
 	for _, piece := range strings.Split(word, ";") {
@@ -101,7 +103,7 @@ func Parse(word string) Record {
 	return record
 }
 
-// String is the record's line.
+// String formats the record as a response line.
 func (r Record) String() string {
 	var headers []string
 	for _, header := range r.Headers {
@@ -111,7 +113,7 @@ func (r Record) String() string {
 		strings.Join(headers, ","))
 }
 
-// `~` is null, `*N` is N times x.
+// Decodes a word: `~` is null, and `*N` is the letter x repeated N times.
 func unshown(word string) []byte {
 	if word == "~" {
 		return nil
